@@ -108,3 +108,9 @@ CLOCKS_DIFFER_NS: Final = 2_000_000_000
 ASK_TIME_EVERY_S: Final = 30.0
 # Refused envelopes of one message about which other nodes are asked at the same time.
 ENVELOPES_JUDGED_AT_ONCE: Final = 16
+
+# Payments to other ledgers. The routes that one agent offers from one ledger, and their text.
+MAX_ROUTE_OFFERS: Final = 256
+MAX_OFFERS_BYTES: Final = 256 << 10
+# An introduction, or a members file from an agent: some hundred changes of nodes.
+MAX_INTRODUCTION_BYTES: Final = 2 << 20

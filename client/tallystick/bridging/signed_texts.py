@@ -1,0 +1,66 @@
+"""JSON objects with a signature: the form of introductions and of an agent's offers.
+
+The object names its `format`, and has the signature in hexadecimal digits as `signature`. The key
+signs the format, a zero byte, and the object without `signature` as JSON in ASCII, with sorted keys
+and without spaces. So an editor may indent the file anew, and a text of one format is none of
+another.
+"""
+
+import json
+from collections.abc import Collection, Mapping
+from typing import Any, Final
+
+from tallystick_ledger.errors import FieldError
+from tallystick_ledger.keys import SigningKey, is_valid_signature
+from tallystick_ledger.limits import SIGNATURE_BYTES
+from tallystick_ledger.saved_documents import parse_json
+
+_DIGITS: Final = frozenset("0123456789abcdef")
+
+
+def sign_text(kind: str, content: Mapping[str, object], key: SigningKey) -> str:
+    """Returns the text of a signed object; `kind` is its format."""
+    whole = {"format": kind, **content}
+    return json.dumps(whole | {"signature": key.sign(_message(whole)).hex()}, indent=1) + "\n"
+
+
+def parse_text(kind: str, text: str, names: Collection[str]) -> dict[str, Any]:
+    """Reads an object of this format with exactly these keys; does not check its signature.
+
+    Raises:
+        LedgerError: It is none.
+    """
+    content = parse_json(text)
+    if not isinstance(content, dict) or content.get("format") != kind:
+        raise FieldError(f"its format is not {kind}")
+    return object_of("it", content, ("format", "signature", *names))
+
+
+def require_signature(content: Mapping[str, object], key: bytes) -> None:
+    """Raises FieldError unless this key signed what `parse_text` returned."""
+    signature = bytes_of("signature", content["signature"], SIGNATURE_BYTES)
+    signed = {name: value for name, value in content.items() if name != "signature"}
+    if not is_valid_signature(key, _message(signed), signature):
+        raise FieldError(f"the key {key.hex()} did not sign it")
+
+
+def object_of(name: str, value: object, names: Collection[str]) -> dict[str, Any]:
+    """Returns an object that has exactly these keys; raises FieldError for anything else."""
+    if not isinstance(value, dict) or value.keys() != set(names):
+        raise FieldError(f"{name} must be an object with {', '.join(names)}")
+    return value
+
+
+def bytes_of(name: str, value: object, length: int) -> bytes:
+    """Reads so many bytes in hexadecimal digits; raises FieldError for anything else."""
+    if not isinstance(value, str) or len(value) != 2 * length or not _DIGITS.issuperset(value):
+        raise FieldError(f"{name} must be {2 * length} hexadecimal digits")
+    return bytes.fromhex(value)
+
+
+def _message(content: Mapping[str, object]) -> bytes:
+    try:
+        text = json.dumps(content, sort_keys=True, separators=(",", ":"))
+    except RecursionError as error:
+        raise FieldError("it is nested too deeply") from error
+    return f"{content['format']}\0{text}".encode()
