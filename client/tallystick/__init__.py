@@ -53,9 +53,9 @@ _NAMES: Final = {
     "tallystick.reading.repeated": "ReferenceUse RepeatedReference",
     "tallystick.reading.history": "HistoryFilter HistoryRecord Outcome RecordPage",
     "tallystick.holding.reservation": "Hold Reservation",
+    "tallystick.holding.tariff": "Priced",
     "tallystick.keys.keyfile": "KeyFile Signer new_key_file read_key_file write_key_file",
     "tallystick.reading.market": "ListedCard Listing Offer RegisteredName",
-    "tallystick.resources.holds": "Priced",
     "tallystick.reading.netting_state": "NettingState",
     "tallystick.resources.price_lists": "PublishedCard",
     "tallystick.reading.node_status": "NodeStatus",
@@ -89,12 +89,12 @@ _NAMES: Final = {
     "tallystick_ledger.notes": "Note",
     "tallystick_ledger.receipts": "SignedReceipt",
     "tallystick_ledger.records": """
-        Approval CaptureSource CardTerms CorrectionReason LimitTarget LimitWindow NameKind Overrun
-        Price PrincipalType QuoteLine Record Scope ServedUsage
+        Approval CaptureSource CardTerms CorrectionReason Destination LimitTarget LimitWindow
+        NameKind Overrun Price PrincipalType QuoteLine Record ReturnReason Scope ServedUsage
     """,
     "tallystick_ledger.state_rows": """
-        AccountRow CardRow ChannelRow ClaimRow DisputeRow HoldRow HoldStatus KeyRow KeyStatus
-        LimitRow MandateRow RecoveryRow TermsRow ZoneRow
+        AccountRow CardRow ChannelRow ClaimRow DestinationRow DisputeRow HoldRow HoldStatus KeyRow
+        KeyStatus LimitRow MandateRow RecoveryRow TermsRow ZoneRow
     """,
     "tallystick_ledger.zones": "ZoneTable",
 }

@@ -93,6 +93,7 @@ from tallystick.holding.sizing import PastCaptures as PastCaptures
 from tallystick.holding.sizing import RollingP95 as RollingP95
 from tallystick.holding.sizing import Sizing as Sizing
 from tallystick.holding.sizing import WorstCase as WorstCase
+from tallystick.holding.tariff import Priced as Priced
 from tallystick.keys.exchanges import ExchangeQuote as ExchangeQuote
 from tallystick.keys.exchanges import make_exchange_quote as make_exchange_quote
 from tallystick.keys.keyfile import KeyFile as KeyFile
@@ -138,7 +139,6 @@ from tallystick.reading.trail import ReadsPage as ReadsPage
 from tallystick.resources.channels import Channel as Channel
 from tallystick.resources.channels import Redeemed as Redeemed
 from tallystick.resources.grants import GrantState as GrantState
-from tallystick.resources.holds import Priced as Priced
 from tallystick.resources.limits import LimitOf as LimitOf
 from tallystick.resources.orders import Order as Order
 from tallystick.resources.price_lists import PublishedCard as PublishedCard
@@ -177,6 +177,7 @@ from tallystick_ledger.records import Approval as Approval
 from tallystick_ledger.records import CaptureSource as CaptureSource
 from tallystick_ledger.records import CardTerms as CardTerms
 from tallystick_ledger.records import CorrectionReason as CorrectionReason
+from tallystick_ledger.records import Destination as Destination
 from tallystick_ledger.records import LimitTarget as LimitTarget
 from tallystick_ledger.records import LimitWindow as LimitWindow
 from tallystick_ledger.records import NameKind as NameKind
@@ -185,12 +186,14 @@ from tallystick_ledger.records import Price as Price
 from tallystick_ledger.records import PrincipalType as PrincipalType
 from tallystick_ledger.records import QuoteLine as QuoteLine
 from tallystick_ledger.records import Record as Record
+from tallystick_ledger.records import ReturnReason as ReturnReason
 from tallystick_ledger.records import Scope as Scope
 from tallystick_ledger.records import ServedUsage as ServedUsage
 from tallystick_ledger.state_rows import AccountRow as AccountRow
 from tallystick_ledger.state_rows import CardRow as CardRow
 from tallystick_ledger.state_rows import ChannelRow as ChannelRow
 from tallystick_ledger.state_rows import ClaimRow as ClaimRow
+from tallystick_ledger.state_rows import DestinationRow as DestinationRow
 from tallystick_ledger.state_rows import DisputeRow as DisputeRow
 from tallystick_ledger.state_rows import HoldRow as HoldRow
 from tallystick_ledger.state_rows import HoldStatus as HoldStatus

@@ -10,8 +10,9 @@ from tallystick.draft import Draft
 from tallystick.errors import FundsHeld, InsufficientFunds, RecordRefused
 from tallystick.reading.kept_cards import KeptCards
 from tallystick.texts.named_ids import NamedIds
+from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import AccountId
-from tallystick_ledger.records import Raw, Record
+from tallystick_ledger.records import Capture, Raw, Record, Release, Reserve
 
 # The names of these fields in the records that take money.
 _AMOUNTS: Final = ("amount", "maximum", "additional", "deposit")
@@ -31,6 +32,9 @@ def explain(error: RecordRefused, draft: Draft, ids: NamedIds, cards: KeptCards)
                 reason = (
                     f"{ids.account_text(error.account)} has {amount}, but holds pin a part of it."
                 )
+    if error.code == Code.RESERVED_NONZERO.name and _crosses(record):
+        reason = "A destination or a reason needs rules version 3, and this ledger has older rules."
+        error.advice = "Its operators can change it over: see `tallystick rules --help`."
     error.say(reason, is_alone=draft.is_single)
     if written:
         error.message = error.message.replace("too low", f"too low for {written}")
@@ -46,6 +50,13 @@ def in_unit(amount: int, record: Record | Raw, ids: NamedIds, cards: KeptCards) 
     unit = getattr(prices, "unit", None) or cards.unit_of(getattr(prices, "card", None))
     accounts = (getattr(record, name, None) for name in (*_ACCOUNTS, "payee_account"))
     return ids.write_known(amount, unit, {each for each in accounts if each})
+
+
+def _crosses(record: Record | Raw) -> bool:
+    """Whether a record has a field of holds that rules 1 and 2 lack."""
+    if isinstance(record, Release):
+        return record.reason != 0
+    return isinstance(record, Reserve | Capture) and record.destination is not None
 
 
 def _asked(record: Record | Raw) -> tuple[int | None, AccountId | None]:

@@ -264,8 +264,8 @@ TEXTS: Final[dict[str, tuple[str, str]]] = {
         "Wait for its time, or use the card that superseded it.",
     ),
     "HOLD_MODE": (
-        "The capture has usage for a FLAT hold, or none for a priced one.",
-        "Send usage for a priced hold, and none for a flat one.",
+        "Usage or destination does not fit the hold, or an EXTEND names a hold with a destination.",
+        "Send usage for a priced hold only. Name a destination as the hold does; do not extend it.",
     ),
     "PRICE_NOT_AGREED": (
         "The hold does not permit this tier or region, or the mandate does not permit this card.",

@@ -14,6 +14,7 @@ from tallystick_ledger.codes import Code
 from tallystick_ledger.errors import FieldError, MalformedError
 from tallystick_ledger.layout import BytesLike
 from tallystick_ledger.records.base import (
+    CONT_HASH_RANGE,
     Record,
     check_kind_and_flags,
     check_zero,
@@ -74,7 +75,8 @@ def join(record: Record, content: bytes, nonces: bytes) -> bytes:
         return record.head(nonces)
     conts = encode(content, nonces[limits.NONCE_BYTES :])
     count = len(conts) // limits.RECORD_BYTES
-    return record.head(nonces[: limits.NONCE_BYTES], count, cont_hash(conts)) + conts
+    head, (start, end) = record.head(nonces[: limits.NONCE_BYTES], count), CONT_HASH_RANGE
+    return head[:start] + cont_hash(conts) + head[end:] + conts
 
 
 def content(conts: BytesLike) -> bytes:

@@ -20,7 +20,7 @@ RELEASED: Final = 2
 NEWEST: Final = 3
 # Goes up with each change of the draft, once that was published: no node continues a ledger that
 # followed another draft.
-DRAFT: Final = 2
+DRAFT: Final = 3
 
 
 def draft_of(version: int) -> int:
@@ -55,6 +55,7 @@ class Rules:
         references_change: Operators can change for how long references are remembered.
         nodes_change: Operators can change nodes, their own quorum, and TLS authorities.
         mandates_hold: A payee can put money on hold under a mandate.
+        holds_cross: A hold can name an account on another ledger, and a RELEASE a reason.
     """
 
     version: int
@@ -78,9 +79,10 @@ class Rules:
     references_change: bool
     nodes_change: bool
     mandates_hold: bool
+    holds_cross: bool
 
     @classmethod
     def of(cls, version: int) -> Self:
         """Returns a version from FIRST to NEWEST."""
         second, third = version >= 2, version >= 3
-        return cls(version, *(second,) * 9, *(third,) * 11)
+        return cls(version, *(second,) * 9, *(third,) * 12)

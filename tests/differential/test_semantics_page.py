@@ -492,6 +492,7 @@ WITHOUT_CASE: Final = {
     *(("EXTEND", code) for code in Code if "MANDATE" in code.name),
     ("EXTEND", Code.NOT_PAYEE),
     ("CAPTURE", Code.INSUFFICIENT_FUNDS),
+    ("EXTEND", Code.HOLD_MODE),  # test_destinations.py
     ("TOP_UP", Code.KEY_STATE),
     ("PAY_CLAIM WAIVE", Code.ZONE_HORIZON),
     ("PAY_CLAIM WAIVE", Code.LIMIT_EXCEEDED),

@@ -36,6 +36,7 @@ from tallystick_ledger.ids import (
 from tallystick_ledger.pricing import Window
 from tallystick_ledger.records import (
     CorrectionReason,
+    Destination,
     Flags,
     Group,
     LimitTarget,
@@ -258,6 +259,7 @@ NODE: Final = state_rows.NodeRow(
     next_keys=NodeKeys(b"u" * 32, KEY, KEY),
     addresses="[::1]:7001 a:1 b:1",
 )
+DESTINATION: Final = Destination(b"nrth", AccountId(b"a" * 16), 2**96 - 1)
 ROWS: Final[list[tuple[Row, int, list[int]]]] = [
     (state_rows.LedgerRow(SequenceNumber(5), TimestampNs(6)), 16, []),
     (state_rows.PrincipalRow(P, PrincipalType.NODE, SequenceNumber(5)), 32, [18, 23]),
@@ -326,6 +328,7 @@ ROWS: Final[list[tuple[Row, int, list[int]]]] = [
     (DISPUTE, 128, []),
     (MANDATE, 136, []),
     (state_rows.MandatedHoldRow(HoldId(b"h" * 16), MANDATE.mandate), 32, []),
+    (state_rows.DestinationRow(HoldId(b"h" * 16), DESTINATION, 2**64 - 1), 56, []),
     (GRANT, 200, []),
     (SHARES, 232, [34, 39, 88, 231]),
     (LIST, 72, [34, 39]),

@@ -43,7 +43,7 @@ NOBODY: Final = bytes(16)
 STRANGER: Final = b"a stranger.....!"
 VECTORS: Final = Path(__file__).parents[1] / "vectors" / "execution.json"
 # Blocks of the vectors behind which, taken together, each of these tables has rows.
-MOMENTS: Final = (105, 164, 199, 254, 268)
+MOMENTS: Final = (105, 164, 199, 254, 268, 333)
 
 
 class Sees(Enum):
@@ -102,6 +102,7 @@ SEES: Final[dict[Table, tuple[Sees, Sees, Sees]]] = {
     Table.NODE: NOT_READ,
     Table.QUORUM: NOT_READ,
     Table.AUTHORITY: NOT_READ,
+    Table.DESTINATION: OF_ACCOUNTS,
 }
 """By table: for OWNER, SPEND, METER and READ keys; for other scopes; for AUDIT keys, of all."""
 

@@ -6,6 +6,7 @@ even after an error, or if the customer hung up and the framework cancelled the 
 and prices them as the ledger will.
 
 While the block is open, its hold is extended, however long the answer takes (upkeep.py).
+A hold with a destination is its payee's to end: no block extends, charges or releases it.
 """
 
 import asyncio
@@ -29,6 +30,7 @@ from tallystick.errors import (
 from tallystick.explanations import in_unit
 from tallystick.holding.finishing import Finisher, report
 from tallystick.holding.sizing import Sizing, WorstCase
+from tallystick.holding.tariff import Tariff
 from tallystick.holding.upkeep import Upkeep
 from tallystick.keys.keyfile import Signer
 from tallystick.prices.lines import STANDARD
@@ -36,42 +38,12 @@ from tallystick.prices.usage import Usage, parse_usage
 from tallystick.reading.catalogue import Catalogue
 from tallystick.results import Receipt
 from tallystick_ledger.codes import Code
-from tallystick_ledger.ids import NO_ID, CardId, HoldId, NameId, TimestampNs
-from tallystick_ledger.records import CaptureSource, Overrun, Reserve, ServedUsage, SignedQuote
+from tallystick_ledger.ids import HoldId, TimestampNs
+from tallystick_ledger.records import CaptureSource, Overrun, Reserve, ServedUsage
 
 # Asks the payer to extend a hold; the payer may refuse, or add less.
 AskPayer: TypeAlias = Callable[[HoldId, int], Awaitable[None]]
 _NS_PER_S: Final = 1_000_000_000
-
-
-@dataclass(frozen=True, slots=True)
-class Tariff:
-    """The price terms of a hold.
-
-    Attributes:
-        card: The id of the card or quote; zero for a quote that this process does not have.
-        model: The model's NAME.
-        overrun: What happens to a charge above the maximum.
-        debt_limit: With DEBT: how much above the maximum it can be.
-        since_ns: When the hold was made, which selects the lines for that time.
-        tiers: Those that may serve; none: only prices for any tier apply.
-        regions: Likewise.
-        quote: The quote that prices it, if one does.
-    """
-
-    card: CardId
-    model: NameId
-    overrun: Overrun
-    debt_limit: int
-    since_ns: TimestampNs
-    tiers: tuple[NameId, ...] = ()
-    regions: tuple[NameId, ...] = ()
-    quote: SignedQuote | None = None
-
-    def permits(self, served: ServedUsage) -> bool:
-        """Whether the payer agreed to this tier and region."""
-        none = (NameId(NO_ID),)
-        return served.tier in (self.tiers or none) and served.region in (self.regions or none)
 
 
 @dataclass(frozen=True, slots=True)
@@ -249,6 +221,11 @@ class Hold:
             HoldExpired: It has expired; nothing can be charged any more.
             HoldRefused: It cannot be extended any longer, or has ended.
         """
+        if self._record.destination is not None:
+            raise InvalidArgument(
+                "This hold has a destination, so it is not billed by what is observed.",
+                advice="Its payee calls client.holds.capture(..., destination=, delivered=).",
+            )
         if self._tariff is not None:
             raise InvalidArgument(
                 "A rate card prices this hold, so it is billed by usage.",
@@ -377,7 +354,7 @@ class Hold:
 
     def keep_open(self) -> None:
         """Keeps extending the hold until its block ends, if this process has the payer's key."""
-        if self._ask_payer is None:
+        if self._ask_payer is None and self._record.destination is None:
             self._connection.finisher.owes(self)
             self._upkeep.keep()
 
@@ -496,7 +473,7 @@ class Hold:
             self._sizing = WorstCase()  # which learns nothing, should this be called again
         self._upkeep.stop()
         async with self._turn:
-            if not self._is_open or self._payee is None:
+            if not self._is_open or self._payee is None or self._record.destination is not None:
                 self._connection.finisher.charged(self)
                 return self._capture_receipt
             try:

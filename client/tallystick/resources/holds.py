@@ -24,7 +24,7 @@ releases them.
 
 from collections.abc import Callable, Sequence
 from contextlib import aclosing
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
 from typing import Final
 
@@ -34,8 +34,9 @@ from tallystick.connection import Connection
 from tallystick.draft import Draft, build, require_amount
 from tallystick.errors import InsufficientFunds, InvalidArgument
 from tallystick.holding.blocking_hold import BlockingHold, opens
-from tallystick.holding.reservation import AskPayer, Hold, Reservation, Tariff
+from tallystick.holding.reservation import AskPayer, Hold, Reservation
 from tallystick.holding.sizing import Sizing, WorstCase
+from tallystick.holding.tariff import Priced, mandated, tariff_of
 from tallystick.keys.keyfile import Signer
 from tallystick.keys.quotes import Quote
 from tallystick.prices.lines import STANDARD
@@ -61,6 +62,7 @@ from tallystick_ledger.records import (
     Capture,
     CaptureSource,
     CardTerms,
+    Destination,
     Extend,
     Overrun,
     Release,
@@ -75,19 +77,6 @@ DEFAULT_HOLD_S: Final = 60.0
 _UNKNOWN_TIME = TimestampNs(0)
 _SAME_EXPIRY = TimestampNs(0)
 _NO_MANDATE = MandateId(NO_ID)
-
-
-@dataclass(frozen=True, slots=True)
-class Priced:
-    """A capture whose amount the client computed.
-
-    Attributes:
-        amount: What all usage so far costs, in the unit's smallest step.
-        receipt: The receipt of the capture.
-    """
-
-    amount: int
-    receipt: Receipt
 
 
 # By how much this process's clock may be ahead of log time when it says how old a hold can be.
@@ -117,6 +106,7 @@ class Holds(Resource):
         terms: CardTerms | None = None,
         quote: Quote | None = None,
         mandate: MandateId | str = _NO_MANDATE,
+        destination: Destination | None = None,
         note_id: Callable[[HoldId], None] | None = None,
         signer: Signer | None = None,
         valid_for_s: float | None = None,
@@ -146,6 +136,8 @@ class Holds(Resource):
                 first time.
             mandate: Allows the payee to sign, who then needs no key of the payer. It takes `terms`
                 and rules version 3. A hold expires within an hour, and no later than its mandate.
+            destination: Whom the payee is to pay on another ledger. It takes a flat hold without
+                `sizing`, and rules version 3. Nobody can extend it, and no block ends it.
             note_id: Receives the hold's id before anything is sent, so that a journal has it
                 whatever happens then. If it is called again, the hold before was not made. It must
                 return quickly, and not use the client; if it raises an error, nothing is sent.
@@ -172,8 +164,10 @@ class Holds(Resource):
         """
         mandate = self._ids.plain(MandateId, mandate)
         if mandate != NO_ID:
-            terms = _mandated(terms, mandate)
+            terms = mandated(terms, mandate)
             payee = payee or signer or self._connection.signers.default
+        if destination is not None and sizing is not None:
+            raise InvalidArgument("A hold with a destination cannot grow, so it takes no sizing.")
         payer_account = self._ids.account(payer_account)
         payee_account = self._ids.account(payee_account)
         life_s = expires_in_s if expires_at_ns is None else None
@@ -188,6 +182,7 @@ class Holds(Resource):
             unique,
             terms,
             None if quote is None else quote.signed,
+            destination,
         )
         chosen = sizing or WorstCase()
         opened = partial(self._reserve, record, pin, chosen, payee, signer, valid_for_s, deadline_s)
@@ -216,7 +211,7 @@ class Holds(Resource):
                 if not size or time.is_over:
                     raise
                 continue
-            tariff = None if worst.terms is None else _tariff(worst.terms, receipt.timestamp_ns)
+            tariff = None if worst.terms is None else tariff_of(worst.terms, receipt.timestamp_ns)
             if tariff is not None and worst.quote is not None:
                 tariff = replace(tariff, card=CardId(worst.quote.quote_id), quote=worst.quote)
             hold = Hold(self, *made, receipt, payer=signer, payee=payee, tariff=tariff)
@@ -287,7 +282,7 @@ class Holds(Resource):
         record = build(
             Reserve, row.payer_account, row.payee_account, row.maximum, row.expires_at_ns
         )
-        tariff = None if terms is None else _tariff(terms, row.created_at_ns)
+        tariff = None if terms is None else tariff_of(terms, row.created_at_ns)
         if tariff is not None and row.mode is not ReserveMode.CARD:  # the row names the quote
             tariff = replace(tariff, card=CardId(NO_ID))
         made = Hold(
@@ -347,6 +342,8 @@ class Holds(Resource):
         source: CaptureSource = CaptureSource.PROVIDER_REPORTED,
         occurred_at_ns: TimestampNs = _UNKNOWN_TIME,
         usage: ServedUsage | None = None,
+        destination: Destination | None = None,
+        delivered: int = 0,
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
@@ -359,21 +356,25 @@ class Holds(Resource):
             source: Who counted the usage.
             occurred_at_ns: When it was used, nanoseconds since 1970; 0 for unknown.
             usage: For a hold with `terms`: everything used so far, which must cost `amount`.
+            destination: That of the hold, if it has one. It takes `final` and `delivered`.
+            delivered: The sequence number of the transfer that paid it on the other ledger.
             signer: The payee.
             deadline_s: When to give up.
 
         Raises:
             HoldNotFound: The signer has no such hold, or it ended some time ago.
             HoldExpired: It has expired, and with a debt limit also the grace for a last capture.
-            HoldRefused: It has ended, the amount is lower than before or above the maximum, or the
-                signer is the payer.
+            HoldRefused: It has ended, the amount is lower than before or above the maximum, the
+                signer is the payer, or the destination is not the hold's.
             AccountRefused: The payee's account is frozen or closed.
             PriceRefused: The usage costs another amount, or its tier or region was not agreed.
             NotPriced: The card has no price for a meter that was used.
         """
         hold = self._ids.plain(HoldId, hold)
         billed = require_amount(amount)
-        record = build(Capture, hold, billed, source, final, occurred_at_ns, usage)
+        record = build(
+            Capture, hold, billed, source, final, occurred_at_ns, usage, destination, delivered
+        )
         work = self._connection.send(record, signer, deadline_s)
         return await self._connection.finisher.see_through(work, f"Charging the hold {hold.hex()}")
 
@@ -452,9 +453,16 @@ class Holds(Resource):
         return Priced(billed, receipt)
 
     async def release(
-        self, hold: HoldId | str, *, signer: Signer | None = None, deadline_s: float | None = None
+        self,
+        hold: HoldId | str,
+        *,
+        reason: int = 0,
+        signer: Signer | None = None,
+        deadline_s: float | None = None,
     ) -> Receipt:
         """Ends a hold and releases what was not captured. Signed by the payee.
+
+        `reason` is a `ReturnReason` or another number up to 65,535; all but 0 take rules version 3.
 
         Raises:
             HoldNotFound: The signer has no such hold, or it ended some time ago.
@@ -462,7 +470,7 @@ class Holds(Resource):
             HoldRefused: It has ended, or the signer is the payer.
         """
         hold = self._ids.plain(HoldId, hold)
-        work = self._connection.send(build(Release, hold), signer, deadline_s)
+        work = self._connection.send(build(Release, hold, reason), signer, deadline_s)
         return await self._connection.finisher.see_through(work, f"Releasing the hold {hold.hex()}")
 
     async def get(
@@ -579,21 +587,3 @@ class BlockingHolds(Blocking[Holds]):
     get = waits(Holds.get)
     list_open = waits(Holds.list_open)
     get_terms = waits(Holds.get_terms)
-
-
-def _mandated(terms: CardTerms | None, mandate: MandateId) -> CardTerms:
-    if terms is None:
-        raise InvalidArgument("A hold under a mandate needs a price.", advice="Pass terms=...")
-    return build(replace, terms, mandate=mandate)
-
-
-def _tariff(terms: CardTerms | TermsRow, since_ns: TimestampNs) -> Tariff:
-    return Tariff(
-        terms.card,
-        terms.model,
-        terms.overrun,
-        terms.debt_limit,
-        since_ns,
-        terms.tiers,
-        terms.regions,
-    )

@@ -194,6 +194,8 @@ pub mod table {
     pub const AUTHORITY: u16 = 42;
     /// Says under which mandate a payee made a hold.
     pub const MANDATED_HOLD: u16 = 43;
+    /// Says whom the payee of a hold is to pay on another ledger.
+    pub const DESTINATION: u16 = 44;
 }
 
 /// Bytes 2 to 4 of a record.

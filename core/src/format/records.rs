@@ -634,7 +634,9 @@ pub struct Capture {
     pub source: Option<CaptureSource>,
     pub hold: Id16,
     pub amount: u128,
+    pub delivered: u64,
     pub occurred_at_ns: u64,
+    pub destination: [u8; 32],
 }
 
 impl Head for Capture {
@@ -647,13 +649,15 @@ impl Head for Capture {
             source: CaptureSource::from_number(record.u16(6)),
             hold: record.id16(8),
             amount: record.u128(24),
+            delivered: record.u64(40),
             occurred_at_ns: record.u64(72),
+            destination: *record.array(80),
         }
     }
 
     #[inline]
     fn is_reserved_zero(record: RecordView<'_>) -> bool {
-        record.is_zero(40, 72) && (record.cont_count() > 0 || record.is_zero(80, 112))
+        record.is_zero(48, 72)
     }
 }
 
@@ -689,6 +693,7 @@ impl Head for Extend {
 /// Ends a hold and frees its rest.
 #[derive(Debug, Clone, Copy)]
 pub struct Release {
+    pub reason: u16,
     pub hold: Id16,
 }
 
@@ -699,15 +704,14 @@ impl Head for Release {
     #[inline]
     fn of(record: RecordView<'_>) -> Self {
         Self {
+            reason: record.u16(6),
             hold: record.id16(8),
         }
     }
 
     #[inline]
     fn is_reserved_zero(record: RecordView<'_>) -> bool {
-        record.is_zero(6, 8)
-            && record.is_zero(24, 80)
-            && (record.cont_count() > 0 || record.is_zero(80, 112))
+        record.is_zero(24, 80) && (record.cont_count() > 0 || record.is_zero(80, 112))
     }
 }
 
@@ -720,6 +724,7 @@ pub struct Reserve {
     pub maximum: u128,
     pub reference: u128,
     pub expires_at_ns: u64,
+    pub destination: [u8; 32],
 }
 
 impl Head for Reserve {
@@ -735,12 +740,13 @@ impl Head for Reserve {
             maximum: record.u128(40),
             reference: record.u128(56),
             expires_at_ns: record.u64(72),
+            destination: *record.array(80),
         }
     }
 
     #[inline]
-    fn is_reserved_zero(record: RecordView<'_>) -> bool {
-        record.cont_count() > 0 || record.is_zero(80, 112)
+    fn is_reserved_zero(_: RecordView<'_>) -> bool {
+        true
     }
 }
 

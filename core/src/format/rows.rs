@@ -6,19 +6,20 @@ use super::numbers::*;
 
 /// Bytes of a row's content, by table number; 0 where there is no such table. Of a list these are
 /// its first: the ids follow.
-pub const ROW_BYTES: [usize; 44] = [
+pub const ROW_BYTES: [usize; 45] = [
     0, 16, 32, 80, 72, 56, 136, 112, 88, 56, 160, 392, 184, 1392, 232, 80, 128, 136, 200, 232, 120,
     96, 96, 848, 40, 56, 48, 56, 80, 72, 120, 96, 72, 16, 304, 32, 48, 16, 32, 16, 512, 16, 40, 32,
+    56,
 ];
 
 /// Bytes of a row's key, with which its content begins.
-pub const KEY_BYTES: [usize; 44] = [
+pub const KEY_BYTES: [usize; 45] = [
     0, 0, 16, 32, 16, 16, 16, 16, 8, 8, 16, 16, 16, 16, 16, 8, 8, 16, 16, 16, 56, 32, 72, 16, 16,
-    48, 16, 16, 24, 56, 16, 16, 16, 0, 8, 16, 16, 16, 0, 0, 8, 0, 32, 16,
+    48, 16, 16, 24, 56, 16, 16, 16, 0, 8, 16, 16, 16, 0, 0, 8, 0, 32, 16, 16,
 ];
 
 /// Who may read the rows of a table.
-pub const READERS: [Readers; 44] = [
+pub const READERS: [Readers; 45] = [
     Readers::NONE,
     Readers::NONE,
     Readers {
@@ -173,6 +174,21 @@ pub const READERS: [Readers; 44] = [
     Readers::NONE,
     Readers::NONE,
     Readers::NONE,
+    Readers {
+        parties: &[
+            &[
+                (0, 16, table::HOLD),
+                (16, 32, table::ACCOUNT),
+                (16, 32, table::PRINCIPAL),
+            ],
+            &[
+                (0, 16, table::HOLD),
+                (32, 48, table::ACCOUNT),
+                (16, 32, table::PRINCIPAL),
+            ],
+        ],
+        ..Readers::NONE
+    },
 ];
 
 /// What the rows of a table are ordered by, as bytes that compare in the same way.
@@ -2140,6 +2156,41 @@ impl MandatedHoldRow {
         Ok(Self {
             hold: id16_at(row, 0),
             mandate: id16_at(row, 16),
+        })
+    }
+}
+
+/// Says whom the payee of a hold is to pay on another ledger.
+#[derive(Debug, Clone)]
+pub struct DestinationRow {
+    pub hold: Id16,
+    pub destination: [u8; 32],
+    pub delivered: u64,
+}
+
+impl DestinationRow {
+    /// Bytes of its content.
+    pub const BYTES: usize = 56;
+
+    /// Its content.
+    pub fn encode(&self) -> [u8; Self::BYTES] {
+        let mut row = [0; Self::BYTES];
+        row[0..16].copy_from_slice(&self.hold);
+        row[16..48].copy_from_slice(&self.destination);
+        row[48..56].copy_from_slice(&self.delivered.to_le_bytes());
+        row
+    }
+
+    /// Reads the content of a row.
+    ///
+    /// # Errors
+    /// [`RowError`] unless it is what `encode` makes of some row.
+    pub fn decode(row: &[u8]) -> Result<Self, RowError> {
+        check_row(row, Self::BYTES, &[])?;
+        Ok(Self {
+            hold: id16_at(row, 0),
+            destination: array_at(row, 16),
+            delivered: u64_at(row, 48),
         })
     }
 }

@@ -48,6 +48,8 @@ pub struct Rules {
     pub nodes_change: bool,
     /// A payee can put money on hold under a mandate.
     pub mandates_hold: bool,
+    /// A hold can name an account on another ledger, and a RELEASE a reason.
+    pub holds_cross: bool,
 }
 
 impl Rules {
@@ -78,6 +80,7 @@ impl Rules {
             references_change: false,
             nodes_change: false,
             mandates_hold: false,
+            holds_cross: false,
         },
         Self {
             version: 2,
@@ -101,6 +104,7 @@ impl Rules {
             references_change: false,
             nodes_change: false,
             mandates_hold: false,
+            holds_cross: false,
         },
         Self {
             version: 3,
@@ -124,6 +128,7 @@ impl Rules {
             references_change: true,
             nodes_change: true,
             mandates_hold: true,
+            holds_cross: true,
         },
     ];
 

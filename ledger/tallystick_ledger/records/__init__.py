@@ -15,6 +15,7 @@ from tallystick_ledger.records.channel import Channel, ChannelClose, TopUp, Vouc
 from tallystick_ledger.records.claim import PayClaim
 from tallystick_ledger.records.correction import Dispute, DisputeAnswer, Refund, Reprice
 from tallystick_ledger.records.delegation import Delegate, Kill
+from tallystick_ledger.records.destination import Destination, ReturnReason
 from tallystick_ledger.records.exchange import Exchange, SignedExchange
 from tallystick_ledger.records.kinds import (
     AccountOperation,
@@ -52,7 +53,15 @@ from tallystick_ledger.records.members import (
     Quorum,
 )
 from tallystick_ledger.records.meter import Meter
-from tallystick_ledger.records.metering import Capture, Extend, Release, Reserve, without_conts
+from tallystick_ledger.records.metering import (
+    Capture,
+    Extend,
+    Release,
+    Reserve,
+    needs_crossing,
+    refuse_crossing,
+    without_conts,
+)
 from tallystick_ledger.records.money import Burn, Issue, Transfer
 from tallystick_ledger.records.name import Name
 from tallystick_ledger.records.netting import Fail, Join, Settle, WindowClose
@@ -122,6 +131,8 @@ def decode(data: BytesLike, rules_version: int = rules.NEWEST) -> Record | Raw:
         return Raw(bytes(data))
     if flags & Flags.MANDATED and not rules.Rules.of(rules_version).mandates_hold:
         raise RecordError(Code.UNKNOWN_FLAGS, "nothing is held under a mandate yet")
+    if needs_crossing(data) and not rules.Rules.of(rules_version).holds_cross:
+        refuse_crossing(data)
     record = record_type.decode(data)
     record.check_rules(rules_version)
     return record
@@ -180,6 +191,7 @@ __all__ = [
     "CorrectionReason",
     "CreditLimit",
     "Delegate",
+    "Destination",
     "Dispute",
     "DisputeAnswer",
     "Exchange",
@@ -228,6 +240,7 @@ __all__ = [
     "Reprice",
     "Reserve",
     "ReserveMode",
+    "ReturnReason",
     "Scope",
     "ServedUsage",
     "Settle",

@@ -177,10 +177,10 @@ class Record:
             RecordError: This one does not.
         """
 
-    def head(self, nonce: bytes, cont_count: int = 0, cont_hash: bytes = b"") -> bytes:
-        """Returns the head's 128 bytes: what all kinds have, and its own fields."""
+    def head(self, nonce: bytes, cont_count: int = 0) -> bytes:
+        """Returns the head's 128 bytes, without the hash over its CONTs."""
         whole, before = self.LAYOUT.whole, (self.KIND, self.flags, cont_count, *self._values())
-        behind = (cont_hash, nonce)[len(_BEHIND) + len(before) - len(whole.fields) :]
+        behind = (b"", nonce)[len(_BEHIND) + len(before) - len(whole.fields) :]
         return whole.pack(*before, *behind)
 
     def _values(self) -> list[object]:

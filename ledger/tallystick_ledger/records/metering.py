@@ -1,24 +1,31 @@
 """Records of metering: RESERVE pins money, EXTEND adds to it, CAPTURE bills it, RELEASE frees it.
 
 A hold is FLAT, or priced by a card: its RESERVE then has `terms` in CONTs, its CAPTUREs `usage`.
+A FLAT hold can have a `destination`, which stands where the others have the hash over their CONTs.
 
 Source: docs/format.md section 6.
 """
 
 from dataclasses import dataclass
-from typing import ClassVar, Final, Self
+from enum import IntEnum
+from typing import ClassVar, Final, NoReturn, Self
 
 from tallystick_ledger import cont, limits
 from tallystick_ledger.codes import Code
+from tallystick_ledger.errors import FieldError, RecordError
 from tallystick_ledger.ids import NO_ID, AccountId, HoldId, PublicKey, TimestampNs
 from tallystick_ledger.layout import BytesLike, id_at, u16_at, u64_at, u128_at
 from tallystick_ledger.records.base import (
+    CONT_HASH_RANGE,
+    HEAD,
     Head,
     Record,
+    check_head,
     enum_field,
     require,
     require_payment,
 )
+from tallystick_ledger.records.destination import Destination, destination_at
 from tallystick_ledger.records.kinds import (
     BY_EITHER_SIDE,
     Booking,
@@ -35,6 +42,7 @@ from tallystick_ledger.records.quote import MAX_QUOTE_CONTS, SignedQuote, decode
 from tallystick_ledger.records.terms import MAX_USAGE_CONTS, TERMS_CONTS, CardTerms, ServedUsage
 
 _NO_CONT_HASH: Final = bytes(limits.HASH_BYTES)
+_CONT_HASH: Final = slice(*CONT_HASH_RANGE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,6 +60,8 @@ class Reserve(Record):
         unique: Refuse it if the reference was used within the ledger's window.
         terms: What it is priced by; None for FLAT, where the payee names amounts.
         quote: The quote that the terms name, the first time that it is redeemed.
+        destination: Of a FLAT hold: whom the payee is to pay on another ledger; zero for nobody.
+            Since version 3 of the rules. With CONTs, their hash stands here.
     """
 
     KIND = Kind.RESERVE
@@ -63,6 +73,7 @@ class Reserve(Record):
         maximum=u128_at(40),
         reference=u128_at(56),
         expires_at_ns=u64_at(72),
+        destination=destination_at(80),
     )
     BOOKED = Booking.PENDING
     SAID: ClassVar[Said] = {"": "reserved", "payee": "promised"}
@@ -78,8 +89,11 @@ class Reserve(Record):
     unique: bool = False
     terms: CardTerms | None = None
     quote: SignedQuote | None = None
+    destination: Destination | None = None
 
     def _check(self) -> None:
+        if self.destination is not None:
+            _check_destination(self.destination, is_flat=self.terms is None)
         require_payment(self.maximum, self.payer_account, self.payee_account)
 
     @property
@@ -121,12 +135,8 @@ class Reserve(Record):
     @classmethod
     def decode(cls, data: BytesLike) -> Self:
         """See `Record.decode`."""
-        mode = int.from_bytes(data[cls.LAYOUT.slice_of("mode")], "little")
-        is_quote = mode == ReserveMode.QUOTE
-        fewest = TERMS_CONTS if mode in (ReserveMode.CARD, ReserveMode.QUOTE) else 0
-        most = fewest + (MAX_QUOTE_CONTS if is_quote else 0)
-        head, flags, content = cont.read(cls, data, range(fewest, most + 1))
-        enum_field(ReserveMode, mode)
+        mode, head, flags, content = _read_reserve(data)
+        is_quote = enum_field(ReserveMode, mode) is ReserveMode.QUOTE
         is_mandated = bool(flags & Flags.MANDATED)
         require(bool(content) or not is_mandated, Code.BAD_FIELD, "a mandate is for priced holds")
         terms_end = TERMS_CONTS * limits.CONT_PAYLOAD_BYTES
@@ -136,7 +146,7 @@ class Reserve(Record):
                 content[:terms_end], is_quote=is_quote, is_mandated=is_mandated
             )
         quote = decode_named(content[terms_end:], NO_ID if terms is None else terms.quote)
-        return cls._of(head, flags, terms=terms, quote=quote)
+        return cls._of(_without_hash(head) if content else head, flags, terms=terms, quote=quote)
 
 
 @dataclass(frozen=True, slots=True)
@@ -193,6 +203,10 @@ class Capture(Record):
         final: Ends the hold and frees its rest; alone may have amount 0.
         occurred_at_ns: The time of the usage; 0 for unknown.
         usage: What the amount is for, so far in all; None for a FLAT hold.
+        destination: That of the hold; zero if it has none. It needs FINAL. Since version 3 of the
+            rules. With CONTs, their hash stands here.
+        delivered: With a destination: the sequence number of the TRANSFER that paid it on the other
+            ledger, not 0. Otherwise 0.
     """
 
     KIND = Kind.CAPTURE
@@ -201,7 +215,9 @@ class Capture(Record):
         source=u16_at(6, CaptureSource),
         hold=id_at(8),
         amount=u128_at(24),
+        delivered=u64_at(40),
         occurred_at_ns=u64_at(72),
+        destination=destination_at(80),
     )
     BOOKED = Booking.NOTHING
     SAID: ClassVar[Said] = {"": "billed"}
@@ -214,8 +230,16 @@ class Capture(Record):
     final: bool = False
     occurred_at_ns: TimestampNs = TimestampNs(0)  # noqa: RUF009 - a number
     usage: ServedUsage | None = None
+    destination: Destination | None = None
+    delivered: int = 0
 
     def _check(self) -> None:
+        if self.destination is None:
+            require(not self.delivered, Code.BAD_FIELD, "`delivered` needs a destination")
+        else:
+            _check_destination(self.destination, is_flat=self.usage is None)
+            require(self.delivered > 0, Code.BAD_FIELD, "a destination needs `delivered`")
+            require(self.final, Code.BAD_FIELD, "only a final capture names a destination")
         require(self.amount > 0 or self.final, Code.ZERO_AMOUNT, "only FINAL may capture nothing")
 
     @property
@@ -235,8 +259,9 @@ class Capture(Record):
     @classmethod
     def decode(cls, data: BytesLike) -> Self:
         """See `Record.decode`."""
-        head, flags, content = cont.read(cls, data, range(MAX_USAGE_CONTS + 1))
+        head, flags, content = _read_capture(data)
         usage = ServedUsage.decode(content) if content else None
+        head = _without_hash(head) if content else head
         return cls._of(head, flags, final=bool(flags & Flags.FINAL), usage=usage)
 
 
@@ -246,28 +271,86 @@ class Release(Record):
 
     Attributes:
         hold: The hold, by the id that its RESERVE derived.
+        reason: Any number; 0 for none. `ReturnReason` names some. Since version 3 of the rules.
     """
 
     KIND = Kind.RELEASE
-    LAYOUT = Head(hold=id_at(8))
+    LAYOUT = Head(reason=u16_at(6), hold=id_at(8))
     BOOKED = Booking.NOTHING
     SAID: ClassVar[Said] = {"": "released"}
     SIGNERS = signed_by(Scope.OWNER, Scope.METER)
     HISTORY_TAG = 8
 
     hold: HoldId
+    reason: int = 0
+
+    def __post_init__(self) -> None:
+        """Takes a `ReturnReason` as its number."""
+        if isinstance(self.reason, IntEnum):
+            object.__setattr__(self, "reason", int(self.reason))
+        Record.__post_init__(self)
+
+
+def needs_crossing(data: BytesLike) -> bool:
+    """Whether a head has a destination, `delivered` or a reason: bytes that were reserved once."""
+    kind, _, cont_count = HEAD.unpack_from(data)
+    if kind == Kind.RELEASE:
+        return any(data[Release.LAYOUT.slice_of("reason")])
+    if kind == Kind.CAPTURE and any(data[Capture.LAYOUT.slice_of("delivered")]):
+        return True
+    return kind in {Kind.RESERVE, Kind.CAPTURE} and not cont_count and any(data[_CONT_HASH])
+
+
+def refuse_crossing(data: BytesLike) -> NoReturn:
+    """Refuses a record that `needs_crossing`, as rules do for which those bytes are reserved.
+
+    Raises:
+        RecordError: UNKNOWN_FLAGS, CONT_NOT_ALLOWED, or else RESERVED_NONZERO.
+    """
+    kind, _, _ = HEAD.unpack_from(data)
+    if kind == Kind.RESERVE:
+        _read_reserve(data)
+    elif kind == Kind.CAPTURE:
+        _read_capture(data)
+    else:
+        check_head(Release, data)
+    raise RecordError(Code.RESERVED_NONZERO, "destinations and reasons need rules version 3")
+
+
+def _read_reserve(data: BytesLike) -> tuple[int, BytesLike, int, bytes]:
+    """Returns the mode, which says how many CONTs may follow, and what `cont.read` returns."""
+    mode = int.from_bytes(data[Reserve.LAYOUT.slice_of("mode")], "little")
+    fewest = TERMS_CONTS if mode in (ReserveMode.CARD, ReserveMode.QUOTE) else 0
+    most = fewest + (MAX_QUOTE_CONTS if mode == ReserveMode.QUOTE else 0)
+    return mode, *cont.read(Reserve, data, range(fewest, most + 1))
+
+
+def _read_capture(data: BytesLike) -> tuple[BytesLike, int, bytes]:
+    return cont.read(Capture, data, range(MAX_USAGE_CONTS + 1))
+
+
+def _check_destination(destination: object, *, is_flat: bool) -> None:
+    if not isinstance(destination, Destination):
+        raise FieldError(f"destination must be a Destination, not {type(destination).__name__}")
+    require(is_flat, Code.BAD_FIELD, "only a flat hold has a destination")
+
+
+def _without_hash(head: BytesLike) -> bytearray:
+    """The head of a record with CONTs, whose hash is no destination."""
+    bare = bytearray(head)
+    bare[_CONT_HASH] = _NO_CONT_HASH
+    return bare
 
 
 def without_conts(head: BytesLike) -> bytes:
-    """Returns the head of a RESERVE or CAPTURE as if it were FLAT.
+    """Returns the head of a RESERVE or CAPTURE that has CONTs as if it were FLAT.
 
     Args:
         head: 128 bytes.
     """
-    flat = bytearray(head)
+    flat = _without_hash(head)
     flat[4:6] = bytes(2)
     if int.from_bytes(flat[:2], "little") == Kind.RESERVE:
         flat[2] &= ~Flags.MANDATED
         flat[6:8] = ReserveMode.FLAT.to_bytes(2, "little")
-    flat[80:112] = _NO_CONT_HASH
     return bytes(flat)

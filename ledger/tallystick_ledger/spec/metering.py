@@ -53,8 +53,9 @@ def extend(state: State, place: Place, record: Extend) -> list[Effect]:
 
     Raises:
         Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; HOLD_NOT_FOUND, NOT_PAYER, NOT_PAYEE,
-            MANDATE_NOT_FOUND; HOLD_ENDED, HOLD_EXPIRED; MANDATE_ENDED; for the payer's, then for
-            the payee's account: ACCOUNT_CLOSED, ACCOUNT_FROZEN; EXPIRY_INVALID; MANDATE_EXCEEDED;
+            MANDATE_NOT_FOUND; HOLD_MODE, it has a destination; HOLD_ENDED, HOLD_EXPIRED;
+            MANDATE_ENDED; for the payer's, then for the payee's account: ACCOUNT_CLOSED,
+            ACCOUNT_FROZEN; EXPIRY_INVALID; MANDATE_EXCEEDED;
             of a quoted hold BAD_QUOTE, QUOTE_EXPIRED, QUOTE_EXCEEDED;
             ZONE_HORIZON, LIMIT_EXCEEDED, CAP_EXCEEDED;
             INSUFFICIENT_FUNDS or FUNDS_HELD; AMOUNT_OVERFLOW, of the maximum or of the payee's
@@ -63,6 +64,7 @@ def extend(state: State, place: Place, record: Extend) -> list[Effect]:
     additional = Amount(record.additional)
     check_key_and_scope(state, place, record)
     hold, mandate = _hold_to_extend(state, place, record)
+    require(hold.hold not in state.destinations, Code.HOLD_MODE)
     _check_open_and_not_due(hold, place.timestamp_ns)
     if mandate is not None:
         require(not mandate.is_over(place.timestamp_ns), Code.MANDATE_ENDED)
@@ -118,10 +120,13 @@ def capture(state: State, place: Place, record: Capture) -> list[Effect]:
     hold = _hold_of_payee(state, place, record.hold)
     terms = state.terms.get(hold.hold)
     require((terms is None) == (record.usage is None), Code.HOLD_MODE)
+    crossing = state.destinations.get(hold.hold)
+    require(record.destination == (crossing and crossing.destination), Code.HOLD_MODE)
     amount = Amount(record.amount) if terms is None else priced.billed(hold, terms, record.amount)
     charged = debts.charged(hold, terms)
     is_late = debts.may_come_late(state, hold, terms, final=record.final)
-    if amount == charged and (is_late or hold.status is HoldStatus.CAPTURED):
+    is_same = amount == charged and (crossing is None or crossing.delivered == record.delivered)
+    if is_same and (is_late or hold.status is HoldStatus.CAPTURED):
         return []
     if is_late:
         debts.check_grace(state, hold, place.timestamp_ns)
@@ -152,6 +157,8 @@ def capture(state: State, place: Place, record: Capture) -> list[Effect]:
         effects = shares.paying_beyond(place.index, hold, effects, parts.available)
     effects = [replace(effect, card=priced.card_of(terms)) for effect in effects]
     effects += debts.add_claim(state, place, hold, parts.claimed)
+    if crossing is not None:
+        state.destinations.put(hold.hold, replace(crossing, delivered=record.delivered))
     if record.final and not is_late:
         effects += _end_by_payee(state, place, hold.hold, HoldStatus.CAPTURED)
     return effects

@@ -69,6 +69,8 @@ def _prune_holds(state: State, now_ns: TimestampNs) -> None:
         state.holds.remove(hold.hold)
         if hold.hold in state.mandated_holds:
             state.mandated_holds.remove(hold.hold)
+        if hold.hold in state.destinations:
+            state.destinations.remove(hold.hold)
         if hold.hold in state.terms:
             state.terms.remove(hold.hold)
         if hold.hold in state.shares:

@@ -45,6 +45,7 @@ from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import (
     AccountRow,
     CardRow,
+    DestinationRow,
     HoldRow,
     HoldStatus,
     LimitRow,
@@ -203,8 +204,10 @@ def find_money(state: State, place: Place, record: Reserve, deal: Deal) -> Money
     limits = check_limits(
         state, place, payer, maximum, debt=deal.debt, pin=deal.hold, payee=payee.account
     )
-    agreed = shares.Agreed.by_terms(record.terms)
-    parts = shares.choose(state, payer.owner, (payer, payee), agreed, maximum, place.timestamp_ns)
+    parts: tuple[Share, ...] = ()
+    if record.destination is None:  # a sponsor's money stays on its ledger
+        agreed, now_ns = shares.Agreed.by_terms(record.terms), place.timestamp_ns
+        parts = shares.choose(state, payer.owner, (payer, payee), agreed, maximum, now_ns)
     own = amounts.subtract(maximum, Amount(sum(share.maximum for share in parts)))
     check_can_pin(payer, payee, own, maximum)
     return Money(own, parts, limits)
@@ -239,6 +242,8 @@ def open_hold(
         quotes.redeem(state, deal.prices, maximum + deal.debt, record.quote)
     if record.terms is not None:
         state.terms.put(deal.hold, _terms_row(deal.hold, record.terms))
+    if record.destination is not None:
+        state.destinations.put(deal.hold, DestinationRow(deal.hold, record.destination))
     if deal.mandate is not None:
         mandates.use(state, deal.mandate, maximum)
         mandates.remember(state, deal.hold, deal.mandate)

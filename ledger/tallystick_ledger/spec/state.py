@@ -47,6 +47,7 @@ What is looked up otherwise than by key follows from the rows and is kept by the
 | quorum | | |
 | authorities | | |
 | mandated_holds | | |
+| destinations | | |
 
 Holds are also taken in the order in which they expire, and in which they ended, and those with
 marks after their end in that of their expiry; channels in the
@@ -97,6 +98,7 @@ from tallystick_ledger.state_rows import (
     ClaimRow,
     CorrectionRow,
     DeferredUnitRow,
+    DestinationRow,
     DisputeRow,
     ExchangeRow,
     ForgottenKeyRow,
@@ -275,6 +277,7 @@ class State:
         self.quorum: Table[None, QuorumRow] = Table(self.journal)
         self.authorities: Table[bytes, AuthorityRow] = Table(self.journal)
         self.mandated_holds: Table[HoldId, MandatedHoldRow] = Table(self.journal)
+        self.destinations: Table[HoldId, DestinationRow] = Table(self.journal)
 
     def _make_limit_tables(self) -> None:
         self.limits: Table[LimitKey, LimitRow] = Table(self.journal, member_of=self._limited)

@@ -21,7 +21,13 @@ from tallystick_ledger.state_rows.exchange import ExchangeRow
 from tallystick_ledger.state_rows.limit import LimitKey, LimitRow, LineRow, MarkRow, ZoneRow
 from tallystick_ledger.state_rows.mandate import MandatedHoldRow, MandateRow
 from tallystick_ledger.state_rows.marks import LiveIdRow, ReferenceRow, ReferenceWindowRow
-from tallystick_ledger.state_rows.money import AccountFlags, AccountRow, HoldRow, HoldStatus
+from tallystick_ledger.state_rows.money import (
+    AccountFlags,
+    AccountRow,
+    DestinationRow,
+    HoldRow,
+    HoldStatus,
+)
 from tallystick_ledger.state_rows.netting import (
     AdmissionRow,
     DeferredUnitRow,
@@ -104,6 +110,7 @@ ROW_TYPES: Final[dict[Table, type[Row]]] = {
         QuorumRow,
         AuthorityRow,
         MandatedHoldRow,
+        DestinationRow,
     )
 }
 
@@ -167,6 +174,7 @@ __all__ = [
     "ClaimStatus",
     "CorrectionRow",
     "DeferredUnitRow",
+    "DestinationRow",
     "DisputeRow",
     "DisputeStatus",
     "ExchangeRow",

@@ -58,6 +58,7 @@ class Table(IntEnum):
     QUORUM = 41
     AUTHORITY = 42
     MANDATED_HOLD = 43
+    DESTINATION = 44
 
 
 class Row(Packed):

@@ -5,6 +5,7 @@ from enum import IntEnum, IntFlag
 
 from tallystick_ledger.ids import AccountId, Amount, HoldId, PrincipalId, TimestampNs, UnitId
 from tallystick_ledger.layout import Layout, id_at, u16_at, u64_at, u128_at
+from tallystick_ledger.records.destination import Destination, destination_at
 from tallystick_ledger.records.kinds import ReserveMode
 from tallystick_ledger.state_rows.base import Row, Table
 
@@ -138,3 +139,23 @@ class HoldRow(Row):
     def rest(self) -> int:
         """What it can still pay while it is open; what it freed when it ended."""
         return self.maximum - self.captured
+
+
+@dataclass(frozen=True, slots=True)
+class DestinationRow(Row):
+    """Says whom the payee of a hold is to pay on another ledger. It is forgotten with the hold.
+
+    Attributes:
+        hold: The hold.
+        destination: As in its RESERVE.
+        delivered: As in its CAPTURE; 0 without one.
+    """
+
+    TABLE = Table.DESTINATION
+    LAYOUT = Layout(
+        56, hold=id_at(0), destination=destination_at(16, is_optional=False), delivered=u64_at(48)
+    )
+
+    hold: HoldId
+    destination: Destination
+    delivered: int = 0

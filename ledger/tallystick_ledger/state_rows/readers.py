@@ -38,6 +38,7 @@ class Readers:
 
 
 _BOTH_SIDES: Final = ("payer_account.owner", "payee_account.owner")
+_SIDES_OF_HOLD: Final = tuple(f"hold.{side}" for side in _BOTH_SIDES)
 
 READERS: Final[dict[Table, Readers]] = {
     Table.PRINCIPAL: Readers(("principal",)),
@@ -54,7 +55,7 @@ READERS: Final[dict[Table, Readers]] = {
     Table.CARD: Readers(("owner",), everybody="published_at_ns", by_any_key=True),
     Table.PRICE_LINE: Readers(("card.owner",), everybody="card.published_at_ns", by_any_key=True),
     Table.QUOTE: Readers(("provider", "beneficiary")),
-    Table.TERMS: Readers(tuple(f"hold.{side}" for side in _BOTH_SIDES)),
+    Table.TERMS: Readers(_SIDES_OF_HOLD),
     Table.CORRECTION: Readers(_BOTH_SIDES),
     Table.DISPUTE: Readers(_BOTH_SIDES),
     Table.MANDATE: Readers(("payer_account.owner", "payee")),
@@ -67,4 +68,5 @@ READERS: Final[dict[Table, Readers]] = {
     Table.RECOVERY: Readers(("principal",)),
     Table.EXCHANGE: Readers(("maker",)),
     Table.ADMISSION: Readers(("account.owner", "account.unit.issuer")),
+    Table.DESTINATION: Readers(_SIDES_OF_HOLD),
 }

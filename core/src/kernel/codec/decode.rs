@@ -9,16 +9,16 @@ use std::collections::BTreeSet;
 use super::grant::is_list_length;
 use super::row::{require, Decoded, ROW_PREFIX_BYTES};
 use crate::format::rows::{
-    key_of, AccountRow, ChannelRow, CorrectionRow, DisputeRow, HoldRow, KeyRow, LedgerRow,
-    LiveIdRow, MandateRow, NameRow, PrincipalRow, ReferenceRow, UnitRow, ROW_BYTES,
+    key_of, AccountRow, ChannelRow, CorrectionRow, DestinationRow, DisputeRow, HoldRow, KeyRow,
+    LedgerRow, LiveIdRow, MandateRow, NameRow, PrincipalRow, ReferenceRow, UnitRow, ROW_BYTES,
 };
 use crate::format::{
     account_flag, table, u16_at, u32_at, Genesis, HoldStatus, Id16, KeyStatus, ReserveMode,
     RowError, Rules, Scope, ZERO_ID,
 };
 use crate::kernel::rows::{
-    Account, CardMemory, Channel, Citation, Correction, Dispute, Hold, Key, LiveId, Mandate, Name,
-    PriceLine, Reference, Slot, Unit,
+    is_destination, Account, CardMemory, Channel, Citation, Correction, Dispute, Hold, Key, LiveId,
+    Mandate, Name, PriceLine, Reference, Slot, Unit,
 };
 use crate::kernel::state::State;
 
@@ -134,6 +134,7 @@ impl State {
             table::QUORUM => self.decode_quorum(row),
             table::AUTHORITY => self.decode_authority(row),
             table::MANDATED_HOLD => self.decode_mandated_hold(row),
+            table::DESTINATION => self.decode_destination(row),
             _ => Err(RowError("no such table".to_owned())),
         }
     }
@@ -258,6 +259,7 @@ impl State {
             ended_at_ns: row.ended_at_ns,
             created_at_ns: row.created_at_ns,
             terms: Slot::MAX,
+            destination: Slot::MAX,
             shares: Slot::MAX,
         };
         self.require_pinnable(hold.payer, hold.payee)?;
@@ -315,6 +317,25 @@ impl State {
         )?;
         // Whether status and times fit is asked of all rows in the end.
         self.insert_channel(channel);
+        Ok(())
+    }
+
+    fn decode_destination(&mut self, row: &[u8]) -> Decoded {
+        let row = DestinationRow::decode(row)?;
+        let missing = || RowError("a destination of no hold".to_owned());
+        let slot = self.holds.find(row.hold).ok_or_else(missing)?;
+        let hold = self.holds.get(slot);
+        let is_plain = hold.terms == Slot::MAX && hold.shares == Slot::MAX;
+        let is_captured = hold.status == HoldStatus::Captured;
+        require(
+            self.rules.holds_cross && is_plain && is_destination(&row.destination),
+            "a destination that no rule lets be",
+        )?;
+        require(
+            is_captured == (row.delivered != 0) && (is_captured || hold.captured == 0),
+            "a destination and its hold contradict each other",
+        )?;
+        self.holds.get_mut(slot).destination = self.destinations.insert(row);
         Ok(())
     }
 

@@ -268,6 +268,9 @@ impl State {
         self.write_third_version(sink);
         self.write_nodes(sink);
         self.write_mandated_holds(sink);
+        for row in self.destinations.sorted() {
+            write_row(sink, table::DESTINATION, &row.encode());
+        }
     }
 
     /// Tables 18 to 25: grants and limits.
@@ -348,7 +351,7 @@ impl State {
             .chain([usize::from(self.reference_window.is_some())])
             .chain([usize::from(self.third_version.is_some())])
             .chain(self.node_counts())
-            .chain([self.mandated_count()]);
+            .chain([self.mandated_count(), self.destinations.len()]);
         let listed: usize = self.lists.rows().map(|list| 16 * list.ids.len()).sum();
         let sizes = ROW_BYTES.iter().zip(counts);
         let heads = sizes.map(|(row, count)| (row + ROW_PREFIX_BYTES) * count);

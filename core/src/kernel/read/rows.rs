@@ -5,7 +5,7 @@
 
 use std::ops::Bound;
 
-use crate::format::rows::{AdmissionRow, KEY_BYTES, READERS, ROW_BYTES};
+use crate::format::rows::{AdmissionRow, DestinationRow, KEY_BYTES, READERS, ROW_BYTES};
 use crate::format::{
     id16_at, table, u16_at, u64_at, Id16, LimitTarget, LimitWindow, Path, ZERO_ID,
 };
@@ -79,6 +79,7 @@ impl Kernel {
             table::PRICE_LINE => found(&state.price_lines, id(), |row| state.price_line_row(row))?,
             table::QUOTE => found(&state.quotes, id(), |row| state.quote_row(row))?,
             table::TERMS => found(&state.terms, id(), |row| state.terms_row(row))?,
+            table::DESTINATION => found(&state.destinations, id(), DestinationRow::encode)?,
             table::CORRECTION => state
                 .correction_row(state.corrections.get(&number())?)
                 .into(),

@@ -3,6 +3,7 @@
 use super::card::Terms;
 use super::exact::{difference, sum};
 use super::table::{keyed, Row, Slot};
+use crate::format::rows::DestinationRow;
 use crate::format::{ChannelStatus, HoldStatus, Id16, Key32, Overrun, Rules};
 
 /// Table 7.
@@ -23,6 +24,13 @@ pub struct Hold {
     pub terms: Slot,
     /// Slot of its shares; `Slot::MAX` if no grant pays of it.
     pub shares: Slot,
+    /// Slot of its destination; `Slot::MAX` if it has none.
+    pub destination: Slot,
+}
+
+/// Whether these bytes are a destination: neither the account nor the amount is zero.
+pub fn is_destination(bytes: &[u8; 32]) -> bool {
+    bytes[..16] != [0; 16] && bytes[16..28] != [0; 12]
 }
 
 /// Table 10.
@@ -56,6 +64,7 @@ pub struct Pin {
 
 keyed!(Hold, id: Id16);
 keyed!(Channel, id: Id16);
+keyed!(DestinationRow, hold: Id16);
 
 impl From<&Hold> for Pin {
     fn from(hold: &Hold) -> Self {

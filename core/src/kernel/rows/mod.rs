@@ -36,7 +36,7 @@ pub use claim::Claim;
 pub use correction::{Citation, Correction, Dispute};
 pub use exact::{broken, difference, product, sum};
 pub use grant::{Earmarks, Grant, GrantLife, List, RelationKey, Share, Shares};
-pub use hold::{Channel, Hold, Pin};
+pub use hold::{is_destination, Channel, Hold, Pin};
 pub use limit::{Limit, LimitKey, Mark, Zone, OFFSET_BIAS_S};
 pub use mandate::Mandate;
 pub use netting::{ClosedWindow, Member, Netting, OpenWindow, Pair, Position, SettledWindow, Side};

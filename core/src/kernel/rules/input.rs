@@ -13,7 +13,7 @@ use crate::format::{
     account_flag, flag, object_id, Code, Genesis, Group, Head, Id16, Key32, RecordView, Scope,
     Scopes, ZERO_ID,
 };
-use crate::kernel::rows::{sum, Account, Reference, Slot};
+use crate::kernel::rows::{is_destination, sum, Account, Reference, Slot};
 use crate::kernel::state::State;
 
 /// What a rule answers: done, or the code of the check that failed.
@@ -95,6 +95,23 @@ impl Input<'_> {
             Code::UnknownFlags,
         )?;
         Ok(is_mandated)
+    }
+
+    /// Stage shape: bytes for a destination, `delivered` or a reason are reserved before version 3.
+    #[inline]
+    pub fn check_crossing(state: &State, is_used: bool) -> Outcome {
+        require(!is_used || state.rules.holds_cross, Code::ReservedNonzero)
+    }
+
+    /// Stage shape: the destination in a head, if any. With CONTs, their hash has its place.
+    #[inline]
+    pub fn destination(&self, state: &State, bytes: [u8; 32]) -> Result<Option<[u8; 32]>, Code> {
+        if self.record.cont_count() > 0 || bytes == [0; 32] {
+            return Ok(None);
+        }
+        Self::check_crossing(state, true)?;
+        require(is_destination(&bytes), Code::BadField)?;
+        Ok(Some(bytes))
     }
 
     #[inline]

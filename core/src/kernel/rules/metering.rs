@@ -85,6 +85,7 @@ pub fn extend(state: &mut State, input: &Input<'_>) -> Outcome {
     input.check_signer(state, signers)?;
     let (slot, mandate) = hold_to_extend(state, input, id, is_mandated)?;
     let hold = *state.holds.get(slot);
+    require(hold.destination == Slot::MAX, Code::HoldMode)?;
     check_open(&hold, input.t)?;
     let given = mandate.map(|slot| state.mandates.get(slot));
     require(
@@ -146,7 +147,11 @@ pub fn capture(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> O
     let asked = Capture::of(input.record);
     let (hold_id, cumulative) = (asked.hold, asked.amount);
     let is_final = input.record.flags() & flag::FINAL != 0;
-    let usage = parse_capture_conts(input)?;
+    let usage = parse_capture_conts(state, input, &asked)?;
+    let destination = input.destination(state, asked.destination)?;
+    let is_delivered = asked.delivered != 0;
+    let is_whole = destination.is_some() == is_delivered && (is_final || !is_delivered);
+    require(is_whole, Code::BadField)?;
     require(asked.source.is_some(), Code::BadField)?;
     require(cumulative != 0 || is_final, Code::ZeroAmount)?;
     input.check_signer(state, &signed_by::CAPTURE)?;
@@ -154,12 +159,19 @@ pub fn capture(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> O
     let hold = *state.holds.get(slot);
     let terms = (hold.terms != Slot::MAX).then(|| state.terms.get(hold.terms));
     require(terms.is_some() == usage.is_some(), Code::HoldMode)?;
+    let crossing = state.destination_of(&hold);
+    require(
+        crossing.map(|row| row.destination) == destination,
+        Code::HoldMode,
+    )?;
     let expected = cumulative;
     let cumulative = terms.map_or(expected, |terms| terms.billed(hold.maximum, expected));
     let charged = hold.charged(terms);
     let rules = state.rules_at(hold.expires_at_ns);
     let is_late = is_final && hold.may_come_late(terms, &rules);
-    if cumulative == charged && (is_late || hold.status == HoldStatus::Captured) {
+    let is_same =
+        cumulative == charged && crossing.is_none_or(|row| row.delivered == asked.delivered);
+    if is_same && (is_late || hold.status == HoldStatus::Captured) {
         return Ok(());
     }
     if is_late {
@@ -192,6 +204,9 @@ pub fn capture(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> O
 
     let card = terms.map(|terms| terms.card);
     pay(state, effects, input, slot, parts, card);
+    if is_delivered {
+        state.set_delivered(hold.destination, asked.delivered);
+    }
     if is_final && !is_late {
         end(state, effects, input, slot, HoldStatus::Captured);
     }
@@ -236,12 +251,17 @@ fn pay(
 
 /// Stage shape of CAPTURE up to its source, and the usage of a priced one.
 #[inline]
-fn parse_capture_conts(input: &Input<'_>) -> Result<Option<priced::Usage>, Code> {
+fn parse_capture_conts(
+    state: &State,
+    input: &Input<'_>,
+    asked: &Capture,
+) -> Result<Option<priced::Usage>, Code> {
     let record = input.record;
     input.check_flags::<Capture>()?;
     let conts = record.cont_count();
     require(conts <= priced::MAX_USAGE_CONTS, Code::ContNotAllowed)?;
     input.check_reserved::<Capture>()?;
+    Input::check_crossing(state, asked.delivered != 0)?;
     if conts > 0 {
         return priced::parse_usage(&input.cont_content(), 0).map(Some);
     }
@@ -250,7 +270,8 @@ fn parse_capture_conts(input: &Input<'_>) -> Result<Option<priced::Usage>, Code>
 
 /// Gives the whole rest back to the payer.
 pub fn release(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> Outcome {
-    let Release { hold } = input.read()?;
+    let Release { hold, reason } = input.read()?;
+    Input::check_crossing(state, reason != 0)?;
     input.check_signer(state, &signed_by::RELEASE)?;
     let slot = payees_hold(state, input, hold)?;
     check_open(state.holds.get(slot), input.t)?;

@@ -13,6 +13,7 @@ use super::spending::{check_limits, Counting, Pinning};
 use super::{priced, share};
 use crate::format::limits::{CONT_PAYLOAD_BYTES, MIN_HOLD_NS};
 use crate::format::records::Reserve;
+use crate::format::rows::DestinationRow;
 use crate::format::{signed_by, Code, Group, Head, HoldStatus, Id16, ReserveMode, Scopes, ZERO_ID};
 use crate::kernel::rows::{difference, sum, Hold, Quote, Shares, Slot, Terms};
 use crate::kernel::state::State;
@@ -29,6 +30,8 @@ struct Asked {
     terms: Option<Terms>,
     /// The quote that comes along.
     offer: Option<Box<Offer>>,
+    /// Whom the payee is to pay on another ledger.
+    destination: Option<[u8; 32]>,
 }
 
 impl Asked {
@@ -74,7 +77,7 @@ struct Money {
 
 /// Pins an amount of the payer for the payee until it expires.
 pub fn reserve(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> Outcome {
-    let asked = read_shape(input, input.is_mandated(state)?)?;
+    let asked = read_shape(state, input)?;
     input.check_signer(state, asked.signers())?;
     input.check_reference(state, GROUP)?;
     let deal = find_deal(state, input, &asked)?;
@@ -89,9 +92,17 @@ pub fn reserve(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> O
 
 /// Stage shape.
 #[inline]
-fn read_shape(input: &Input<'_>, is_mandated: bool) -> Result<Asked, Code> {
+fn read_shape(state: &State, input: &Input<'_>) -> Result<Asked, Code> {
+    let is_mandated = input.is_mandated(state)?;
     let head = Reserve::of(input.record);
     let (terms, offer) = read_mode(input, head.mode, is_mandated)?;
+    let destination = input.destination(state, head.destination)?;
+    // A mandate is for what has a price.
+    let is_priced = terms.is_some();
+    require(
+        head.mode.is_some() && (is_priced || !is_mandated),
+        Code::BadField,
+    )?;
     input.check_reference_shape()?;
     require(head.maximum != 0, Code::ZeroAmount)?;
     require(head.payer_account != head.payee_account, Code::SelfTransfer)?;
@@ -102,6 +113,7 @@ fn read_shape(input: &Input<'_>, is_mandated: bool) -> Result<Asked, Code> {
         expires_at_ns: head.expires_at_ns,
         terms,
         offer,
+        destination,
     })
 }
 
@@ -192,7 +204,10 @@ fn find_money(state: &State, input: &Input<'_>, asked: &Asked, deal: &Deal) -> R
     };
     let limits = check_limits(state, input, payer, asked.maximum, Some(pin))?;
     let agreed = asked.terms.as_ref().map(Terms::agreed);
-    let shares = share::of_grants(state, input.t, [payer, payee], agreed, asked.maximum);
+    let shares = match asked.destination {
+        None => share::of_grants(state, input.t, [payer, payee], agreed, asked.maximum),
+        Some(_) => None, // a sponsor's money stays on its ledger
+    };
     let granted = shares.map_or(0, |shares| shares.totals().0);
     let own = difference(asked.maximum, granted, "grants pay more than a hold");
     check_funds(payer, own)?;
@@ -221,6 +236,13 @@ fn open_hold(
             ..terms
         })
     });
+    let destination = asked.destination.map(|destination| {
+        state.destinations.insert(DestinationRow {
+            hold: deal.hold,
+            destination,
+            delivered: 0,
+        })
+    });
     let mut hold = Hold {
         id: deal.hold,
         payer: deal.payer,
@@ -233,6 +255,7 @@ fn open_hold(
         created_at_ns: input.t,
         terms: terms.unwrap_or(Slot::MAX),
         shares: Slot::MAX,
+        destination: destination.unwrap_or(Slot::MAX),
     };
     state.add_pending((&hold).into(), money.own);
     if let Some(shares) = money.shares {
@@ -265,8 +288,6 @@ fn read_mode(
         Some(ReserveMode::Quote) => read_quote_mode(input, is_mandated),
         _ => {
             input.read::<Reserve>()?;
-            // A mandate is for what has a price.
-            require(mode.is_some() && !is_mandated, Code::BadField)?;
             Ok((None, None))
         }
     }

@@ -14,17 +14,31 @@ impl State {
         self.journal.note(|| Undo::HoldInserted(slot));
     }
 
-    /// Takes a hold out of its table, and its terms and shares out of theirs; the orders are the
-    /// caller's.
+    /// Takes a hold out of its table, and its terms, shares and destination out of theirs; the
+    /// orders are the caller's.
     pub fn remove_hold(&mut self, slot: Slot) {
-        let Hold { terms, shares, .. } = *self.holds.get(slot);
+        let Hold {
+            terms,
+            shares,
+            destination,
+            ..
+        } = *self.holds.get(slot);
         if terms != Slot::MAX {
             self.terms.remove(terms);
         }
         if shares != Slot::MAX {
             self.shares.remove(shares);
         }
+        if destination != Slot::MAX {
+            self.destinations.remove(destination);
+        }
         self.holds.remove(slot);
+    }
+
+    /// Notes which record of the other ledger has paid a destination; that happens once.
+    pub fn set_delivered(&mut self, destination: Slot, delivered: u64) {
+        self.destinations.get_mut(destination).delivered = delivered;
+        self.journal.note(|| Undo::Delivered(destination));
     }
 
     /// Raises the maximum of an open hold and sets when it expires; the columns are the caller's.

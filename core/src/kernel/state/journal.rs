@@ -24,6 +24,7 @@ pub enum Undo {
     AccountChanged(Slot, Account),
     HoldInserted(Slot),
     HoldChanged(Slot, Hold),
+    Delivered(Slot),
     ChannelInserted(Slot),
     ChannelChanged(Slot, Channel),
     CardInserted(Slot),

@@ -40,6 +40,7 @@ impl State {
                 self.remove_hold(slot);
             }
             Undo::HoldChanged(slot, old) => self.take_back_hold(slot, old),
+            Undo::Delivered(slot) => self.destinations.get_mut(slot).delivered = 0,
             Undo::ChannelInserted(slot) => {
                 self.leave_channel(slot);
                 self.channels.remove(slot);

@@ -23,6 +23,7 @@ impl State {
             cards: self.cards.clone(),
             price_lines: self.price_lines.clone(),
             terms: self.terms.clone(),
+            destinations: self.destinations.clone(),
             live_ids: self.live_ids.rows_only(),
             references: self.references.rows_only(),
             reference_window: self.reference_window.clone(),

@@ -6,7 +6,7 @@ use hashbrown::{HashMap, HashSet};
 
 use super::gather::Gather;
 use super::journal::Journal;
-use crate::format::rows::{ChangeOverRow, NodeRow, QuorumRow, ReferenceWindowRow};
+use crate::format::rows::{ChangeOverRow, DestinationRow, NodeRow, QuorumRow, ReferenceWindowRow};
 use crate::format::{Hash32, Id16, NameKind, Rules};
 use crate::kernel::rows::window::Window;
 use crate::kernel::rows::{
@@ -39,6 +39,7 @@ pub struct State {
     pub cards: Table<Card>,
     pub price_lines: Table<PriceLine>,
     pub terms: Table<Terms>,
+    pub destinations: Table<DestinationRow>,
     pub live_ids: Window<LiveId>,
     pub references: Window<Reference>,
     /// How long these are remembered, where an order has changed that.
@@ -150,6 +151,12 @@ impl State {
     /// What a priced hold was agreed on.
     pub fn terms_of(&self, hold: &Hold) -> Option<&Terms> {
         (hold.terms != Slot::MAX).then(|| self.terms.get(hold.terms))
+    }
+
+    /// Whom the payee of a hold is to pay on another ledger.
+    #[inline]
+    pub fn destination_of(&self, hold: &Hold) -> Option<&DestinationRow> {
+        (hold.destination != Slot::MAX).then(|| self.destinations.get(hold.destination))
     }
 
     /// The principal of a payer's account.
