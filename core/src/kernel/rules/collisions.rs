@@ -183,6 +183,7 @@ fn hold() {
             created_at_ns: 5,
             terms: Slot::MAX,
             shares: Slot::MAX,
+            destination: Slot::MAX,
         });
     };
     assert_eq!(
