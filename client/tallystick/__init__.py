@@ -80,6 +80,7 @@ _NAMES: Final = {
     "tallystick.transport.stream": "MessageOutcome SubmitStream",
     "tallystick.keys.vouchers": "Voucher",
     "tallystick.x402": "X402Offer X402Payment X402Scheme",
+    "tallystick_ledger.crossings": "Crossing verify_crossing",
     "tallystick_ledger.genesis": "Genesis",
     "tallystick_ledger.ids": """
         AccountId CardId ChannelId ClaimId EnvelopeId GrantId HoldId LedgerId ListId MandateId

@@ -153,6 +153,8 @@ from tallystick.transport.stream import SubmitStream as SubmitStream
 from tallystick.x402 import X402Offer as X402Offer
 from tallystick.x402 import X402Payment as X402Payment
 from tallystick.x402 import X402Scheme as X402Scheme
+from tallystick_ledger.crossings import Crossing as Crossing
+from tallystick_ledger.crossings import verify_crossing as verify_crossing
 from tallystick_ledger.genesis import Genesis as Genesis
 from tallystick_ledger.ids import AccountId as AccountId
 from tallystick_ledger.ids import CardId as CardId

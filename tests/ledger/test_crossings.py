@@ -1,0 +1,73 @@
+"""Two receipts are one payment only if each part fits; tests/cluster has them from real nodes."""
+
+from dataclasses import replace
+
+import pytest
+from tests.ledger.receipt_samples import GENESIS, MINE, THEIRS, receipt
+
+from tallystick_ledger.codes import Code
+from tallystick_ledger.crossings import check_crossing, reference_of, verify_crossing
+from tallystick_ledger.errors import ProofError
+from tallystick_ledger.records import Capture, CaptureSource, Destination, Release, Transfer
+from tallystick_ledger.results import Result
+
+HOLD = b"\x0d" * 16  # that of the samples' effects
+AGENT, PAYEE = b"\x01" * 16, b"\x02" * 16
+WANTED = Destination.of(GENESIS.ledger_id, PAYEE, 4)
+CAPTURE = Capture(HOLD, 5, CaptureSource.PROVIDER_REPORTED, True, destination=WANTED, delivered=4)
+TRANSFER = Transfer(AGENT, PAYEE, 4, reference_of(HOLD), unique=True)
+NONCE = b"\x0c" * 16
+REFUSED = Result(Code.REFERENCE_USED).encode()
+
+
+def capture(**changes):
+    return replace(receipt(0), record=replace(CAPTURE, **changes).encode(NONCE))
+
+
+def transfer(**changes):
+    return replace(receipt(2), record=replace(TRANSFER, **changes).encode(NONCE))
+
+
+def test_a_pair_names_both_halves():
+    found = check_crossing(capture(), transfer())
+    assert (found.hold, found.payer, found.payee) == (HOLD, MINE, PAYEE)
+    assert (found.charged.credit_account, found.delivered.debit_account) == (THEIRS, AGENT)
+    assert (found.price, found.amount) == (5, 4)
+    assert (found.charged.sequence, found.delivered.sequence) == (2, 4)
+    assert found.delivered.timestamp_ns == transfer().timestamp_ns
+
+
+@pytest.mark.parametrize(
+    ("one", "other", "said"),
+    [
+        (transfer(), transfer(), "no capture with a destination"),
+        (capture(destination=None, delivered=0), transfer(), "no capture with a destination"),
+        (replace(capture(), result=REFUSED), transfer(), "the capture was refused"),
+        (replace(capture(), effects=()), transfer(), "shows no charge"),
+        (capture(hold=b"\x0e" * 16), transfer(), "shows no charge"),
+        (
+            capture(destination=replace(WANTED, ledger=b"else")),
+            transfer(),
+            "is for ledger 656c7365",
+        ),
+        (capture(delivered=3), transfer(), "cites record 3 of the other ledger, not record 4"),
+        (capture(), replace(transfer(), record=Release(HOLD).encode(NONCE)), "is no transfer"),
+        (capture(), replace(transfer(), record=b"\x01" * 5), "cannot be read"),
+        (capture(), replace(transfer(), result=REFUSED), "transfer was refused: REFERENCE_USED"),
+        (capture(), transfer(reference=7), "reference is not the id of hold 0d0d"),
+        (capture(), transfer(credit_account=MINE), "pays account 0a0a"),
+        (capture(), transfer(amount=3), "pays 3 steps, not 4"),
+        (capture(), transfer(amount=5), "pays 5 steps, not 4"),
+        (capture(), transfer(unique=False), "not UNIQUE"),
+    ],
+)
+def test_what_differs_is_named(one, other, said):
+    with pytest.raises(ProofError, match=said):
+        check_crossing(one, other)
+
+
+def test_a_pair_that_fits_but_was_not_signed_proves_nothing():
+    with pytest.raises(ProofError, match="unknown ledger"):
+        verify_crossing(capture(), transfer(), [])
+    with pytest.raises(ProofError, match="root"):
+        verify_crossing(capture(), transfer(), [GENESIS])
