@@ -3,10 +3,15 @@
 import asyncio
 import os
 import sys
+import threading
+import time
 from collections.abc import AsyncIterator
 
+import pytest
 import pytest_asyncio
 from tests.client.fake_node import FakeCluster
+
+from tallystick.transport import forks
 
 FORKING = """
 import asyncio, os, sys, threading
@@ -124,6 +129,28 @@ async def test_streams_open_in_later_loops_and_processes(cluster: FakeCluster) -
     process = await run(cluster, FORKING + STREAMS)
     said, _ = await process.communicate()
     assert said.decode().split() == ["1"] * 6
+
+
+async def test_a_fork_waits_once_for_a_loop_that_is_blocked(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    class Pool:
+        loop = asyncio.get_running_loop()
+        has_let_go = False
+
+        def let_go(self) -> None:
+            self.has_let_go = True
+
+    pools, process = [Pool(), Pool()], forks._Process()
+    monkeypatch.setattr(forks, "_ALL", pools)
+    monkeypatch.setattr(forks, "_TURN_TIMEOUT_S", 0.5)
+    monkeypatch.setattr(forks, "_outlives", lambda _: True)
+    forking, started_s = threading.Thread(target=process.before), time.monotonic()
+    forking.start()
+    forking.join()  # blocks the loop
+    assert 0.5 <= time.monotonic() - started_s < 2  # each turn of each pool would make 5.5 s
+    await asyncio.sleep(0)
+    assert all(pool.has_let_go for pool in pools)
 
 
 async def test_a_fork_during_a_call_is_told_to_the_child(cluster: FakeCluster) -> None:

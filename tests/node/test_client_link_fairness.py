@@ -100,7 +100,7 @@ async def test_a_busy_link_ends_with_its_age(
         link = await connect(node, layout)
 
         async def keep_busy() -> None:
-            while link.is_open:
+            while not link.ended.is_set():
                 await link.ask(message, 10)
 
         busy = [asyncio.create_task(keep_busy()) for _ in range(STREAM_WINDOW)]

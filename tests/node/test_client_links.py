@@ -57,8 +57,7 @@ async def connect(node: Node, layout: ClusterLayout) -> Link:
 
 async def until_ended(link: Link) -> None:
     async with asyncio.timeout(10):
-        while link.is_open:  # noqa: ASYNC110 - nothing tells the SDK but the next payment
-            await asyncio.sleep(0.01)
+        await link.ended.wait()
 
 
 async def test_records_that_follow_one_another_go_over_a_link(tmp_path: Path) -> None:
@@ -68,7 +67,7 @@ async def test_records_that_follow_one_another_go_over_a_link(tmp_path: Path) ->
         made = [await make_principals(client, count) for count in (1, 1, 100, 1)]
         assert len(set().union(*made)) == 103
         assert client._connection.pool.target._link is link
-        assert link.is_open
+        assert not link.ended.is_set()
         assert node.connections.open_calls <= calls
 
 
@@ -81,9 +80,9 @@ async def test_a_link_that_breaks_loses_nothing_and_doubles_nothing(
         before = node.reads.next_sequence
         await make_principals(client)  # sent again over gRPC, and answered with its first outcome
         monkeypatch.undo()
-        assert not link.is_open
+        assert link.ended.is_set()
         assert node.reads.next_sequence <= before + 2  # the node's own ticks count, too
-        assert await until_linked(client) is not link or not link.is_open
+        assert await until_linked(client) is not link or link.ended.is_set()
         await make_principals(client, 3)
 
 
@@ -97,7 +96,7 @@ async def test_an_answer_that_is_late_keeps_no_other_from_coming() -> None:
     link.data_received(answer[:1])
     with pytest.raises(grpc.aio.AioRpcError, match="no answer in time"):
         await late
-    assert link.is_open
+    assert not link.ended.is_set()
     link.data_received(answer[1:] + answer)
     assert (await other).outcomes == bytes(32)
 
@@ -158,7 +157,7 @@ async def test_a_link_ends_that_sends_no_whole_message(
     async with ledger(tmp_path) as (node, layout, client):
         link = await connect(node, layout)
         await asyncio.sleep(0.3)
-        assert link.is_open, "silence is all right for a while"
+        assert not link.ended.is_set(), "silence is all right for a while"
         for part in say():
             link._transport.write(part)
         await until_ended(link)

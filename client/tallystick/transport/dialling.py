@@ -55,15 +55,16 @@ _LOOPBACK_NAMES: Final = frozenset(
 _SCHEME: Final = re.compile(r"(?:dns|ipv4|ipv6):/*")
 _LOOPBACK_V4: Final = re.compile(r"127(?:\.[0-9]+){1,3}")  # also 127.1, as the resolver reads it
 
+Trust = bytes | grpc.ChannelCredentials | None
+"""PEM certificates of the authorities to trust, or gRPC's own credentials; None for no TLS."""
 
-def dial(
-    address: str, credentials: grpc.ChannelCredentials | None, name: str = ""
-) -> grpc.aio.Channel:
+
+def dial(address: str, tls: Trust, name: str = "") -> grpc.aio.Channel:
     """Returns a channel to the node at `address`; it connects on first use.
 
     Args:
         address: `host:port`.
-        credentials: None for a connection without TLS.
+        tls: Whom to trust.
         name: What the node's certificate has to name; empty for the host.
     """
     options: tuple[tuple[str, int | str], ...]
@@ -71,8 +72,9 @@ def dial(
     if name:
         options = (*options, ("grpc.ssl_target_name_override", name))
     with forks.may_open():
-        if credentials is None:
+        if tls is None:
             return grpc.aio.insecure_channel(address, options=options)
+        credentials = grpc.ssl_channel_credentials(tls) if isinstance(tls, bytes) else tls
         return grpc.aio.secure_channel(address, credentials, options=options)
 
 

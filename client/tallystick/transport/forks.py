@@ -63,14 +63,18 @@ class _Process:
     def before(self) -> None:
         """Lets go of all connections."""
         connected = [(each, each.loop) for each in list(_ALL)]
+        blocked = set[asyncio.AbstractEventLoop | None]()
         for each, loop in connected:
-            _in_loop(loop, each.let_go)
-            for _ in range(_TURNS_TO_CANCEL):
-                _in_loop(loop, _do_nothing)
+            turns = (each.let_go, *[_do_nothing] * _TURNS_TO_CANCEL)
+            if loop in blocked:
+                _in_loop(loop, each.let_go, 0.0)
+            elif not all(_in_loop(loop, work, _TURN_TIMEOUT_S) for work in turns):
+                blocked.add(loop)
         self.may_open.acquire()
         self._grpc_runs = _outlives(_END_TIMEOUT_S if connected else 0.0)
-        for loop in {loop for _, loop in connected}:
-            _in_loop(loop, _do_nothing)  # one that just ends a channel would leave a lock behind
+        for loop in {loop for _, loop in connected} - (blocked if self._grpc_runs else set()):
+            # One that just ends a channel would leave a lock behind.
+            _in_loop(loop, _do_nothing, _TURN_TIMEOUT_S)
 
     def after_in_parent(self) -> None:
         """Lets channels be opened again."""
@@ -119,11 +123,17 @@ def running_loop() -> asyncio.AbstractEventLoop | None:
         return None
 
 
-def _in_loop(loop: asyncio.AbstractEventLoop | None, work: Callable[[], None]) -> None:
-    """Does something in a loop's thread, and waits for it; here, where no other thread runs it."""
+def _in_loop(
+    loop: asyncio.AbstractEventLoop | None, work: Callable[[], None], patience_s: float
+) -> bool:
+    """Does something in a loop's thread; here, where no other thread runs it.
+
+    Returns:
+        False if the loop is blocked: it has not come to the work within `patience_s`.
+    """
     if loop is None or not loop.is_running() or loop is running_loop():
         work()
-        return
+        return True
     done = threading.Event()
 
     def do() -> None:
@@ -132,7 +142,8 @@ def _in_loop(loop: asyncio.AbstractEventLoop | None, work: Callable[[], None]) -
 
     with suppress(RuntimeError):  # the loop has just been closed
         loop.call_soon_threadsafe(do)
-        done.wait(_TURN_TIMEOUT_S)
+        return done.wait(patience_s)
+    return True
 
 
 def _do_nothing() -> None:

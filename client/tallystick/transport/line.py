@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 # With it a node says when to come back with a call that it has not read.
 _PUSHBACK_KEY: Final = "grpc-retry-pushback-ms"
 _MAX_PORT: Final = 65_535
-_PORT_DIGITS: Final = 6  # with as many it is none
+_PORT_DIGITS: Final = 5
 _ENDED: Final = "the node ended the call"
 
 
@@ -143,8 +143,8 @@ class Line:
         if self._is_new:
             self._is_new = False
             port = str(dict(await call.initial_metadata() or ()).get(wire.LINKS_KEY, ""))
-            if port.isdecimal() and int(port[:_PORT_DIGITS]) <= _MAX_PORT:
-                self._found_links(int(port[:_PORT_DIGITS]))
+            if port.isdecimal() and len(port) <= _PORT_DIGITS and int(port) <= _MAX_PORT:
+                self._found_links(int(port))
 
     def _watch(self, wait_s: float) -> None:
         self._timer = asyncio.get_running_loop().call_later(wait_s, self._end_if_idle)

@@ -17,15 +17,14 @@ import asyncio
 import ssl
 from collections import deque
 from functools import lru_cache
-from typing import Final, NoReturn, cast
+from typing import NoReturn, cast
 
 import grpc
 import grpc.aio
 
 from tallystick import limits
 from tallystick_proto import wire
-
-_LENGTH_BYTES: Final = 4
+from tallystick_proto.framing import LENGTH_BYTES, Cutter
 
 
 class Link(asyncio.Protocol):
@@ -43,14 +42,9 @@ class Link(asyncio.Protocol):
         self._has_answered = False
         self._transport: asyncio.Transport | None = None
         self._unanswered: deque[asyncio.Future[wire.SubmitResponse]] = deque()
-        self._received = b""
+        self._cutter = Cutter(limits.MAX_GRPC_MESSAGE_BYTES)
         self._loop = asyncio.get_running_loop()
         self._asked_s = self._heard_s = self._loop.time()
-
-    @property
-    def is_open(self) -> bool:
-        """Whether it can be used."""
-        return self._transport is not None
 
     def takes(self, message: bytes) -> bool:
         """Whether a message can go this way."""
@@ -68,7 +62,7 @@ class Link(asyncio.Protocol):
         self._unanswered.append(answer)
         self.is_mute = not self._has_answered
         self._asked_s = self._loop.time()
-        self._transport.write(len(message).to_bytes(_LENGTH_BYTES, "little") + message)
+        self._transport.write(len(message).to_bytes(LENGTH_BYTES, "little") + message)
         late = self._loop.call_later(timeout_s, self._late, answer, self._asked_s)
         try:
             return await answer
@@ -106,15 +100,9 @@ class Link(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         """Hands out the answers that are whole."""
         self._heard_s = self._loop.time()
-        received = self._received + data if self._received else data
-        while len(received) >= _LENGTH_BYTES:
-            end = _LENGTH_BYTES + int.from_bytes(received[:_LENGTH_BYTES], "little")
-            if len(received) < end:
-                break
-            self._answered(received[_LENGTH_BYTES:end])
-            received = received[end:]
-        self._received = received
-        if len(received) > limits.MAX_GRPC_MESSAGE_BYTES:
+        for message in self._cutter.cut(data):
+            self._answered(message)
+        if self._cutter.is_broken:
             self.end()
 
     def connection_lost(self, _: Exception | None) -> None:

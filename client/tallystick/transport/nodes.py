@@ -36,7 +36,7 @@ from google.protobuf.message import Message
 from tallystick import limits
 from tallystick.errors import ConfigurationError
 from tallystick.transport import forks
-from tallystick.transport.dialling import dial, proxy_advice, proxy_variable
+from tallystick.transport.dialling import Trust, dial, proxy_advice, proxy_variable
 from tallystick.transport.line import Line, LineUnavailable
 from tallystick.transport.link import Link, open_link
 from tallystick_ledger.read_token import METADATA_KEY
@@ -122,26 +122,23 @@ class Node:
     def __init__(
         self,
         address: str,
-        credentials: grpc.ChannelCredentials | None,
+        credentials: Trust,
         lost: Callable[["Node"], None] = lambda _: None,
         name: str = "",
-        tls: bytes | None = None,
     ) -> None:
         """Opens a channel.
 
         Args:
             address: `host:port`.
-            credentials: None for a connection without TLS.
+            credentials: Whom to trust. Links need the certificates themselves.
             lost: Called when a connection is found dead.
             name: See `dial`.
-            tls: The authorities behind the credentials, for links; None for no links.
         """
         self.address = address
-        self._tls = tls
+        self._tls = credentials
         self._name = name
         self._lost = lost
         self._channel = dial(address, credentials, name)
-        self._credentials = credentials
         self._line = Line(self.submit_stream, self._found_links)
         self._link: Link | None = None
         self._linking: asyncio.Task[None] | None = None
@@ -184,7 +181,7 @@ class Node:
             return
         if asyncio.get_running_loop().time() < self._no_links_until_s:
             return
-        if self._tls is not None and not proxy_variable(self.address):
+        if isinstance(self._tls, bytes) and not proxy_variable(self.address):
             link = self._keep_link(port, self._tls)
             self._linking = asyncio.get_running_loop().create_task(link)
 
@@ -200,18 +197,14 @@ class Node:
                     now_s = asyncio.get_running_loop().time()
                     self._no_links_until_s = now_s + limits.LINK_IDLE_S
 
-    def end_link(self) -> None:
-        """Ends the link, if there is one; messages under way fail."""
+    def let_go(self) -> None:
+        """Ends what would stay open without the channel; messages on the link fail."""
+        self._line.end()
         if self._linking is not None:
             self._linking.cancel()
         if self._link is not None:
             self._link.end()
         self._linking = self._link = None
-
-    def let_go(self) -> None:
-        """Ends what would stay open without the channel."""
-        self._line.end()
-        self.end_link()
 
     def submit_stream(self) -> "grpc.aio.StreamStreamCall[bytes, wire.SubmitResponse]":
         """Opens a stream of messages and their answers."""
@@ -277,17 +270,16 @@ class Node:
 
     def replace(self) -> None:
         """Makes the next call use a new connection, because nothing arrives on this one."""
-        self.open(self._credentials, self._tls)
+        self.open(self._tls)
         self._patience_s = min(2 * self._patience_s, limits.MAX_SILENCE_S)
         self._lost(self)
 
-    def open(self, credentials: grpc.ChannelCredentials | None, tls: bytes | None) -> None:
-        """Makes the next call use a new connection; the arguments are those of the constructor."""
+    def open(self, tls: Trust) -> None:
+        """Makes the next call use a new connection, which trusts these authorities."""
         self._tls = tls
         self.let_go()
         self._line = Line(self.submit_stream, self._found_links)
-        self._credentials = credentials
-        self._channel = dial(self.address, credentials, self._name)
+        self._channel = dial(self.address, tls, self._name)
         self._silent_since_s = math.inf
 
     async def connect(self, timeout_s: float, *, patient: bool = False) -> None:
@@ -361,7 +353,6 @@ class NodePool:
         for address in self._addresses:
             require_address(address)
         self._tls = tls
-        self._credentials = None if tls is None else grpc.ssl_channel_credentials(tls)
         self._nodes: dict[str, Node] = {}
         self._names: dict[str, str] = {}  # that nodes at learned addresses have to show
         self._former: frozenset[str] = frozenset()  # endpoints that are a last resort
@@ -388,7 +379,7 @@ class NodePool:
             self.loop = asyncio.get_running_loop()
             forks.watch(self)
             name = self._names.get(address, "")
-            node = Node(address, self._credentials, self._connection_lost, name, self._tls)
+            node = Node(address, self._tls, self._connection_lost, name)
             self._nodes[address] = node
         return node
 
@@ -400,7 +391,7 @@ class NodePool:
         """
         require_address(address)
         forks.watch(self)
-        return Node(address, self._credentials, name=name, tls=self._tls)
+        return Node(address, self._tls, name=name)
 
     def learn(self, places: Mapping[str, str]) -> None:
         """Prefers nodes that have joined since the endpoints were configured.
@@ -424,9 +415,9 @@ class NodePool:
         found = None if self._tls is None else tls(self._tls)
         if found == self._tls:
             return
-        self._tls, self._credentials = found, grpc.ssl_channel_credentials(found)
+        self._tls = found
         for node in self._nodes.values():
-            node.open(self._credentials, found)
+            node.open(found)
 
     def let_go(self) -> None:
         """Forgets all channels; the next calls open new ones, even in another event loop."""

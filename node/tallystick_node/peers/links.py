@@ -31,11 +31,10 @@ from tallystick_node.peers.wire import (
     Hello,
     PeerRefusalError,
 )
+from tallystick_proto.framing import LENGTH_BYTES, Cutter
 
-_LENGTH_BYTES: Final = 4
 _MS: Final = 1000
 _SENT_AT_ONCE: Final = 64 * 1024  # copying more costs more than another write
-_MANY_PARTS: Final = 1024  # a byte that comes alone takes 300 until it is joined with others
 _HUNG_UP: Final = "the peer hung up"
 _MAX_PORT: Final = 65_535
 
@@ -62,10 +61,7 @@ class Link(asyncio.Protocol):
         """
         self.ended: asyncio.Future[Exception | None] = asyncio.get_running_loop().create_future()
         self._on_message = on_message
-        self._most_bytes = most_bytes
-        self._length = b""  # of the message that arrives, as far as it has come
-        self._missing = 0  # of its bytes
-        self._parts: list[memoryview] = []
+        self._cutter = Cutter(most_bytes)
         self._transport: SecureTransport | None = None
 
     @property
@@ -81,12 +77,12 @@ class Link(asyncio.Protocol):
     @property
     def is_receiving(self) -> bool:
         """Whether part of a message has come."""
-        return bool(self._length)
+        return self._cutter.is_receiving
 
     def send(self, message: bytes) -> None:
         """Send a message; nothing if the link has ended."""
         if self._transport is not None and not self.ended.done():
-            size = len(message).to_bytes(_LENGTH_BYTES, "little")
+            size = len(message).to_bytes(LENGTH_BYTES, "little")
             if len(message) < _SENT_AT_ONCE:
                 self._transport.write(size + message)
             else:
@@ -115,33 +111,13 @@ class Link(asyncio.Protocol):
         self._transport = cast("SecureTransport", transport)
 
     def data_received(self, data: bytes) -> None:
-        """Hands out the messages that are whole. Copies each byte once: there may be megabytes."""
-        rest = memoryview(data)
-        while rest and not self._is_closing():
-            if len(self._length) < _LENGTH_BYTES:
-                missing = _LENGTH_BYTES - len(self._length)
-                self._length += rest[:missing]
-                rest = rest[missing:]
-                if len(self._length) < _LENGTH_BYTES:
-                    return
-                self._missing = int.from_bytes(self._length, "little")
-                if self._missing > self._most_bytes:
-                    self.close()
-                    return
-            part = rest[: self._missing]
-            rest = rest[len(part) :]
-            self._parts.append(part)
-            if len(self._parts) == _MANY_PARTS:
-                self._parts = [memoryview(b"".join(self._parts))]
-            self._missing -= len(part)
-            if not self._missing:
-                message = b"".join(self._parts)
-                self._parts.clear()
-                self._length = b""
-                self._on_message(message)
-
-    def _is_closing(self) -> bool:
-        return self._transport is not None and self._transport.is_closing()
+        """Hands out the messages that are whole."""
+        for message in self._cutter.cut(data):
+            if self._transport is not None and self._transport.is_closing():
+                return
+            self._on_message(message)
+        if self._cutter.is_broken:
+            self.close()
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Says that it is over."""
