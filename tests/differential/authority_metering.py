@@ -3,6 +3,7 @@
 from tests.differential import raw
 from tests.differential.authority_world import World
 from tests.differential.book import SECOND_NS
+from tests.differential.raw_crossing import bound, delivered
 from tests.differential.raw_mandated import mandated
 
 
@@ -29,6 +30,15 @@ def reserve_mandated(w: World) -> bytes:
     until_ns = w.book.now_ns + 60 * SECOND_NS
     flat = raw.reserve(w.payer.account, w.payee.account, 1, until_ns)
     return mandated(raw.priced(flat, terms), w.mandate())
+
+
+def reserve_crossing(w: World) -> bytes:
+    until_ns = w.book.now_ns + 60 * SECOND_NS
+    return bound(raw.reserve(w.payer.account, w.payee.account, 1, until_ns))
+
+
+def capture_crossing(w: World) -> bytes:
+    return delivered(w.book.ok(w.payer.key, reserve_crossing(w)).ids[0], 1)
 
 
 def extend_mandated(w: World) -> bytes:

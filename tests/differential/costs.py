@@ -11,13 +11,13 @@ Each kind runs on a small ledger, and some also against the crowds of `crowds.py
 """
 
 from collections.abc import Callable, Collection, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cache
 from itertools import accumulate
 from time import process_time
 from typing import Final
 
-from tests.differential import raw
+from tests.differential import authority_metering, raw
 from tests.differential.authority_table import ROWS, Row
 from tests.differential.authority_world import SIGNERS, Signed, World
 from tests.differential.crowds import CROWDS, Meeting
@@ -66,13 +66,24 @@ class Cost:
 
 # Rules that let a kind do more than at first.
 _SINCE: Final = {"RESERVE under a mandate": 3, "EXTEND under a mandate": 3}
+# The same signers as without a destination, but another table to write.
+_CROSSING: Final = tuple(
+    replace(row, name=f"{row.name} with a destination", make=make)
+    for name, make in (
+        ("RESERVE", authority_metering.reserve_crossing),
+        ("CAPTURE", authority_metering.capture_crossing),
+    )
+    for row in ROWS
+    if row.name == name
+)
+_SINCE.update((row.name, 3) for row in _CROSSING)
 
 
 def costs(only: Collection[str] = ()) -> list[Cost]:
     """Dearest first: all kinds, or those with these names, under the first rules that have them."""
     scale = cache(Scale.of)
     found = []
-    for row in ROWS:
+    for row in (*ROWS, *_CROSSING):
         if row.kind not in (Kind.UPGRADE, Kind.MEMBERS) and (not only or row.name in only):
             since = max(RELEASED, RECORD_TYPES[row.kind].SINCE, _SINCE.get(row.name, 0))
             found.append(scale(since).of_row(row))

@@ -37,6 +37,7 @@ class Invariants:
         self._check_channels(state)
         self._check_corrections(state)
         self._check_mandates(state)
+        self._check_destinations(state)
         self._check_claims(state)
         self._check_recoveries(state)
         self._check_pending(state)
@@ -101,6 +102,14 @@ class Invariants:
             good = key.scope is Scope.RECOVERY and key.status is KeyStatus.ACTIVE
             _require(good and key.principal == row.principal, f"{row.key.hex()} is announced")
             _require(row.key not in state.keys, f"{row.key.hex()} is announced and registered")
+
+    def _check_destinations(self, state: State) -> None:
+        for row in state.destinations:
+            hold, name = state.holds[row.hold], row.hold.hex()
+            is_captured = hold.status is HoldStatus.CAPTURED
+            _require(is_captured == bool(row.delivered), f"{name} and its delivery differ")
+            _require(is_captured or not hold.captured, f"{name} has paid a part")
+            _require(row.hold not in state.shares, f"a grant pays of {name}")
 
     def _check_mandates(self, state: State) -> None:
         held: Counter[MandateId] = Counter()

@@ -38,6 +38,7 @@ from tests.differential.records_corrections import (
     refund,
     reprice,
 )
+from tests.differential.records_crossing import crossing, deliver, has_destination
 from tests.differential.records_debts import has_claim, owed_by, pay_claim
 from tests.differential.records_exchange import can_exchange, exchange
 from tests.differential.records_grants import (
@@ -450,6 +451,8 @@ def random_record(draft: Draft) -> bytes:
         return key(draft)
     if may_hold(draft) and world.chance(0.2):
         return hold_mandated(draft)
+    if has_destination(draft) and world.chance(0.15):
+        return deliver(draft)
     writers = ALL_WRITERS if world.odd(0.08) else WRITERS[draft.signer.scope]
     if draft.signer.scope is Scope.OWNER and draft.signer.principal in world.busy:
         writers = ABOUT_DEBTS if world.chance(0.4) else writers
@@ -459,6 +462,8 @@ def random_record(draft: Draft) -> bytes:
             break
         writer = world.pick(writers)
     record = writer(draft)
+    if world.state.rules.holds_cross and writer in (reserve, capture, release):
+        record = crossing(draft, record)
     return spoiled(draft, record) if world.odd(0.09) else record
 
 

@@ -11,6 +11,7 @@ from functools import cache
 import pytest
 from tests.differential import campaign, schedules
 from tests.differential.campaign import DisagreementError
+from tests.differential.mutants_crossing import CROSSING_MUTANTS
 from tests.differential.mutants_debts import DEBT_MUTANTS
 from tests.differential.mutants_exchange import EXCHANGE_MUTANTS
 from tests.differential.mutants_grants import GRANT_MUTANTS
@@ -500,7 +501,7 @@ def test_a_wrong_specification_is_caught(mutant: Mutant, monkeypatch: pytest.Mon
 
 @pytest.mark.parametrize(
     "mutant",
-    [*KEY_MUTANTS, *REFERENCE_MUTANTS, *NODE_MUTANTS, *MANDATED_HOLD_MUTANTS],
+    [*KEY_MUTANTS, *REFERENCE_MUTANTS, *NODE_MUTANTS, *MANDATED_HOLD_MUTANTS, *CROSSING_MUTANTS],
     ids=lambda mutant: mutant.__name__,
 )
 def test_a_wrong_change_of_the_newest_rules_is_caught(

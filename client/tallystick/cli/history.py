@@ -226,7 +226,7 @@ class RecordWriter:
             is_pinned = any(effect.cause is Cause.PIN for effect in effects)
             is_for_people = not effects or not record.ok or (is_movement and not is_pinned)
             yield _Line(_kind(record) or "", record.code.name, phrase, is_for_people)
-        why = grounds(record.record) if record.ok and record.data else ""
+        why = grounds(record.record, self.names) if record.ok and record.data else ""
         bill = ""
         if self.bills is not None and record.ok:
             bill = self.bills.describe(_readable(record), record.timestamp_ns)

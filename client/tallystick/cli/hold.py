@@ -23,6 +23,7 @@ from tallystick.cli.session import (
     UniqueOption,
     receipt_data,
 )
+from tallystick.cli.show import plain_fields
 from tallystick.cli.usage import (
     USED_OPTION,
     AnswerOption,
@@ -35,6 +36,7 @@ from tallystick.cli.usage import (
     read_served,
     read_used,
 )
+from tallystick.cli.words import Names
 from tallystick.errors import InvalidArgument
 from tallystick.holding.blocking_hold import BlockingHold
 from tallystick.keys.quotes import Quote
@@ -42,7 +44,8 @@ from tallystick.prices import STANDARD, Reading
 from tallystick.reading.market import ListedCard
 from tallystick_ledger import records
 from tallystick_ledger.ids import NO_ID, AccountId, Amount, ClaimId, HoldId, MandateId, NameId
-from tallystick_ledger.state_rows import HoldRow
+from tallystick_ledger.limits import MAX_U64
+from tallystick_ledger.state_rows import DestinationRow, HoldRow
 
 reserve_app = typer.Typer(help="Hold money for a payee.")
 extend_app = typer.Typer(help="Add money or time to a hold.")
@@ -121,6 +124,24 @@ _Regions = Annotated[
     typer.Option(help="A region that may serve it, named as --model. Repeatable."),
 ]
 _Hold = Annotated[str, typer.Argument(help="The hold's id, as `tallystick reserve` printed it.")]
+_Delivered = Annotated[
+    int,
+    typer.Option(
+        min=0,
+        max=MAX_U64,
+        help="For a hold with a destination: the sequence number of the transfer that paid it on "
+        "the other ledger. Ends the hold.",
+    ),
+]
+_Reason = Annotated[
+    int,
+    typer.Option(
+        min=0,
+        max=65_535,
+        help="Why, for the payer's history: "
+        + ", ".join(f"{each.value} {each.name}" for each in records.ReturnReason if each),
+    ),
+]
 
 
 @reserve_app.command(cls=AmountCommand)
@@ -268,6 +289,7 @@ def capture(
         str, typer.Option(help="The region that served it; with --used, its id.")
     ] = "",
     final: Annotated[bool, typer.Option("--final", help="End the hold and free the rest.")] = False,
+    delivered: _Delivered = 0,
 ) -> None:
     """Charge a hold for everything so far, earlier captures included. Signed by the payee.
 
@@ -283,9 +305,12 @@ def capture(
     notes: list[str] = []
     with options.session(sends=True, owner=_side_of(hold_id, of_payer=False)) as opened:
         row = _row(opened, hold_id)
+        to, final = _destination(opened, row, delivered), final or bool(delivered)
         if amount:
             billed = opened.amount(amount, row.payee_account).steps
-            receipt = opened.client.holds.capture(hold_id, billed, final=final, usage=served)
+            receipt = opened.client.holds.capture(
+                hold_id, billed, final=final, usage=served, destination=to, delivered=delivered
+            )
         else:
             counted, reading = read_used(usage, answer, AnswerOptions(nulls, free or ()))
             notes = _check_answer(opened, hold_id, reading)
@@ -341,11 +366,11 @@ class _Charged:
 
 
 @release_app.command()
-def release(options: Options, hold: _Hold) -> None:
+def release(options: Options, hold: _Hold, reason: _Reason = 0) -> None:
     """End a hold. What was captured stays; the rest goes back. Signed by the payee."""
     hold_id = _hold_id(hold)
     with options.session(sends=True, owner=_side_of(hold_id, of_payer=False)) as opened:
-        receipt = opened.client.holds.release(hold_id)
+        receipt = opened.client.holds.release(hold_id, reason=reason)
         row = _row_after(opened, hold_id)
         back = "" if row is None else opened.written_for(row.rest, row.payee_account)
     options.signed(
@@ -384,6 +409,16 @@ def list_holds(
             )
             for row in rows
         ]
+        columns = ("hold", "payer", "payee", "rest>", "captured>", "age>", "expires in>")
+        listed = Table(columns, table)
+        abroad = _destinations(opened, rows)
+        if abroad:
+            names = Names.of(opened)
+            said = [
+                names.destination(abroad[row.hold]) if row.hold in abroad else "" for row in rows
+            ]
+            table_rows = [(*cells, text) for cells, text in zip(table, said, strict=True)]
+            listed = Table((*columns, "to pay"), table_rows)
         rest = opened.written_for(sum(row.rest for row in rows), account_id)
     data = [
         {
@@ -392,14 +427,35 @@ def list_holds(
             **fields_of(row, "created_at_ns expires_at_ns"),
             "age_s": (now_ns - row.created_at_ns) // _NS_PER_S,
             "expires_in_s": (row.expires_at_ns - now_ns) // _NS_PER_S,
+            "destination": plain_fields(abroad.get(row.hold)) or None,
         }
         for row in rows
     ]
     options.report(
         {"holds": data},
         f"{counted(len(rows), 'open hold')} on {account}: {rest}.",
-        table=Table(("hold", "payer", "payee", "rest>", "captured>", "age>", "expires in>"), table),
+        table=listed,
     )
+
+
+def _destinations(opened: Session, rows: list[HoldRow]) -> dict[HoldId, records.Destination]:
+    """Those of the holds that have one; nodes of earlier releases know none."""
+    flat = [row.hold for row in rows if row.mode is records.ReserveMode.FLAT]
+    found = afterwards(lambda: opened.client.rows.get(DestinationRow, flat), ())
+    return {row.hold: row.destination for row in found if row is not None}
+
+
+def _destination(opened: Session, row: HoldRow, delivered: int) -> records.Destination | None:
+    """What a capture has to name; raises InvalidArgument unless `--delivered` fits the hold."""
+    destination = _destinations(opened, [row]).get(row.hold)
+    if destination is None and delivered:
+        raise InvalidArgument("This hold has no destination.", advice="Leave --delivered out.")
+    if destination is not None and not delivered:
+        raise InvalidArgument(
+            f"This hold is for paying {Names.of(opened).destination(destination)}.",
+            advice="Pay that first, and give the transfer's sequence number with --delivered.",
+        )
+    return destination
 
 
 def _claimed(opened: Session, row: HoldRow) -> int:

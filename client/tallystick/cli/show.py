@@ -52,7 +52,7 @@ _ABSENT: Final = {
 _WIDE: Final = frozenset(
     {
         *("amount", "maximum", "additional", "cumulative", "deposit", "limit", "price", "above"),
-        *("cap", "cap_each", "debt_limit", "maximum_debit", "beyond", "reference"),
+        *("cap", "cap_each", "debt_limit", "maximum_debit", "beyond", "reference", "delivered"),
     }
 )
 # Rows of a bulk envelope that people are shown; `--json` has all.

@@ -21,7 +21,20 @@ from tallystick.cli.opened import Session
 from tallystick.statements.posting import OF_EFFECTS, OF_RECORDS
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import AccountId, PrincipalId, UnitId, issuance_account
-from tallystick_ledger.records import RECORD_TYPES, Burn, CorrectionReason, Issue, Kind, Raw, Record
+from tallystick_ledger.records import (
+    RECORD_TYPES,
+    Burn,
+    Capture,
+    CorrectionReason,
+    Destination,
+    Issue,
+    Kind,
+    Raw,
+    Record,
+    Release,
+    Reserve,
+    ReturnReason,
+)
 from tallystick_ledger.results import Cause, Effect
 
 # From the side of the debit, and from that of the credit.
@@ -163,6 +176,11 @@ class Names:
                 return self._units[account]
         return None
 
+    def destination(self, destination: Destination) -> str:
+        """Returns what an account on another ledger is to get; this ledger knows no unit of it."""
+        account, ledger = self.account(destination.account), destination.ledger.hex()
+        return f"{destination.amount} steps to {account} on ledger {ledger}"
+
     def id(self, value: bytes) -> str:
         """Returns an id, short where there is no room for it."""
         text = value.hex()
@@ -253,9 +271,9 @@ def effect_phrase_to(account: AccountId, effect: Effect, names: Names) -> Phrase
     return Phrase(EFFECTS[effect.cause][is_payee], amount, names.account(other))
 
 
-def grounds(record: Record | Raw | None) -> str:
-    """Returns what a record refers to: the record that it corrects, a reason, a reference."""
-    return ", ".join(_plain(record, _GROUNDS))
+def grounds(record: Record | Raw | None, names: Names) -> str:
+    """Returns what a record refers to: a record, a reason, a reference, a destination."""
+    return ", ".join((*_plain(record, _GROUNDS), *_abroad(record, names)))
 
 
 def refused(phrase: Phrase, code: Code) -> Phrase:
@@ -317,6 +335,16 @@ def _more(record: Record, names: Names) -> Iterator[str]:
         if value and any(value):
             yield f"{word} {names.id(value)}"
     yield from _plain(record, _PLAIN)
+    yield from _abroad(record, names)
+
+
+def _abroad(record: Record | Raw | None, names: Names) -> Iterator[str]:
+    """Yields what a record says of another ledger."""
+    if isinstance(record, Reserve) and record.destination is not None:
+        yield f"to pay {names.destination(record.destination)}"
+    if isinstance(record, Capture) and record.destination is not None:
+        paid = names.destination(record.destination)
+        yield f"for paying {paid} (record {record.delivered} there)"
 
 
 def _plain(record: Record | Raw | None, names: Iterable[str]) -> Iterator[str]:
@@ -325,4 +353,7 @@ def _plain(record: Record | Raw | None, names: Iterable[str]) -> Iterator[str]:
         value = getattr(record, name, None)
         if value and value is not CorrectionReason.OTHER:
             text = value.name.lower() if isinstance(value, Enum) else str(value)
+            if isinstance(record, Release):
+                text = ReturnReason.text_of(record.reason).removesuffix(".")
+                text = text[0].lower() + text[1:]
             yield f"{_PLAIN[name]} {text}".strip()

@@ -46,6 +46,7 @@ from tallystick.reading.catalogue import Catalogue
 from tallystick.resources.accounts import Accounts
 from tallystick.resources.base import Resource
 from tallystick.resources.history import History
+from tallystick.resources.rows import Rows, has_destination
 from tallystick.results import Receipt
 from tallystick.transport.retry import TimeLeft
 from tallystick_ledger.ids import (
@@ -259,7 +260,7 @@ class Holds(Resource):
 
         Raises:
             LookupError: The payee can read no such hold.
-            InvalidArgument: The hold has ended.
+            InvalidArgument: The hold has ended, or has a destination, so that it pays for no usage.
             AccessDenied, ConnectionFailed, ProtocolError: No node answered the question.
         """
         hold = self._ids.plain(HoldId, hold)
@@ -279,6 +280,8 @@ class Holds(Resource):
         row, terms = await self._catalogue.hold_with_terms(hold, payee, deadline_s)
         if not row.is_open:
             raise InvalidArgument(f"The hold {hold.hex()} has ended.")
+        if terms is None and await has_destination(Rows(self._connection), hold, payee, deadline_s):
+            raise InvalidArgument(f"The hold {hold.hex()} is for a payment to another ledger.")
         record = build(
             Reserve, row.payer_account, row.payee_account, row.maximum, row.expires_at_ns
         )

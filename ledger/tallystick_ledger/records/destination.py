@@ -106,7 +106,7 @@ class ReturnReason(IntEnum):
     @classmethod
     def text_of(cls, reason: int) -> str:
         """Returns the sentence for any number that a RELEASE may have."""
-        return _TEXTS.get(reason, f"The payee of the hold gave reason {reason}.")
+        return _TEXTS.get(reason, f"Number {reason}, which this release does not know.")
 
 
 _TEXTS: Final[dict[int, str]] = {
