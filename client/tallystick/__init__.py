@@ -26,6 +26,9 @@ os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "false")
 
 _NAMES: Final = {
     "tallystick.async_client": "AsyncClient",
+    "tallystick.bridging.introductions": "Introduction",
+    "tallystick.bridging.offers": "RouteOffer",
+    "tallystick.bridging.payments": "BegunPayment BridgedPayment Route",
     "tallystick.resources.channels": "Channel Redeemed",
     "tallystick.holding.blocking_hold": "BlockingHold",
     "tallystick.client": "BlockingStream Client",
@@ -42,7 +45,8 @@ _NAMES: Final = {
         IdConflict InsufficientFunds InvalidArgument InvalidEnvelope InvalidQuote InvalidRecord
         InvalidVoucher KeyNotFound KeyRefused LedgerForked LedgerRestored LimitExceeded LimitRefused
         LimitWidened ListNotFound MakerCannotPay MandateNotFound MandateRefused NameNotFound
-        NettingRefused
+        NettingRefused NoRoute PaymentError PaymentExpired PaymentReturned PaymentUnderWay
+        PaymentUnproved ReferenceTaken
         NoLeader NotFound NotPriced OutcomeUnknown Overloaded PriceRefused PrincipalNotFound
         ProtocolError QuoteNotFound QuoteRefused RecordRefused RecoveryRefused ReferenceUsed
         Refused RelationNotFound RepriceRefused StorageFull TallystickError TooLate UnitNotFound

@@ -27,6 +27,7 @@ from tallystick.old_names import AsyncOldNames
 from tallystick.reading.node_status import NodeStatus
 from tallystick.reading.reads import EnvelopeInfo, envelope_request
 from tallystick.resources.accounts import Accounts
+from tallystick.resources.bridges import Bridges
 from tallystick.resources.cards import Cards
 from tallystick.resources.channels import Channels
 from tallystick.resources.claims import Claims
@@ -66,6 +67,7 @@ class AsyncClient(AsyncOldNames):
     names = Group(Names)
     units = Group(Units)
     payments = Group(Payments)
+    bridges = Group(Bridges)
     mandates = Group(Mandates)
     holds = Group(Holds)
     cards = Group(Cards)

@@ -4,6 +4,7 @@ from tallystick.blocking import Blocking, iterates, waits
 from tallystick.core import ClientCore
 from tallystick.groups import Group, grouped
 from tallystick.resources.accounts import Accounts
+from tallystick.resources.bridges import Bridges
 from tallystick.resources.cards import Cards
 from tallystick.resources.channels import Channels
 from tallystick.resources.claims import Claims
@@ -93,6 +94,18 @@ class BlockingPayments(Blocking[Payments]):
     meter = waits(Payments.meter)
     refund = waits(Payments.refund)
     reprice = waits(Payments.reprice)
+
+
+class BlockingBridges(Blocking[Bridges]):
+    """`client.bridges` of a `Client`."""
+
+    introduction = waits(Bridges.introduction)
+    introduce = waits(Bridges.introduce)
+    routes = waits(Bridges.routes)
+    send = waits(Bridges.send)
+    begin = waits(Bridges.begin)
+    outcome = waits(Bridges.outcome)
+    find = waits(Bridges.find)
 
 
 class BlockingMandates(Blocking[Mandates]):
@@ -246,6 +259,7 @@ class BlockingGroups(ClientCore):
     names = Group(BlockingNames, Names)
     units = Group(BlockingUnits, Units)
     payments = Group(BlockingPayments, Payments)
+    bridges = Group(BlockingBridges, Bridges)
     mandates = Group(BlockingMandates, Mandates)
     holds = Group(BlockingHolds, Holds)
     cards = Group(BlockingCards, Cards)

@@ -114,3 +114,26 @@ MAX_ROUTE_OFFERS: Final = 256
 MAX_OFFERS_BYTES: Final = 256 << 10
 # An introduction, or a members file from an agent: some hundred changes of nodes.
 MAX_INTRODUCTION_BYTES: Final = 2 << 20
+# A receipt from an agent; one with nine signatures has 6 KB.
+MAX_RECEIPT_BYTES: Final = 64 << 10
+# How long an agent may take to send its offers, and how long payments share them.
+OFFERS_TIMEOUT_S: Final = 3.0
+OFFERS_KEPT_S: Final = 2.0
+# For so long, payments do not wait again for an agent or a node that has let them wait in vain.
+SILENT_AGENT_S: Final = 30.0
+# How long an agent may be away when it owes a receipt: enough for a restart.
+RECEIPT_TIMEOUT_S: Final = 15.0
+# How long a receipt waits for the signatures of all nodes, before those of a majority will do.
+ALL_SIGN_S: Final = 2.0
+# Receipts get so long even after the deadline: "paid" is a better answer than "not proved".
+PROOF_GRACE_S: Final = 5.0
+# Requests for receipts at a time, to the nodes and to each agent.
+RECEIPTS_AT_ONCE: Final = 16
+# Ended holds that a watch remembers for payments that have not begun to wait yet.
+MAX_ENDS_KEPT: Final = 4_096
+# How long a payment is awaited, and for how long its agent may still begin: longer than clocks
+# differ and than a restart takes.
+DEFAULT_ARRIVAL_S: Final = 60.0
+DEFAULT_PATIENCE_S: Final = 600.0
+# An agent that wants money on hold for longer is no route, unless the caller allows it.
+DEFAULT_MOST_HELD_S: Final = 7 * 86_400.0

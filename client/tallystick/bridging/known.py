@@ -8,6 +8,9 @@ A name gets another account, key or ledger only if that was asked for, and `nort
 ledger in all names.
 """
 
+import os
+import re
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -15,14 +18,18 @@ from tallystick import limits
 from tallystick.bridging.introductions import Introduction
 from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.texts.book import Book, require_name
+from tallystick.texts.members_files import keep, read_kept
 from tallystick.texts.text_files import locked, read_text, write_text
 from tallystick_ledger.genesis import Genesis
-from tallystick_ledger.members_file import History
+from tallystick_ledger.ids import LedgerId
+from tallystick_ledger.members_file import History, MembersFile, file_name
 from tallystick_ledger.roster import Roster
 from tallystick_ledger.saved_documents import did_you_mean
 
 DIRECTORY: Final = "introductions"
 _SUFFIX: Final = ".json"
+_FILE: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._@-]*\.json")
+_NAMING_BYTES: Final = 4  # of a ledger's id, in a destination
 
 
 class Known:
@@ -32,22 +39,56 @@ class Known:
         """Reads nothing yet; `directory` has the address book, None to keep all in memory."""
         self._directory = None if directory is None else directory / DIRECTORY
         self._read: dict[str, tuple[tuple[int, int], Introduction]] = {}
+        self._learned: dict[LedgerId, History] = {}
 
     def names(self) -> list[str]:
         """Returns the names of all payees and agents, sorted."""
         if self._directory is None:
             return sorted(self._read)
-        files = self._directory.glob(f"*{_SUFFIX}")
-        return sorted(each.stem for each in files if not each.name.startswith("."))
+        try:
+            files = os.listdir(self._directory)  # noqa: PTH208 - each payment does it
+        except FileNotFoundError:
+            return []
+        except OSError as error:
+            problem = f"{self._directory} cannot be read: {error.strerror}."
+            raise ConfigurationError(problem) from error
+        return sorted(each.removesuffix(_SUFFIX) for each in files if _FILE.fullmatch(each))
 
     def agents(self) -> dict[str, Introduction]:
         """Returns the agents by name."""
         return {name: self.get(name) for name in self.names() if "@" not in name}
 
-    def payees(self, ledger_name: str = "") -> dict[str, Introduction]:
-        """Returns the payees by name: those on this ledger, or all."""
-        names = (name for name in self.names() if "@" in name)
-        return {name: self.get(name) for name in names if ledger_name in {"", _ledger_of(name)}}
+    def payees(self) -> dict[str, Introduction]:
+        """Returns the payees by name."""
+        return {name: self.get(name) for name in self.names() if "@" in name}
+
+    def one_of_each_ledger(self, without: str = "") -> dict[str, Introduction]:
+        """Returns a payee for each ledger's name; `without` is a payee to leave out."""
+        names = {_ledger_of(each): each for each in self.names() if "@" in each and each != without}
+        return {ledger_name: self.get(name) for ledger_name, name in names.items()}
+
+    def history(self, payee: Introduction) -> History:
+        """Returns who the nodes of a payee's ledger are, with what was learned since.
+
+        Raises:
+            ConfigurationError: The members file beside the address book is damaged.
+        """
+        if payee.ledger_id not in self._learned:
+            path = self._members_path(payee.ledger_id)
+            file = MembersFile(payee.genesis) if path is None else read_kept(path, payee.genesis)
+            self._learned[payee.ledger_id] = History.kept(file)
+        learned = self._learned[payee.ledger_id]
+        return learned if learned.continues(payee.history) else payee.history
+
+    def learn(self, file: MembersFile, history: History) -> None:
+        """Keeps a verified members file of another ledger, also for `tallystick verify`."""
+        self._learned[file.genesis.ledger_id] = history
+        if path := self._members_path(file.genesis.ledger_id):
+            with suppress(OSError, ConfigurationError):  # an address book may be for reading only
+                keep(path, MembersFile(file.genesis, file.steps))
+
+    def _members_path(self, ledger_id: LedgerId) -> Path | None:
+        return None if self._directory is None else self._directory.parent / file_name(ledger_id)
 
     def get(self, name: str) -> Introduction:
         """Returns a payee or an agent.
@@ -100,21 +141,28 @@ class Known:
                 "key": old.key == new.key,
                 "URL": old.url == new.url,
             }
-            if other := [what for what, is_same in meanings.items() if not is_same]:
+            if changed := [what for what, is_same in meanings.items() if not is_same]:
                 raise InvalidArgument(
-                    f"{name} is in the address book with another {' and '.join(other)}. "
+                    f"{name} is in the address book with another {' and '.join(changed)}. "
                     "Nothing was replaced.",
                     advice="Choose another name. Or confirm the change with the account's owner, "
                     "and add --replace.",
                 )
-        ledger_name = _ledger_of(name)
-        others = (each for each in self.names() if each != name and _ledger_of(each) == ledger_name)
-        neighbour = next(others, None) if ledger_name else None
-        if neighbour and self.get(neighbour).ledger_id != new.ledger_id:
-            raise InvalidArgument(
-                f"In the address book, {ledger_name} is another ledger: that of {neighbour}.",
-                advice="Choose another name after the @.",
-            )
+        if "@" not in name:
+            return
+        for other, payee in self.one_of_each_ledger(without=name).items():
+            if payee.ledger_id == new.ledger_id:
+                continue
+            if other == _ledger_of(name):
+                raise InvalidArgument(
+                    f"In the address book, {other} is another ledger.",
+                    advice="Choose another name after the @.",
+                )
+            if payee.ledger_id[:_NAMING_BYTES] == new.ledger_id[:_NAMING_BYTES]:
+                raise InvalidArgument(
+                    f"The id of this ledger begins like that of {other}, which is another one.",
+                    advice="A payment cannot tell them apart. One of the two is probably forged.",
+                )
 
     def _find(self, name: str) -> Introduction | None:
         _require_whole_name(name)
@@ -148,10 +196,11 @@ def known_histories(where: Book | Path) -> dict[str, History]:
     """
     if isinstance(where, Book):
         where = where.path.parent
-    found: dict[str, History] = {}
-    for name, payee in Known(where).payees().items():
-        if len(payee.history.steps) > len(found.setdefault(_ledger_of(name), payee.history).steps):
-            found[_ledger_of(name)] = payee.history
+    known, found = Known(where), dict[str, History]()
+    for name, payee in known.payees().items():
+        history = known.history(payee)
+        if len(history.steps) > len(found.setdefault(_ledger_of(name), history).steps):
+            found[_ledger_of(name)] = history
     return found
 
 

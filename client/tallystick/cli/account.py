@@ -6,12 +6,14 @@ from typing import Annotated, Any
 import typer
 
 from tallystick.cli.book import AccountEntry, ReplaceOption, require_name
+from tallystick.cli.introduce import report_of
 from tallystick.cli.opened import Session, read_accounts
 from tallystick.cli.output import CommandFailed, Table, fields_of, steps_of
 from tallystick.cli.phrases import counted
 from tallystick.cli.session import Options, receipt_data, session
 from tallystick.errors import InvalidArgument
 from tallystick.profile import find_key
+from tallystick.texts.text_files import write_text
 from tallystick_ledger.ids import AccountId
 from tallystick_ledger.state_rows import AccountFlags, AccountRow
 
@@ -97,6 +99,36 @@ def add(
         opened.book.accounts[name] = AccountEntry(account_id, symbol)
         opened.book.save(replace=replace)
     options.report({"name": name, "account": account_id.hex()}, f"Noted {name}.")
+
+
+@app.command()
+def introduce(
+    options: Options,
+    account: _Account,
+    out: Annotated[
+        Path | None, typer.Option("--out", "-o", help="Default: ACCOUNT.introduction")
+    ] = None,
+    url: Annotated[str, typer.Option(help="For an agent: where payers ask for its offers.")] = "",
+    name: Annotated[
+        str, typer.Option("--as", help="The name to suggest to payers, such as provider@north.")
+    ] = "",
+) -> None:
+    """Write a signed file that makes your account known to payers on other ledgers.
+
+    An agent writes one for payers on the same ledger, with the key that signs its offers.
+    """
+    with options.session(sends=True, owner=account) as opened:
+        name, _, ledger_name = name.partition("@")
+        made = opened.client.bridges.introduction(
+            account, name=name, ledger_name=ledger_name, url=url
+        )
+    path = out or Path(f"{account}.introduction")
+    try:
+        write_text(path, made.text)
+    except OSError as error:
+        raise CommandFailed(f"{path} cannot be written: {error.strerror}.") from error
+    summary = f"Written to {path}. Send it to payers, and the fingerprint by another way."
+    options.print(report_of(made, summary, file=str(path)))
 
 
 @app.command()

@@ -1,14 +1,18 @@
 """`tallystick issue`, `burn`, `credit` and `transfer`."""
 
 from collections.abc import Sequence
-from typing import Annotated
+from pathlib import Path
+from typing import Annotated, Any
 
 import typer
 
+from tallystick.cli import abroad
 from tallystick.cli.amounts import AmountCommand, ParsedAmount
 from tallystick.cli.opened import Owns, Session, owns_account
 from tallystick.cli.posted import amount_posted
 from tallystick.cli.session import (
+    MAX_DAYS,
+    MAX_SECONDS,
     AmountArgument,
     AmountOptions,
     ReferenceOption,
@@ -24,6 +28,10 @@ credit_app = typer.Typer(help="Set an account's credit limit.")
 transfer_app = typer.Typer(help="Pay from one account to another.")
 
 _Unit = Annotated[str, typer.Option(help="The unit's symbol or id, if AMOUNT does not name it.")]
+
+
+def _abroad(text: str, *names: str, **more: Any) -> object:  # noqa: ANN401 - typer's arguments
+    return typer.Option(*names, help=text, rich_help_panel="To another ledger", **more)
 
 
 @issue_app.command(cls=AmountCommand)
@@ -89,12 +97,43 @@ def credit(
 def transfer(
     options: AmountOptions,
     payer: Annotated[str, typer.Argument(help="Your account that pays: name or id.")],
-    payee: Annotated[str, typer.Argument(help="The account that is paid: name or id.")],
+    payee: Annotated[
+        str, typer.Argument(help="The account that is paid: name or id, or NAME@LEDGER.")
+    ],
     amount: AmountArgument,
     reference: ReferenceOption = 0,
     unique: UniqueOption = False,
+    at_most: Annotated[
+        str | None, _abroad("The highest price, with the fee: '13 USD'.", metavar="AMOUNT")
+    ] = None,
+    via: Annotated[str | None, _abroad("Default: the cheapest agent.", metavar="AGENT")] = None,
+    held_days: Annotated[
+        int | None,
+        _abroad("The longest that the money may be on hold. Default: 7.", min=1, max=MAX_DAYS),
+    ] = None,
+    wait_s: Annotated[
+        int | None, _abroad("How long to wait for the agent. Default: 60.", min=0, max=MAX_SECONDS)
+    ] = None,
+    out: Annotated[
+        Path | None, _abroad("The directory for both receipts. Default: this one.", "--out", "-o")
+    ] = None,
+    dry_run: Annotated[bool, _abroad("Show the terms, and do not pay.", "--dry-run")] = False,
 ) -> None:
-    """Pay from one of your accounts to another account of the same unit."""
+    """Pay from one of your accounts to another account of the same unit, or on another ledger.
+
+    For a payee such as provider@north, an agent carries the payment. An amount in the payee's unit
+    is what arrives, and the fee comes on top. One in your own unit is the most that you spend.
+    """
+    terms = abroad.Terms(at_most, via, held_days, wait_s, out, dry_run)
+    if "@" in payee and payee not in options.book().accounts:
+        abroad.transfer(options, (payer, payee), amount, terms, reference, unique=unique)
+        return
+    if terms != abroad.Terms():
+        raise InvalidArgument(
+            f"{payee} is on this ledger; nothing was paid.",
+            advice="--at-most, --via, --held-days, --wait-s, --out and --dry-run are for payees "
+            "such as provider@north.",
+        )
     with options.session(sends=True, owner=payer) as opened:
         debit, credit = opened.book.account(payer), opened.book.account(payee)
         parsed = opened.amount(amount, debit)

@@ -23,7 +23,10 @@ from tallystick.errors import (
     ConnectionFailed,
     InvalidArgument,
     OutcomeUnknown,
+    PaymentError,
+    PaymentReturned,
     RecordRefused,
+    ReferenceTaken,
     Refused,
     TallystickError,
 )
@@ -31,6 +34,9 @@ from tallystick.texts.sinks import for_json, for_terminal
 
 _EXIT_CODES: Final[tuple[tuple[type[TallystickError], int], ...]] = (
     (OutcomeUnknown, 4),
+    (PaymentReturned, 3),
+    (PaymentError, 4),
+    (ReferenceTaken, 3),
     (ConnectionFailed, 5),
     (ConfigurationError, 6),
     (InvalidArgument, 2),
@@ -190,6 +196,10 @@ def describe(error: TallystickError) -> dict[str, Any]:
         described["envelope_id"] = error.receipt.envelope_id.hex()
         if error.receipt.sequence:  # else nothing was ordered: the signer's key has ended
             described["sequence"] = error.receipt.sequence + error.index
+    if isinstance(error, PaymentError):
+        described["hold"] = error.hold.hex()
+    if isinstance(error, PaymentReturned):
+        described |= fields_of(error, "reason")
     return described
 
 

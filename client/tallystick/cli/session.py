@@ -15,7 +15,7 @@ from typing import Annotated, Any, Final, TypeAlias
 import typer
 
 from tallystick.cli import keyring
-from tallystick.cli.book import load_book
+from tallystick.cli.book import Book, load_book
 from tallystick.cli.opened import Owns, Session, find_signer, owner_of
 from tallystick.cli.output import Report, Table
 from tallystick.cli.phrases import counted
@@ -56,7 +56,7 @@ KeyOption: TypeAlias = Annotated[
     ),
 ]
 YesOption: TypeAlias = Annotated[
-    bool, typer.Option("--yes", "-y", help="Do not ask about an amount without a unit.")
+    bool, typer.Option("--yes", "-y", help="Ask no questions, as about an amount without a unit.")
 ]
 ReferenceOption: TypeAlias = Annotated[
     int,
@@ -92,6 +92,11 @@ class Options:
         """Opens the client that the options name; see `session`."""
         asks = {"yes": self.yes, "as_json": self.as_json}
         return session(self.profile, self.key, sends=sends, owner=owner, **asks)
+
+    def book(self) -> Book:
+        """Reads the address book beside the profile."""
+        found = find_profile(self.profile)
+        return load_book(Path() if found is None else found.parent)
 
     def print(self, report: Report) -> None:
         """Prints what the command found or did."""

@@ -11,6 +11,11 @@
     │   └── LedgerRestored            it goes on from a back-up, by decision of its operators
     ├── HoldExhausted                 the hold cannot cover more usage: end the stream
     ├── OutcomeUnknown                sent, but the outcome is not known: resolve it
+    ├── NoRoute, ReferenceTaken       a payment to another ledger was not begun
+    ├── PaymentError                  one was begun; `hold` names it
+    │   ├── PaymentReturned           the money is back
+    │   │   └── PaymentExpired
+    │   └── PaymentUnderWay, PaymentUnproved
     ├── Refused                       the whole envelope was not executed
     │   ├── Overloaded: StorageFull   no capacity; the nodes' disks are full
     │   └── NoLeader, TooLate, IdConflict, UnknownKey, InvalidEnvelope
@@ -47,6 +52,7 @@ that are not an `int`, such as a bool or float, raise TypeError before anything 
 """
 
 from tallystick.errors.base import *  # noqa: F403 - each module's public names are these
+from tallystick.errors.bridges import *  # noqa: F403
 from tallystick.errors.records import *  # noqa: F403
 from tallystick.errors.refusals import *  # noqa: F403
 

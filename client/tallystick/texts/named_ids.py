@@ -39,6 +39,11 @@ class NamedIds:
         self._stamp: _Stamp | None = None
 
     @property
+    def directory(self) -> Path | None:
+        """Where the address book is; None for no book."""
+        return self._directory
+
+    @property
     def book(self) -> Book:
         """The current address book; empty if there is none.
 

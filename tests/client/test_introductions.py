@@ -1,0 +1,158 @@
+"""Offers and introductions: what was signed is read back, and nothing else; names keep meaning."""
+
+import json
+import random
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from tests.client.whole_command import tallystick
+from tests.ledger.test_members_file import Story, genesis_of, story
+
+from tallystick import ConfigurationError, Introduction, InvalidArgument, RouteOffer, SigningKey
+from tallystick.bridging import introductions, offers, signed_texts
+from tallystick.bridging.introductions import make_introduction
+from tallystick.bridging.known import Known, known_ledgers
+from tallystick.profile import write_profile
+from tallystick.texts.book import FILE_NAME, AccountEntry, Book, UnitEntry
+
+__all__ = ["story"]
+KEY = SigningKey(b"k" * 32)
+HERE, THERE, THIRD = (replace(genesis_of(), origin=f"a.org/{x}") for x in ("south", "north", "z"))
+OFFER = RouteOffer(
+    b"a" * 32, b"b" * 16, b"c" * 16, b"d" * 32, b"e" * 16, 5, 36, 9, 7, 1, 9, 5, 5, 5
+)
+URL = "https://agent.example"
+
+
+def made(ledger=THERE, account=b"a" * 16, key=KEY, exponent=2, **more) -> Introduction:
+    return make_introduction(key, ledger, account, b"u" * 16, "CNY", exponent, name="shop", **more)
+
+
+def signed_anew(text: str, **changes: object) -> str:
+    content = json.loads(text) | changes
+    del content["signature"]
+    return signed_texts.sign_text(content.pop("format"), content, KEY)
+
+
+@pytest.fixture
+def home(tmp_path: Path) -> Path:
+    (tmp_path / "genesis.bin").write_bytes(HERE.encode())
+    write_profile(tmp_path / "tallystick.toml", endpoints=("127.0.0.1:1",), ca=None)
+    return tmp_path
+
+
+def introduce(home: Path, introduction: Introduction, *more: str, exit_code: int = 0) -> str:
+    (home / "file").write_text(introduction.text)
+    return tallystick("introduce", home / "file", *more, "-p", home, exit_code=exit_code)
+
+
+def test_a_sum_buys_the_most_that_it_can() -> None:
+    chance = random.Random(1)
+    for _ in range(2_000):
+        numbers = {name: chance.randint(1, 999) for name in ("pays", "gets", "fee")}
+        offer = replace(OFFER, **numbers, fee_ppm=chance.randint(0, 10**6))
+        price = chance.randint(0, 9_999)
+        amount = offer.amount_for(price)
+        assert offer.price(amount + 1) > price
+        assert not amount or offer.price(amount) <= price
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [
+        {"gets": 0},
+        {"fee": -1},
+        {"fee": 1.0},
+        {"pays": True},
+        {"least": 10},
+        {"to_unit": "e"},
+        {"x": 1},
+    ],
+)
+def test_offers_are_read_strictly(changes: dict) -> None:
+    text = offers.sign_offers([OFFER], KEY)
+    assert offers.read_offers(text, KEY.public_key) == [OFFER]
+    wrong = signed_anew(text, offers=[json.loads(text)["offers"][0] | changes])
+    with pytest.raises(InvalidArgument):
+        offers.read_offers(wrong, KEY.public_key)
+
+
+def test_each_field_of_an_introduction_is_signed() -> None:
+    one = made(url=URL)
+    content = json.loads(one.text)
+    assert Introduction.parse(json.dumps(content, indent=8, sort_keys=True)) == one
+    for name in content.keys() - {"format", "signature", "key"}:
+        with pytest.raises(InvalidArgument, match="did not sign"):
+            Introduction.parse(json.dumps(content | {name: content[name] * 2 or "x"}))
+    with pytest.raises(InvalidArgument, match=introductions.FORMAT):
+        Introduction.parse(offers.sign_offers([], KEY))
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [
+        {"name": "../x"},
+        {"ledger_name": "a@b"},
+        {"symbol": "\x1b[2J"},
+        {"exponent": 19},
+        {"genesis": "AAAA"},
+        {"genesis": "é"},
+        {"members": "{}"},
+        {"url": 1},
+        *({"url": f"http://{x}"} for x in ("", "u@h", "h:99999", "h/a b", "h/?q", "h\r\n", "a..b")),
+        {"url": "file:///x"},
+    ],
+)
+def test_its_signer_cannot_put_just_anything_into_one(changes: dict) -> None:
+    with pytest.raises(InvalidArgument):
+        Introduction.parse(signed_anew(made().text, **changes))
+
+
+def test_a_name_keeps_its_meaning(home: Path) -> None:
+    first = made()
+    said = introduce(home, first)
+    assert f"fingerprint {first.fingerprint} Noted shop@north." in said
+    introduce(home, first)
+    for other, what in (
+        (made(account=b"b" * 16), "account"),
+        (made(key=SigningKey(bytes(32))), "key"),
+        (made(exponent=3), "unit"),
+        (made(THIRD), "ledger"),
+    ):
+        assert other.fingerprint != first.fingerprint
+        assert f"another {what}." in introduce(home, other, "--as", "shop@north", exit_code=2)
+    said = introduce(home, made(THIRD), "--as", "b@north", "--replace", exit_code=2)
+    assert "north is another ledger" in said
+    assert Known(home).payees() == {"shop@north": first}
+    introduce(home, made(account=b"b" * 16), "--replace")
+    assert Known(home).get("shop@north").account == b"b" * 16
+    assert not (home / FILE_NAME).exists()  # which earlier releases read
+
+
+def test_agents_are_here_and_payees_elsewhere(home: Path) -> None:
+    units, accounts = {"CNY": UnitEntry(b"u" * 16, 2)}, {"taken": AccountEntry(b"t" * 16)}
+    Book(home / FILE_NAME, units, accounts).save()
+    for introduction, name, why in (
+        (made(), "shop", "has an @"),
+        (made(), "../a@b", "cannot be a name"),
+        (made(HERE), "shop", "no URL"),
+        (made(HERE, url=URL), "shop@south", "has no @"),
+        (made(HERE, url=URL), "taken", "another account"),
+        (made(HERE, url=URL, exponent=9), "shop", "9 decimals"),
+    ):
+        assert why in introduce(home, introduction, "--as", name, exit_code=2)
+    introduce(home, made(HERE, url=URL))
+    assert "another URL" in introduce(home, made(HERE, url=f"{URL}:1"), exit_code=2)
+    assert "0 payees on other ledgers, 1 agent." in tallystick("introduce", "-p", home)
+    (home / "introductions/shop.json").write_text("{}")
+    with pytest.raises(ConfigurationError, match=r"shop\.json is damaged"):
+        Known(home).agents()
+
+
+def test_a_ledger_is_known_with_its_nodes(story: Story, home: Path) -> None:
+    ledger, file, *_ = story
+    Known(home).add("a@old", made(ledger.genesis))
+    assert known_ledgers(home) == [("old", ledger.genesis, None)]
+    Known(home).add("b@old", made(file))
+    assert known_ledgers(home) == [("old", ledger.genesis, file.verify(ledger.genesis).newest)]

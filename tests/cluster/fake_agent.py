@@ -1,0 +1,174 @@
+"""Two ledgers of one node each, and an agent between them that does what a test tells it.
+
+The agent runs in the background loop of the blocking clients. It keeps nothing and survives
+nothing: the tests are about the payer.
+"""
+
+import asyncio
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from tests.client.whole_command import tallystick
+from tests.cluster.nodes import Nodes
+
+from tallystick import AsyncClient, Client, HistoryFilter, Outcome, blocking
+from tallystick.bridging.offers import RouteOffer, sign_offers
+from tallystick.texts.book import load_book
+from tallystick_cluster.layout import create_cluster
+from tallystick_cluster.terms import Terms
+from tallystick_ledger.crossings import reference_of
+from tallystick_ledger.records import Capture, CaptureSource, Kind, Release, Reserve
+
+MARGIN_S = 2 * 86_400
+
+
+def ok(body: str) -> bytes:
+    return b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%b" % (len(body.encode()), body.encode())
+
+
+def status(number: int, more: str = "") -> bytes:
+    return f"HTTP/1.1 {number} No\r\n{more}Content-Length: 0\r\n\r\n".encode()
+
+
+class Agent:
+    """Sells 7.20 CNY for a dollar, with a fee of 0.10 USD and 1 %.
+
+    Attributes:
+        does: With a hold: "pay", "nothing", "cheat" (pay one step too little), or a reason.
+        changes: Of its offer.
+        answers: By the first part of a path: changes the honest answer; None keeps silent.
+        asked: The paths of all requests.
+    """
+
+    def __init__(self, south: Path, north: Path, name: str) -> None:
+        self.here = AsyncClient.from_profile(south, key=name)
+        self.there = AsyncClient.from_profile(north, key="swift")
+        self._account, self._pool = f"{name}.usd", "swift.cny"
+        book, other = load_book(south), load_book(north)
+        ends = (self.here.ledger_id, book.account(self._account), book.unit("USD"))
+        ends += (self.there.ledger_id, other.unit("CNY"))
+        self._offer = RouteOffer(*ends, 5, 36, 10, 10_000, 100, 10**7, MARGIN_S, 250, 0)
+        self.reset()
+
+    def reset(self) -> None:
+        self.does: str | int = "pay"
+        self.changes: dict[str, object] = {}
+        self.answers: dict[str, Callable[[str], bytes | None]] = {}
+        self.asked: list[str] = []
+
+    @property
+    def offer(self) -> RouteOffer:
+        return replace(self._offer, **{"valid_until_ns": time.time_ns() + 10**11} | self.changes)
+
+    async def start(self) -> str:
+        self._server = await asyncio.start_server(self._answer, "127.0.0.1", 0)
+        self._task = asyncio.create_task(self._work())
+        return f"http://127.0.0.1:{self._server.sockets[0].getsockname()[1]}"
+
+    async def stop(self) -> None:
+        self._server.close()
+        self._task.cancel()
+        with suppress(asyncio.CancelledError):
+            await self._task
+        await self.here.close()
+        await self.there.close()
+
+    async def settle(self, hold: bytes, record: Reserve, does: str | int = "pay") -> None:
+        if isinstance(does, int):
+            await self.here.send(Release(hold, does))
+        elif does != "nothing":
+            to = record.destination
+            amount, reference = to.amount - (does == "cheat"), reference_of(hold)
+            paid = await self.there.payments.transfer(
+                self._pool, to.account, amount, reference=reference, unique=True
+            )
+            terms = record.maximum, CaptureSource.PROVIDER_REPORTED, True
+            await self.here.send(Capture(hold, *terms, destination=to, delivered=paid.sequence))
+
+    async def _work(self) -> None:
+        wanted = HistoryFilter((Kind.RESERVE,), Outcome.EXECUTED)
+        async with asyncio.TaskGroup() as tasks:
+            async for each in self.here.history.watch(
+                self._account, wanted=wanted, from_sequence=1
+            ):
+                if each.record.destination:
+                    tasks.create_task(self.settle(each.made, each.record, self.does))
+
+    async def _answer(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with suppress(OSError, EOFError):
+            path = (await reader.readuntil(b"\r\n\r\n")).split()[1].decode()
+            self.asked.append(path)
+            _, what, _, *rest = path.split("/")
+            if what == "offers":
+                text = sign_offers([self.offer], self.here.signer.key)
+            elif what == "receipts":
+                text = (await self.there.proofs.receipt(self._pool, int(rest[0]))).encode()
+            else:
+                text = (await self.there.proofs.members()).encode()
+            answer = self.answers.get(what, ok)(text)
+            if answer is None:
+                await reader.read()
+            else:
+                writer.write(answer)
+                await writer.drain()
+        writer.close()
+
+
+@dataclass
+class World:
+    """alice.usd pays on `south`, provider.cny and other.cny are paid on `north`."""
+
+    south: Path
+    north: Path
+    swift: Agent
+    rival: Agent
+    north_nodes: Nodes
+
+    def balances(self) -> tuple[int, int]:
+        """What alice can spend, and what the provider has."""
+        with (
+            Client.from_profile(self.south, key="alice") as alice,
+            Client.from_profile(self.north, key="provider") as provider,
+        ):
+            mine = alice.accounts.get("alice.usd")
+            return mine.available, provider.accounts.balance("provider.cny")
+
+
+@contextmanager
+def world_in(home: Path) -> Iterator[World]:
+    """All are introduced to `south`: provider@north, other@north, swift and the dearer rival."""
+    south, north = home / "south", home / "north"
+    with ExitStack() as stack:
+        clusters = []
+        for each in (south, north):
+            terms = Terms(origin=f"example.org/{each.name}", rules_version=3)
+            clusters.append(
+                Nodes(create_cluster(each, node_count=1, now_ns=time.time_ns(), terms=terms))
+            )
+            stack.callback(clusters[-1].put_away)
+            clusters[-1].start()
+        for nodes in clusters:
+            nodes.ready()
+        for where, unit, names in (
+            (south, "USD", ("alice", "swift", "rival")),
+            (north, "CNY", ("swift", "provider", "other")),
+        ):
+            first = f"{names[0]}.{unit.lower()}"
+            tallystick("principal", "new", *names, "-p", where)
+            tallystick("unit", "new", unit, "--issuer", names[0], "--exponent", 2, "-p", where)
+            tallystick("account", "open", *names, "--unit", unit, "-p", where)
+            tallystick("issue", first, "1000000", unit, "-p", where)
+        agents, file = [], home / "introduction"
+        for name in ("swift", "rival"):
+            agents.append(Agent(south, north, name))
+            url = blocking.run(agents[-1].start())
+            stack.callback(lambda agent=agents[-1]: blocking.run(agent.stop()))
+            tallystick("account", "introduce", f"{name}.usd", "--url", url, "-o", file, "-p", south)
+            tallystick("introduce", file, "-p", south)
+        for name in ("provider", "other"):
+            tallystick("account", "introduce", f"{name}.cny", "-o", file, "-p", north)
+            tallystick("introduce", file, "-p", south)
+        yield World(south, north, *agents, clusters[1])

@@ -1,0 +1,294 @@
+"""A payer pays on another ledger, with real nodes and agents that are honest, absent or hostile."""
+
+import asyncio
+import io
+import itertools
+import json
+import re
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from tests.client.whole_command import output_of, run, tallystick
+from tests.cluster.fake_agent import MARGIN_S, World, ok, status, world_in
+
+from tallystick import (
+    AsyncClient,
+    Client,
+    InvalidArgument,
+    NoRoute,
+    PaymentExpired,
+    PaymentReturned,
+    PaymentUnderWay,
+    PaymentUnproved,
+    ReferenceTaken,
+    SignedReceipt,
+    SigningKey,
+    blocking,
+    limits,
+)
+from tallystick.bridging.offers import sign_offers
+from tallystick_ledger.crossings import verify_crossing
+from tallystick_ledger.records import Reserve, ReturnReason
+
+pytestmark = pytest.mark.cluster
+REFERENCES = itertools.count(1)
+PAYEE = "provider@north"
+AMOUNT, PRICE, FEE = 9_000, 1_273, 23  # 90 CNY are 12.50 USD; 1 % of that is 12.5 cents
+
+
+@pytest.fixture(scope="module")
+def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[World]:
+    with world_in(tmp_path_factory.mktemp("abroad")) as made:
+        yield made
+
+
+@pytest.fixture
+def world(shared: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> World:
+    shared.swift.reset()
+    shared.rival.reset()
+    shared.rival.changes = {"fee": 50}
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("TALLYSTICK_PROFILE", str(shared.south))
+    return shared
+
+
+@pytest.fixture
+def alice(world: World) -> Iterator[Client]:
+    with Client.from_profile(world.south, key="alice") as client:
+        yield client
+
+
+def send(client: Client | AsyncClient, amount: int = AMOUNT, payee: str = PAYEE, **more: object):
+    return client.bridges.send(payee, amount, from_account="alice.usd", **more)
+
+
+def test_the_cheapest_agent_pays_and_both_receipts_prove_it(world: World, alice: Client) -> None:
+    mine, theirs = world.balances()
+    routes = alice.bridges.routes(PAYEE, AMOUNT, "alice.usd")
+    assert [(each.agent, each.price, each.fee) for each in routes] == [
+        ("swift", PRICE, FEE),
+        ("rival", PRICE + 40, FEE + 40),
+    ]
+    paid = send(alice)
+    assert (paid.amount, paid.price, paid.fee) == (AMOUNT, PRICE, FEE)
+    ledgers = alice.genesis, world.swift.there.genesis
+    assert verify_crossing(paid.capture, paid.transfer, ledgers).hold == paid.hold
+    assert send(alice, route=routes[1]).price == PRICE + 40
+    assert world.balances() == (mine - 2 * PRICE - 40, theirs + 2 * AMOUNT)
+    assert alice.bridges.outcome(paid.hold.hex(), "alice.usd").transfer.leaf == paid.transfer.leaf
+    with pytest.raises(InvalidArgument, match="another payee, amount or agent"):
+        send(alice, AMOUNT + 1, route=routes[0])
+    with pytest.raises(InvalidArgument, match="no payment to another ledger"):
+        alice.bridges.outcome(bytes(16), "alice.usd")
+
+
+def test_a_repeated_payment_is_found_whatever_the_agents_say(world: World, alice: Client) -> None:
+    once = {"reference": next(REFERENCES), "unique": True}
+    first, after = send(alice, **once), world.balances()
+    world.swift.changes = {"fee": 999}
+    with Client.from_profile(world.south, key="alice") as again:
+        assert send(again, **once).hold == first.hold
+    for silent in (False, True):
+        if silent:
+            world.swift.answers = world.rival.answers = {"offers": lambda _: status(503)}
+        with Client.from_profile(world.south, key="alice") as again:
+            found = send(again, **once)
+            assert (found.hold, found.price, found.fee) == (first.hold, PRICE, None)
+            for other in ({"amount": AMOUNT + 1}, {"payee": "other@north"}):
+                with pytest.raises(ReferenceTaken, match="another payee or amount"):
+                    send(again, **once, **other)
+    assert world.balances() == after
+
+
+def test_a_reference_of_an_ordinary_hold_is_no_payment(alice: Client) -> None:
+    once = {"reference": next(REFERENCES), "unique": True}
+    alice.holds.reserve("alice.usd", "swift.usd", 5, expires_in_s=3_600, **once)
+    with pytest.raises(ReferenceTaken, match="something else"):
+        send(alice, **once)
+
+
+@pytest.mark.parametrize("reason", [ReturnReason.PAYEE_REFUSES, 999])
+def test_money_that_is_given_back(world: World, alice: Client, reason: int) -> None:
+    world.swift.does, before = reason, world.balances()
+    once = {"reference": next(REFERENCES), "unique": True}
+    for _ in range(2):
+        with pytest.raises(PaymentReturned) as raised:
+            send(alice, **once)
+        assert raised.value.reason == reason
+        assert type(raised.value.reason) is type(reason)
+        world.swift.does = "pay"
+    assert world.balances() == before
+
+
+def test_a_slow_agent_is_no_failure(world: World, alice: Client) -> None:
+    world.swift.does = "nothing"
+    with pytest.raises(PaymentUnderWay, match="Do not pay again") as raised:
+        send(alice, deadline_s=0.5)
+    hold = raised.value.hold
+    said = tallystick("outcome", "alice.usd", hold.hex(), exit_code=4)
+    assert f"Ask later: tallystick outcome alice.usd {hold.hex()}" in said
+    record = next(each.record for each in alice.history("alice.usd") if each.made == hold)
+    assert isinstance(record, Reserve)
+    blocking.run(world.swift.settle(hold, record))
+    assert alice.bridges.outcome(hold, raised.value.account, deadline_s=0).price == PRICE
+
+
+@pytest.mark.thorough
+def test_a_hold_that_expires(world: World, alice: Client) -> None:
+    world.swift.does, world.swift.changes = "nothing", {"margin_s": 0}
+    before = world.balances()
+    with pytest.raises(PaymentExpired) as raised:
+        send(alice, patience_s=2)
+    with pytest.raises(PaymentExpired):
+        alice.bridges.outcome(raised.value.hold, "alice.usd")
+    assert world.balances() == before
+
+
+def test_an_agent_that_takes_the_money_has_to_prove_it(world: World, alice: Client) -> None:
+    earlier = send(alice)
+
+    def forged(text: str) -> bytes:
+        receipt = SignedReceipt.parse(text)
+        return ok(text.replace(f"index {receipt.leaf_index}", f"index {receipt.leaf_index - 1}"))
+
+    world.swift.answers = {"receipts": lambda _: status(404)}
+    with pytest.raises(PaymentUnproved, match="HTTP status 404") as raised:
+        send(alice)
+    assert raised.value.capture is not None
+    for answer, why in (
+        (forged, "proves nothing"),
+        (lambda _: ok("\x1b[2J\n"), "proves nothing"),
+        (lambda _: ok(earlier.transfer.encode()), "do not fit"),
+        (lambda _: ok(earlier.capture.encode()), "proves nothing"),
+    ):
+        world.swift.answers = {"receipts": answer}
+        with pytest.raises(PaymentUnproved, match=why):
+            alice.bridges.outcome(raised.value.hold, "alice.usd")
+    not_now = [status(503), b""]
+    world.swift.answers = {"receipts": lambda text: not_now.pop() if not_now else ok(text)}
+    assert alice.bridges.outcome(raised.value.hold, "alice.usd").amount == AMOUNT
+    world.swift.does = "cheat"
+    with pytest.raises(PaymentUnproved, match="pays 8,999 steps, not 9,000"):
+        send(alice)
+
+
+@pytest.mark.parametrize(
+    ("changes", "why"),
+    [
+        ({"valid_until_ns": 1}, "has expired"),
+        ({"from_ledger": bytes(32)}, "does not offer CNY"),
+        ({"to_ledger": bytes(32)}, "does not offer CNY"),
+        ({"from_unit": bytes(16)}, "does not offer CNY"),
+        ({"to_unit": bytes(16)}, "does not offer CNY"),
+        ({"agent_account": bytes(16)}, "does not offer CNY"),
+        ({"most": AMOUNT - 1}, "pays from 1.00 CNY to 89.99 CNY"),
+        ({"fee": 11}, "asks 12.74 USD, more than 12.73 USD"),
+        ({"margin_s": 7 * 86_400}, "on hold for up to 605,400 s"),
+    ],
+)
+def test_offers_that_do_not_fit(world: World, alice: Client, changes: dict, why: str) -> None:
+    world.swift.changes = changes
+    with pytest.raises(NoRoute, match=why):
+        send(alice, via="swift", at_most=PRICE)
+
+
+def test_answers_of_a_hostile_agent(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "OFFERS_TIMEOUT_S", 0.3)
+    before, head = world.balances(), b"HTTP/1.1 200 OK\r\n"
+    chunked = head + b"Transfer-Encoding: chunked\r\n\r\n"
+    with Client.from_profile(world.south, key="alice") as alice:
+        for answer, why in (
+            (ok(sign_offers([world.swift.offer], SigningKey(bytes(32)))), "did not sign"),
+            (ok('{"\\u001b[2J\\n": 1, "\\u001b[2J\\n": 1}'), "not valid"),
+            (ok("[" * 100_000), "not valid"),
+            (status(302, "Location: /members/x\r\n"), "HTTP status 302"),
+            (head + b"Content-Length: 999999999999\r\n\r\n", "more than"),
+            (head + b"\r\n" + bytes(300_000), "more than"),
+            (chunked + b"ffffff\r\n", "more than"),
+            (chunked + b"-5\r\n", "more than"),
+            (head + b"A: b\r\n" * 9_999, "not answer with text"),
+            (head + b"\r\n\xff", "not answer with text"),
+            (b"SSH-2.0\r\n\r\n", "not answer with text"),
+            (head + b"Content-Length: 9\r\n\r\n", "breaks its answer off"),
+            (None, "does not answer within"),
+        ):
+            world.swift.answers = {"offers": lambda _, answer=answer: answer}
+            with pytest.raises(NoRoute, match=why) as raised:
+                send(alice, via="swift")
+            assert raised.value.details.isprintable()
+        monkeypatch.undo()
+        assert [each.agent for each in alice.bridges.routes(PAYEE, 900, "alice.usd")] == ["rival"]
+        world.swift.answers = {
+            "offers": lambda text: chunked + b"%x\r\n%b\r\n0\r\n\r\n" % (len(text), text.encode())
+        }
+        assert alice.bridges.routes(PAYEE, AMOUNT, "alice.usd", via="swift")[0].price == PRICE
+    assert all(path.startswith("/offers/") for path in world.swift.asked)
+    assert world.balances() == before
+
+
+@pytest.mark.asyncio
+@pytest.mark.parametrize("kept", [limits.MAX_ENDS_KEPT, 1])
+async def test_many_at_once(world: World, monkeypatch: pytest.MonkeyPatch, kept: int) -> None:
+    monkeypatch.setattr(limits, "MAX_ENDS_KEPT", kept)
+    async with AsyncClient.from_profile(world.south, key="alice") as alice:
+        amounts = range(100, 120)
+        begun = await alice.bridges.begin(PAYEE, 200, from_account="alice.usd")
+        twice = (alice.bridges.outcome(begun) for _ in range(2))
+        paid = await asyncio.gather(*(send(alice, each) for each in amounts), *twice)
+    assert [each.amount for each in paid] == [*amounts, 200, 200]
+    assert sum(path.startswith("/offers/") for path in world.swift.asked) <= 2
+    await asyncio.sleep(0)
+    assert not [each for each in asyncio.all_tasks() if "_follow" in repr(each)]
+
+
+def test_the_command_shows_the_terms_and_writes_both_receipts(world: World) -> None:
+    mine, theirs = world.balances()
+    command = "transfer", "alice.usd", PAYEE
+    terms = (
+        "agent swift payee gets 90.00 CNY rate 1 USD = 7.2 CNY fee 0.23 USD total 12.73 USD "
+        "arrival usually within 0.25 s on hold at most 2.1 days"
+    )
+    assert terms in tallystick(*command, 90, "CNY", "--dry-run")
+    dry = json.loads(output_of(*command, "12.50", "USD", "--dry-run", "--json"))
+    assert (dry["amount"], dry["price"], dry["held_s"]) == ("8834", "1250", MARGIN_S + 600)
+    assert "asks 12.73 USD" in tallystick(*command, 90, "CNY", "--at-most", 12, "USD", exit_code=1)
+    assert "no unit" in tallystick(*command, 90, exit_code=2)
+    assert "did you mean" in tallystick(*command[:2], "provider@nort", 9, "CNY", exit_code=2)
+    tallystick(*command, 90, "CNY", "--held-days", 1, exit_code=1)
+    tallystick(*command[:2], "swift.usd", 1, "USD", "--dry-run", exit_code=2)
+    assert world.balances() == (mine, theirs)
+    said = tallystick(*command, 90, "CNY")
+    assert terms in said
+    assert "Paid 90.00 CNY to provider@north, for 12.73 USD from alice.usd." in said
+    receipts = [SignedReceipt.parse(Path(f).read_text()) for f in re.findall(r"\S+-proof", said)]
+    assert verify_crossing(*receipts, (world.swift.here.genesis, world.swift.there.genesis))
+    assert world.balances() == (mine - PRICE, theirs + AMOUNT)
+
+
+def test_the_command_can_be_repeated(world: World) -> None:
+    once = "--reference", next(REFERENCES), "--unique", "--json"
+    command = "transfer", "alice.usd", PAYEE
+    first, after = json.loads(output_of(*command, "12.50", "USD", *once)), world.balances()
+    world.swift.changes = {"gets": 35}
+    assert json.loads(output_of(*command, "12.50", "USD", *once)) == first | {"fee": None}
+    assert "REFERENCE_TAKEN" in tallystick(*command, 13, "USD", *once, exit_code=3)
+    world.swift.does = ReturnReason.BUSY
+    error = json.loads(run(*command, 9, "CNY", "--json").out)["error"]
+    assert (error["code"], error["reason"]) == ("PAYMENT_RETURNED", "BUSY")
+    tallystick("outcome", "alice.usd", error["hold"], exit_code=3)
+    assert world.balances() == after
+
+
+@pytest.mark.parametrize(("typed", "more", "pays"), [("n", (), 0), ("y", (), 1), ("n", ["-y"], 1)])
+def test_a_terminal_is_asked(world, monkeypatch, typed: str, more: tuple, pays: int) -> None:
+    class Terminal(io.StringIO):
+        def isatty(self) -> bool:
+            return True
+
+    _, theirs = world.balances()
+    monkeypatch.setattr("io.StringIO", Terminal)
+    monkeypatch.setattr(sys, "stdin", Terminal(f"{typed}\n"))
+    ran = run("transfer", "alice.usd", PAYEE, 9, "CNY", *more)
+    assert (ran.exit_code == 0, world.balances()[1]) == (pays, theirs + 900 * pays)
