@@ -124,18 +124,27 @@ CAUGHT_ON = {
 # The same, of ledgers that follow the newest rules.
 CAUGHT_ON_NEWEST = {
     2011: (
+        "a_shorter_window_forgets_at_once",
         "all_that_is_used_may_come_back",
-        "forgotten_keys_come_back",
-        "keys_are_remembered_for_ever",
+        "channels_outlive_their_keys",
         "late_captures_are_for_debts_alone",
-        "one_line_takes_all_room",
+    ),
+    2020: (
+        "a_suspended_owner_captures",
+        "grants_of_a_suspended_account_go_on",
+        "mandates_get_nothing_back",
     ),
     2030: (
-        "channels_outlive_their_keys",
-        "grants_of_a_suspended_account_go_on",
+        "a_capture_may_name_any_destination",
+        "a_replay_may_name_another_delivery",
+        "forgotten_keys_come_back",
+        "grants_pay_for_other_ledgers",
+        "keys_are_remembered_for_ever",
+        "one_line_takes_all_room",
         "quotes_outlive_their_keys",
     ),
-    2117: ("a_suspended_owner_captures",),
+    2032: ("a_suspended_owner_redeems",),
+    2117: ("a_hold_outlives_its_mandate",),
 }
 FIRST = {
     name: seed

@@ -27,7 +27,7 @@ from tallystick_ledger.ids import SequenceNumber, TimestampNs
 Json = dict[str, Any]
 
 DIRECTORY: Final = Path(__file__).resolve().parent.parent / "vectors"
-FILES: Final = ("execution.json", "execution_random.json")
+FILES: Final = ("execution.json", "execution_random.json", "execution_third.json")
 # Blocks at the beginning of a file that a release came with, and the log's root and the state's
 # digest behind them. These never change: the files are made anew, ledgers are not.
 RELEASED: Final = (
@@ -48,6 +48,19 @@ RELEASED: Final = (
         16,
         "28abe2fc7299410521b3f4c7633ea33859f255234092fbe86357d7de8fe3f53b",
         "9a22e0516a0d94c270d8768d3f442c49e931ffdf4e9b59f442dc52d6a703f980",
+    ),
+    # Version 3. `test_frozen_rules.py` shows that these depend on all that it changes.
+    (
+        "execution.json",
+        365,
+        "de32a903c67cd0a7c20fea7d4a615ae1f44305378cb262aad4bc9f0c65b48442",
+        "3602d1e44fa55367b445e0fbb8c2aa7ef895f0a7de432dfe39fe0d4ca0c4d9f0",
+    ),
+    (
+        "execution_third.json",
+        50,
+        "e761e03c584b5b19ce0c77ae57136b143427592052d793e343f50dfa6cb7b680",
+        "13e7e6d36de6ad37080c61696d9cd49af53ddcb526f081d94bba764135901d7f",
     ),
 )
 
@@ -87,8 +100,9 @@ def test_both_engines_say_what_the_vectors_say(name: str, engine: MakeEngine) ->
         assert ledger.digest().hex() == block["state_digest"], block["note"]
 
 
-def test_every_block_of_the_story_could_be_ordered() -> None:
-    content = load("execution.json")
+@pytest.mark.parametrize("name", ["execution.json", "execution_third.json"])
+def test_every_block_of_a_story_could_be_ordered(name: str) -> None:
+    content = load(name)
     genesis = Genesis.decode(bytes.fromhex(content["genesis"]))
     next_sequence, min_timestamp_ns = SequenceNumber(1), TimestampNs(0)
     rules = {

@@ -2,6 +2,7 @@
 
 `execution.json` is a story with a note to each block. `execution_random.json` holds random hostile
 blocks as the differential campaign makes them, for what nobody thinks of.
+`execution_third.json` is a second story, for the rest of version 3 of the rules.
 """
 
 import json
@@ -11,7 +12,7 @@ from typing import Final
 
 from tests.differential.generator import random_block
 from tests.differential.population import World, first_block, random_genesis
-from tests.vectors import execution_story
+from tests.vectors import execution_story, execution_third
 from tests.vectors.fixed import Json
 
 from tallystick_ledger.spec import State, apply_block
@@ -46,10 +47,11 @@ def random_blocks() -> Json:
 
 
 def render() -> dict[str, str]:
-    """Returns the text of both files, by its name."""
+    """Returns the text of each file, by its name."""
     files = {
         "execution.json": execution_story.render(),
         "execution_random.json": random_blocks(),
+        "execution_third.json": execution_third.render(),
     }
     return {name: json.dumps(content, indent=1) + "\n" for name, content in files.items()}
 

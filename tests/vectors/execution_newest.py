@@ -179,7 +179,7 @@ def mandated_holds(story: "Story", cast: "Cast") -> None:
 
 
 def keys(story: "Story", _: "Cast") -> None:
-    """Keys that ended a week ago make room for others, and never come back."""
+    """Keys that have ended make room for others, and never come back."""
     owner = key("Zoe")
     zoe = story.state.keys[owner.public_key].principal
     short = [key(f"Zoe's agent {number}") for number in range(20)]
@@ -187,10 +187,10 @@ def keys(story: "Story", _: "Cast") -> None:
         added = story.key_record(raw.ADD, agent, zoe, scope=raw.SPEND)
         story.send("an agent", owner, added, story.key_record(raw.REVOKE, agent, zoe))
     added = [story.key_record(raw.ADD, agent, zoe, scope=raw.SPEND) for agent in short[18:]]
-    story.send("there is no room", owner, added[0])
+    story.send("the oldest makes room", owner, added[0])
     story.now_ns += 8 * 86_400 * 10**9
     again = story.key_record(raw.ADD, short[0], zoe, scope=raw.SPEND)
-    story.send("there is again, a week later", owner, *added, again)
+    story.send("and stays known, a week later, too", owner, *added, again)
 
 
 def references(story: "Story", cast: "Cast") -> None:

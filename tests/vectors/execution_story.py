@@ -72,17 +72,27 @@ GENESIS: Final = Genesis(
 class Story:
     """Writes blocks, one after the other, and what the specification says about each."""
 
-    def __init__(self) -> None:
-        self.state = State.from_genesis(GENESIS)
+    def __init__(self, genesis: Genesis = GENESIS) -> None:
+        self.state = State.from_genesis(genesis)
         self.postings = Postings()
         self.now_ns = START_NS
-        self.rules_version = 1
+        self.rules_version = genesis.rules_version
         self.blocks: list[Json] = []
         self._count = 0
 
     @property
     def ledger_id(self) -> LedgerId:
         return self.state.ledger_id
+
+    def content(self) -> Json:
+        """Returns the content of a file with the blocks so far."""
+        return {
+            "section": "semantics",
+            "genesis": self.state.genesis.encode().hex(),
+            "ledger_id": self.ledger_id.hex(),
+            "signatures": "valid",
+            "blocks": self.blocks,
+        }
 
     def new_id(self, made_ns: int | None = None) -> EnvelopeId:
         self._count += 1
@@ -510,13 +520,7 @@ def render() -> Json:
     cast = Cast(story)
     for chapter in CHAPTERS:
         chapter(story, cast)
-    return {
-        "section": "semantics",
-        "genesis": GENESIS.encode().hex(),
-        "ledger_id": GENESIS.ledger_id.hex(),
-        "signatures": "valid",
-        "blocks": story.blocks,
-    }
+    return story.content()
 
 
 def uncovered(content: Json) -> set[str]:
