@@ -6,7 +6,6 @@
 A ledger begins with the version in its genesis. A block of the next version changes it over; it
 begins with an UPGRADE that the operators have approved (docs/semantics.md, "Rules versions").
 Whatever a released version has decided stays: a version is never edited, only followed by another.
-A version after RELEASED is a draft: it still changes, and a ledger has it only if it asks.
 """
 
 from dataclasses import dataclass
@@ -16,16 +15,7 @@ FIRST: Final = 1
 # What ended before a ledger changed over to it stays as it was.
 THIRD: Final = 3
 # What new ledgers begin with.
-RELEASED: Final = 2
 NEWEST: Final = 3
-# Goes up with each change of the draft, once that was published: no node continues a ledger that
-# followed another draft.
-DRAFT: Final = 3
-
-
-def draft_of(version: int) -> int:
-    """Returns which draft of a version this release has; 0 if the version is released."""
-    return DRAFT if version > RELEASED else 0
 
 
 @dataclass(frozen=True, slots=True)

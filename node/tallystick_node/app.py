@@ -74,7 +74,7 @@ from tallystick_node.reading.state_digest import StateDigests, set_state
 from tallystick_node.storage import Store
 from tallystick_node.storage.database import Database
 from tallystick_node.storage.disk import DiskWatch
-from tallystick_node.storage.drafts import check_draft
+from tallystick_node.storage.drafts import refuse_draft
 from tallystick_node.storage.room import Fill
 from tallystick_node.world import THIS_MACHINE, Machine
 from tallystick_node.writing.earlier_answers import EarlierAnswers
@@ -226,7 +226,7 @@ class Node:
         check_replaced(self.config.directory)  # only now: who writes that has had the store open
         log_end_first = range(self.store.last_index, 0, -1)
         rules = newest_rules(self.store.payload(index) or b"" for index in log_end_first)
-        check_draft(self.config.directory, rules or self.genesis.rules_version)
+        refuse_draft(self.config.directory, rules or self.genesis.rules_version)
         self.kernel, applied, self.history = await loop.run_in_executor(
             None, partial(recover, identity.genesis_bytes, self.store, machine=machine)
         )
@@ -563,9 +563,8 @@ class Node:
             peers=[pb.PeerStatus(**asdict(peer)) for peer in raft.peers],
             version=VERSION,
             rules_version=kernel.rules_version,
-            newest_rules_version=max(rules.RELEASED, kernel.rules_version),
+            newest_rules_version=rules.NEWEST,
             reference_window_ns=kernel.reference_window_ns,
-            rules_draft=rules.draft_of(rules.NEWEST),
             uptime_ms=int((self._machine.monotonic_s() - self._started_s) * 1000),
         )
         set_state(response, kernel)

@@ -6,7 +6,7 @@ NodeError
 │   ├── NotInitialisedError    empty or wiped directory: `node recover` brings the node back
 │   ├── AlreadyInitialisedError
 │   ├── WrongStoreError        belongs to another ledger, node or incarnation
-│   ├── OtherDraftError        follows another draft of the rules than this release
+│   ├── DraftRulesError        follows a draft of the rules, which no release continues
 │   ├── AddressTakenError      a port is taken, or not this machine's (.address)
 │   ├── RefusedByPeerError     a peer knows this node with another incarnation
 │   ├── ReplacedError          the ledger was restored from a back-up without this node
@@ -49,8 +49,8 @@ class WrongStoreError(StartRefusedError):
     """What is in the directory belongs to another ledger, node or incarnation."""
 
 
-class OtherDraftError(StartRefusedError):
-    """The ledger follows rules that were still a draft, and this release has others."""
+class DraftRulesError(StartRefusedError):
+    """The ledger follows rules that were still a draft."""
 
 
 class AddressTakenError(StartRefusedError):

@@ -53,7 +53,6 @@ from tallystick_node.peers.recoveries import BACK_UP, Standing
 from tallystick_node.peers.wire import RECOVER, SERVICE
 from tallystick_node.storage import Store
 from tallystick_node.storage.database import Database
-from tallystick_node.storage.drafts import note_draft
 
 # Until `finish` has ended.
 NEW_INCARNATION_FILE: Final = f"{INCARNATION_FILE}.new"
@@ -215,7 +214,6 @@ def finish(
     if standing.restorations:
         replace_file(directory / RESTORED_FILE, standing.restorations.encode())
     note_copy(directory)
-    note_draft(directory)
     (directory / NEW_INCARNATION_FILE).rename(directory / INCARNATION_FILE)
     sync_directory(directory)
 

@@ -23,7 +23,7 @@ from tests.client.fake_orders import FakeReads, name_lost, orders_of, upgrade_in
 from tests.spec_rows import SpecRows
 
 from tallystick.results import OUTCOME
-from tallystick_ledger import block, rules
+from tallystick_ledger import block
 from tallystick_ledger.checks import check_envelope
 from tallystick_ledger.citations import Postings
 from tallystick_ledger.codes import Code
@@ -269,8 +269,7 @@ class FakeNode:
     server: grpc.aio.Server | None = None
     arrived: asyncio.Event = field(default_factory=asyncio.Event)
     gate: asyncio.Event | None = None
-    newest_rules: int = rules.RELEASED
-    rules_draft: int = rules.DRAFT
+    newest_rules: int = NEWEST
     hint: "FakeNode | None" = None  # whom it calls the leader, if not the one who is
 
     @property
@@ -498,7 +497,6 @@ class FakeNode:
             version="fake",
             rules_version=state.rules.version,
             newest_rules_version=max(self.newest_rules, state.rules.version),
-            rules_draft=self.rules_draft,
             reference_window_ns=state.remembering().window_ns,
         )
 

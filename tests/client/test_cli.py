@@ -575,7 +575,7 @@ def test_keys_and_genesis_from_scratch(run: Run) -> None:
     made = run("genesis", "new", "genesis.bin", *arguments, "--json").json
     assert made["operators"] == [shown["public_key"]]
     assert run("genesis", "show", "genesis.bin", "--json").json == made
-    assert made["rules_version"] == 2
+    assert made["rules_version"] == 3
     assert run("genesis", "policy", "genesis.bin").out.endswith("quorum nodes\n")
     assert run("genesis", "policy", "genesis.bin", "--quorum", "2").exit_code == 2
     assert run("genesis", "new", "genesis.bin", *arguments).exit_code == 6

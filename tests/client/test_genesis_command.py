@@ -11,7 +11,6 @@ from tests.differential.engines import KernelEngine
 
 from tallystick_cluster.layout import create_cluster
 from tallystick_cluster.terms import DAY_NS, Terms
-from tallystick_ledger import rules
 from tallystick_ledger.codes import Code
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.keys import SigningKey
@@ -23,17 +22,17 @@ TEMPLATE = ("genesis", "new", "market", "--template", "marketplace")
 
 
 def test_a_template_takes_all_options(run: Run) -> None:
-    wanted = ("--quorum", "2", "--operator", SECOND, "--max-lifetime-s", "300", "--rules", "3")
+    wanted = ("--quorum", "2", "--operator", SECOND, "--max-lifetime-s", "300", "--rules", "2")
     wanted += ("--reference-days", "400")
     made = run(*TEMPLATE, *wanted, "--origin", "example.org/x", "--json").json
     assert (made["operator_quorum"], len(made["operators"])) == (2, 2)
     assert SECOND in made["operators"]
     assert made["max_lifetime_ns"] == 300 * 10**9
-    assert (made["rules_version"], made["origin"]) == (3, "example.org/x")
+    assert (made["rules_version"], made["origin"]) == (2, "example.org/x")
     assert run("genesis", "show", "market/genesis.bin", "--json").json == made
     assert made["reference_window_ns"] == 400 * DAY_NS
     assert made["caps"]["references"] == 400_000_000
-    assert "version 3 at the beginning, a draft" in run("genesis", "show", "market/genesis.bin").out
+    assert "version 2 at the beginning" in run("genesis", "show", "market/genesis.bin").out
 
 
 @pytest.mark.parametrize(
@@ -58,7 +57,7 @@ def test_a_cluster_keeps_what_it_was_made_with(run: Run, tmp_path: Path) -> None
     create_cluster(tmp_path / "one", node_count=1, now_ns=time.time_ns())
     for option, there, other in (
         ("--nodes", 1, 3),
-        ("--rules", rules.RELEASED, rules.NEWEST),
+        ("--rules", 3, 2),
         ("--reference-days", 100, 1),
     ):
         refused = run("cluster", "up", "--dir", "one", option, str(other))
@@ -81,8 +80,8 @@ def test_a_reference_outlives_a_quarter(run: Run, tmp_path: Path) -> None:
     assert book.codes(book.alice.key, pay, at_ns=paid_ns + 101 * DAY_NS) == [Code.OK]
 
 
-def test_terms_without_a_choice_are_those_of_a_released_ledger(tmp_path: Path) -> None:
+def test_terms_without_a_choice_have_the_newest_rules(tmp_path: Path) -> None:
     layout = create_cluster(tmp_path, node_count=1, now_ns=time.time_ns(), origin="example.org/y")
     genesis = Genesis.decode(layout.genesis)
-    assert (genesis.rules_version, genesis.origin) == (rules.RELEASED, "example.org/y")
+    assert (genesis.rules_version, genesis.origin) == (3, "example.org/y")
     assert (Terms().operator_quorum, genesis.operator_quorum) == (1, 1)

@@ -69,26 +69,28 @@ def test_operators_change_the_rules_together(run: Run, cluster: FakeCluster) -> 
     assert cluster.ledger.state.rules.version == 1
     cluster.nodes[2].newest_rules = 2
     done = run("rules", "upgrade", FILE, "-k", "third")
-    assert done.out == "The ledger follows version 2 of the rules, on all 3 nodes.\n"
+    assert done.out == (
+        "The ledger follows version 2 of the rules, on all 3 nodes. Run the command again, with a "
+        "new file, for version 3.\n"
+    )
     assert cluster.ledger.state.rules.version == 2
-    assert "knows no newer one" in run("rules", "upgrade", FILE).out
+    assert "the next one is 3" in run("rules", "upgrade", FILE).err
 
 
 @pytest.mark.parametrize("cluster", [2], indirect=True)
-def test_a_draft_of_the_rules_comes_only_if_asked_for(run: Run, cluster: FakeCluster) -> None:
-    assert "version 3" not in run("rules", "show").out
-    assert "knows no newer one" in run("rules", "upgrade", FILE).out
-    with Client.from_profile() as client, pytest.raises(InvalidArgument, match="not released"):
-        client.rules.approve(3)
-    first = run("rules", "upgrade", FILE, "--draft")
-    assert f"`tallystick rules upgrade {FILE} --draft`" in first.out
-    cluster.nodes[1].rules_draft += 1
-    early = run("rules", "upgrade", FILE, "--draft", "-k", "second")
-    assert (early.exit_code, "does not know draft" in early.err) == (1, True)
-    cluster.nodes[1].rules_draft -= 1
-    done = run("rules", "upgrade", FILE, "--draft", "-k", "second")
+def test_a_ledger_changes_over_to_the_newest_rules(run: Run, cluster: FakeCluster) -> None:
+    assert "all nodes know version 3" in run("rules", "show").out
+    first = run("rules", "upgrade", FILE, "--draft")  # accepted, and without effect
+    assert f"`tallystick rules upgrade {FILE}`" in first.out
+    cluster.nodes[1].newest_rules = 2  # as a node says that knows only a draft
+    early = run("rules", "upgrade", FILE, "-k", "second")
+    assert (early.exit_code, "not know version 3" in early.err) == (1, True)
+    cluster.nodes[1].newest_rules = 3
+    done = run("rules", "upgrade", FILE, "-k", "second")
     assert done.out == "The ledger follows version 3 of the rules, on all 3 nodes.\n"
-    assert "knows no newer one" in run("rules", "upgrade", FILE, "--draft").out
+    assert "knows no newer one" in run("rules", "upgrade", FILE).out
+    with Client.from_profile() as client, pytest.raises(InvalidArgument, match="know version 4"):
+        client.rules.approve(4)
 
 
 @pytest.mark.parametrize("cluster", [2], indirect=True)
@@ -103,7 +105,7 @@ def test_a_revoked_key_approves_only_beside_operators_in_office(
     assert not cluster.ledger.state.orders
     with Client.from_profile() as client:
         second, third = (
-            client.rules.approve(3, draft=True, signer=SigningKey(OPERATORS[name] * 32))
+            client.rules.approve(3, signer=SigningKey(OPERATORS[name] * 32))
             for name in ("second", "third")
         )
         with pytest.raises(InvalidArgument, match="not revoked"):

@@ -9,7 +9,6 @@ from tests.cluster.nodes import Nodes, nodes_in
 
 from tallystick_cluster.layout import ClusterLayout, create_cluster
 from tallystick_cluster.manage import stop_nodes
-from tallystick_cluster.terms import Terms
 from tallystick_loadtests.machine import require_disk
 
 
@@ -26,8 +25,8 @@ def nodes(tmp_path: Path) -> Iterator[Nodes]:
 def changeable(tmp_path: Path) -> Iterator[Nodes]:
     """Three nodes of a ledger whose nodes can change."""
     require_disk(tmp_path)
-    terms, directory = Terms(rules_version=3), tmp_path / "cluster"
-    made = Nodes(create_cluster(directory, node_count=3, now_ns=time.time_ns(), terms=terms))
+    directory = tmp_path / "cluster"
+    made = Nodes(create_cluster(directory, node_count=3, now_ns=time.time_ns()))
     try:
         made.start()
         made.ready()

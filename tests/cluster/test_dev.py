@@ -84,9 +84,8 @@ def test_a_ledger_is_kept_and_grows_and_sells_by_a_price_list(place: Path, tmp_p
     with testing.running(place) as ledger:
         key = ledger.api_key
         before = ask(ledger)[1]
-        for line in ("rules upgrade --draft", f"cluster add --dir {place}"):
-            ran = tallystick(place, *line.split())
-            assert ran.returncode == 0, ran.stderr
+        added = tallystick(place, "cluster", "add", "--dir", str(place))
+        assert added.returncode == 0, added.stderr
         layout = ClusterLayout.open(place)
         assert process_of(layout, 2) is not None
     assert [process_of(layout, node) for node in (1, 2)] == [None, None]

@@ -31,7 +31,6 @@ from tallystick_ledger.limits import (
     RESULT_BYTES,
 )
 from tallystick_ledger.records import RECORD_TYPES, Kind
-from tallystick_ledger.rules import RELEASED
 
 MIB: Final = MAX_ENVELOPE_BYTES
 SAMPLE: Final = 1_000
@@ -85,12 +84,12 @@ def costs(only: Collection[str] = ()) -> list[Cost]:
     found = []
     for row in (*ROWS, *_CROSSING):
         if row.kind not in (Kind.UPGRADE, Kind.MEMBERS) and (not only or row.name in only):
-            since = max(RELEASED, RECORD_TYPES[row.kind].SINCE, _SINCE.get(row.name, 0))
+            since = max(2, RECORD_TYPES[row.kind].SINCE, _SINCE.get(row.name, 0))
             found.append(scale(since).of_row(row))
     for kind, crowds in CROWDS.items():
         for name, meet in crowds.items():
             if not only or name in only:
-                since = max(RELEASED, RECORD_TYPES[kind].SINCE)
+                since = max(2, RECORD_TYPES[kind].SINCE)
                 found.append(scale(since).of_crowd(name, meet))
     return sorted(found, key=lambda cost: cost.worst, reverse=True)
 

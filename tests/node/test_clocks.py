@@ -122,7 +122,7 @@ def test_vitals_of_later_versions_are_read_and_others_are_not() -> None:
 def test_vitals_of_earlier_releases_say_less() -> None:
     former = Vitals(1, 2, 3, durable_commit_index=9)
     assert Vitals.decode(former.encode()[:-8]) == replace(former, durable_commit_index=0)
-    first = Vitals(1, 2, 3, rules_draft=0)
+    first = Vitals(1, 2, 3)
     assert Vitals.decode(first.encode()[:-16]) == first
     assert Vitals.decode(first.encode()[:-17]) is None
 

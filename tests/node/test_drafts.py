@@ -1,4 +1,4 @@
-"""A directory that follows another draft of the rules is refused by name; all others start."""
+"""A directory that follows a draft of the rules is refused by name; all others start."""
 
 import os
 import subprocess
@@ -9,51 +9,41 @@ from pathlib import Path
 import pytest
 
 from tallystick_cluster.layout import create_cluster
-from tallystick_cluster.terms import Terms
-from tallystick_ledger import rules
-from tallystick_node.errors import OtherDraftError
+from tallystick_node.errors import DraftRulesError
 from tallystick_node.failure import ExitCode
 from tallystick_node.launch import launch_environment
-from tallystick_node.storage.drafts import DRAFT_FILE, check_draft
-
-KNOWN = f"{rules.RELEASED} {rules.DRAFT}\n"
+from tallystick_node.storage.drafts import DRAFT_FILE, refuse_draft
 
 
-def test_each_start_notes_the_draft(tmp_path: Path) -> None:
-    mark = tmp_path / DRAFT_FILE
-    for before in (None, "1 0\n", f"{rules.RELEASED} {rules.DRAFT + 1}\n", "damaged"):
-        if before is not None:
-            mark.write_text(before)
-        check_draft(tmp_path, rules.FIRST)
-        assert mark.read_text() == KNOWN
+@pytest.mark.parametrize("in_force", [1, 2])
+def test_a_ledger_that_never_followed_the_draft_can_change_over(
+    tmp_path: Path, in_force: int
+) -> None:
+    (tmp_path / DRAFT_FILE).write_text("2 2\n")
+    refuse_draft(tmp_path, in_force)
+    refuse_draft(tmp_path, 3)
 
 
 @pytest.mark.parametrize(
-    ("noted", "told"),
+    ("noted", "draft"),
     [
-        (f"2 {rules.DRAFT + 1}", f"follows draft {rules.DRAFT + 1} of rules version 3"),
-        (None, "follows an unknown draft of rules version 3"),
+        (b"2 1\n", "draft 1"),
+        (b"2 2\n", "draft 2"),
+        (b"2 3\n", "draft 3"),
+        (b"2 \xff", "an unknown draft"),
+        (b"", "an unknown draft"),
     ],
 )
-def test_another_draft_is_refused(
-    tmp_path: Path, noted: str | None, told: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    if noted is not None:
-        (tmp_path / DRAFT_FILE).write_text(noted)
-    with pytest.raises(OtherDraftError, match=told) as refused:
-        check_draft(tmp_path, 3)
-    assert f"this release has draft {rules.DRAFT}" in str(refused.value)
-    monkeypatch.setattr(rules, "RELEASED", 3)  # a draft does not become the released version
-    with pytest.raises(OtherDraftError, match="this release has the final version"):
-        check_draft(tmp_path, 3)
+def test_each_draft_is_refused(tmp_path: Path, noted: bytes, draft: str) -> None:
+    (tmp_path / DRAFT_FILE).write_bytes(noted)
+    for _ in range(2):
+        with pytest.raises(DraftRulesError, match=f"follows {draft} of rules version 3"):
+            refuse_draft(tmp_path, 3)
 
 
-def test_a_node_of_another_draft_does_not_start(tmp_path: Path) -> None:
-    terms = Terms(rules_version=rules.NEWEST)
-    layout = create_cluster(tmp_path, node_count=1, now_ns=time.time_ns(), terms=terms)
-    node = layout.node_directory(1)
-    assert (node / DRAFT_FILE).read_text() == KNOWN
-    (node / DRAFT_FILE).write_text(f"{rules.RELEASED} {rules.DRAFT + 1}\n")
+def test_a_node_of_a_draft_does_not_start(tmp_path: Path) -> None:
+    node = create_cluster(tmp_path, node_count=1, now_ns=time.time_ns()).node_directory(1)
+    (node / DRAFT_FILE).write_text("2 2\n")
     ran = subprocess.run(
         [sys.executable, "-m", "tallystick_node", str(node)],
         check=False,
@@ -63,5 +53,5 @@ def test_a_node_of_another_draft_does_not_start(tmp_path: Path) -> None:
         env=launch_environment(os.environ),
     )
     assert ran.returncode == ExitCode.REFUSED, ran.stderr
-    assert "this directory follows draft" in ran.stderr.splitlines()[-1]
+    assert "this directory follows draft 2" in ran.stderr.splitlines()[-1]
     assert "Traceback" not in ran.stderr

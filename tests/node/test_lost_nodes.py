@@ -7,7 +7,6 @@ import pytest
 from tallystick_core import Kernel
 from tests.client.fake_node import make_genesis
 
-from tallystick_ledger import rules
 from tallystick_ledger.ids import LedgerId
 from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.records.upgrade import Approval
@@ -75,39 +74,31 @@ def test_less_than_that_names_nobody(
 def test_a_lost_node_that_answers_is_waited_for() -> None:
     clocks, peers, lost = Clocks(2, 0), (2, 3), (3,)
     now = Moment(0, 1 + LISTEN_NS)
-    clocks.heard(2, Vitals(0, 0, 0, newest_rules=2, rules_draft=0), 1, 1)
+    clocks.heard(2, Vitals(0, 0, 0, newest_rules=2), 1, 1)
     assert not clocks.all_know_rules(2, peers, (), now)
     assert clocks.all_know_rules(2, peers, lost, now)
-    clocks.heard(3, Vitals(0, 0, 0, newest_rules=1, rules_draft=0), 0, 0)
+    clocks.heard(3, Vitals(0, 0, 0, newest_rules=1), 0, 0)
     assert not clocks.all_know_rules(2, peers, lost, now)
-    clocks.heard(
-        2, Vitals(0, 0, 0, newest_rules=2, rules_draft=0), VITALS_VALID_NS, VITALS_VALID_NS
-    )
+    clocks.heard(2, Vitals(0, 0, 0, newest_rules=2), VITALS_VALID_NS, VITALS_VALID_NS)
     assert clocks.all_know_rules(2, peers, lost, Moment(0, VITALS_VALID_NS + 1))
 
 
 def test_a_node_that_has_just_started_gives_the_lost_ones_time_to_answer() -> None:
     """Else a living one could be named away in that moment, and would stop at the new rules."""
-    clocks, knows = Clocks(2, 0), Vitals(0, 0, 0, newest_rules=2, rules_draft=0)
+    clocks, knows = Clocks(2, 0), Vitals(0, 0, 0, newest_rules=2)
     clocks.heard(2, knows, 5, 6)
     assert not clocks.all_know_rules(2, (2, 3), (3,), Moment(0, 7))
     assert not clocks.all_know_rules(2, (2, 3), (3,), Moment(0, 4 + LISTEN_NS))
     assert clocks.all_know_rules(2, (2, 3), (3,), Moment(0, 5 + LISTEN_NS))
 
 
-def test_a_change_waits_until_all_nodes_have_the_same_draft(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+def test_a_change_waits_for_nodes_that_know_only_a_draft() -> None:
     """Else the same log would give them other states, and they would stop for good."""
-    version = rules.NEWEST
-    monkeypatch.setattr(rules, "RELEASED", version - 1)
-    monkeypatch.setattr(rules, "DRAFT", 7)
     clocks = Clocks(2, 0)
 
-    def all_know(draft: int) -> bool:
-        clocks.heard(2, Vitals(0, 0, 0, newest_rules=version, rules_draft=draft), 1, 1)
+    def all_know(version: int, draft: int) -> bool:
+        clocks.heard(2, Vitals(0, 0, 0, newest_rules=3, rules_draft=draft), 1, 1)
         return clocks.all_know_rules(version, (2,), (), Moment(0, 2))
 
-    assert [all_know(draft) for draft in (6, 7, 8, 0)] == [False, True, False, False]
-    monkeypatch.setattr(rules, "RELEASED", version)
-    assert [all_know(draft) for draft in (7, 0)] == [False, True]
+    assert [all_know(3, draft) for draft in (0, 1, 2, 3)] == [True, False, False, False]
+    assert all_know(2, 3)

@@ -20,7 +20,6 @@ from tests.node.store_tools import new_store, reopen
 from tests.node.test_sealer import until
 
 from tallystick_cluster.layout import ClusterLayout, create_cluster
-from tallystick_cluster.terms import Terms
 from tallystick_ledger import checkpoints
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.keys import SigningKey
@@ -185,8 +184,7 @@ async def test_a_node_made_from_a_back_up_has_the_proof_from_there(tmp_path: Pat
 
 @pytest.fixture
 def layout(tmp_path: Path) -> ClusterLayout:
-    terms = Terms(rules_version=3)
-    return create_cluster(tmp_path / "cluster", node_count=1, now_ns=time.time_ns(), terms=terms)
+    return create_cluster(tmp_path / "cluster", node_count=1, now_ns=time.time_ns())
 
 
 async def members_of(layout: ClusterLayout, behind: int = 0) -> pb.GetMembersResponse:

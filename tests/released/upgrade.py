@@ -6,7 +6,7 @@
 The first run builds the release, which takes minutes. One of the two programs has the SDK of the
 release, and the other one today's (payer.py). Meanwhile each node is stopped, and started with
 today's code on the same directory, the leader last. Then the operator changes the rules over, up to
-the newest draft, and a fourth node joins, and leads. After each step both programs have to go on
+the newest version, and a fourth node joins, and leads. After each step both programs have to go on
 paying.
 
 It prints what was paid in each step, and the longest time without an answer. It ends with 1 if a
@@ -188,9 +188,8 @@ class Upgrade:
         while (version := json.loads(TODAY.run("rules", "show", "--json", *where))["version"]) < (
             rules.NEWEST
         ):
-            draft = ["--draft"] if version >= rules.RELEASED else []
             with self.step(f"rules {version} become rules {version + 1}"):
-                TODAY.run("rules", "upgrade", *draft, *where)
+                TODAY.run("rules", "upgrade", *where)
 
     def join(self) -> None:
         """Add a node, and let it lead."""

@@ -58,14 +58,7 @@ def upgrade(
         Path | None,
         typer.Argument(help="Collects the approvals, where several operators have to approve."),
     ] = None,
-    draft: Annotated[
-        bool,
-        typer.Option(
-            "--draft",
-            help="Upgrade to a version that is still a draft, for trials: later releases "
-            "cannot run the ledger then.",
-        ),
-    ] = False,
+    _draft: Annotated[bool, typer.Option("--draft", hidden=True)] = False,  # scripts may pass it
     lost: Annotated[
         list[int] | None,
         typer.Option(
@@ -85,8 +78,8 @@ def upgrade(
         state = opened.client.rules()
         version = state.version + 1
         report = (
-            _change_over(opened, file, version, frozenset(lost or ()), draft=draft)
-            if version <= (rules.NEWEST if draft else rules.RELEASED)
+            _change_over(opened, file, version, frozenset(lost or ()))
+            if version <= rules.NEWEST
             else Report(
                 _data(state),
                 f"The ledger follows version {state.version} of the rules. This release knows no "
@@ -126,11 +119,9 @@ def quorum(
     options.signed(receipt, done, quorum=operators)
 
 
-def _change_over(
-    opened: Session, file: Path | None, version: int, lost: frozenset[int], *, draft: bool
-) -> Report:
+def _change_over(opened: Session, file: Path | None, version: int, lost: frozenset[int]) -> Report:
     client = opened.client
-    own = {VERSION: client.rules.approve(version, draft=draft)}
+    own = {VERSION: client.rules.approve(version)}
     if lost:
         own[lost] = client.rules.approve_loss(version, lost)
     approvals = {subject: [approval] for subject, approval in own.items()}
@@ -145,13 +136,16 @@ def _change_over(
         )
     count = min(map(len, approvals.values()))
     if count < quorum:
-        options = " --draft" * draft + "".join(f" --lost {each}" for each in sorted(lost))
+        options = "".join(f" --lost {each}" for each in sorted(lost))
         return _awaiting(file, version, count, quorum, options)
     named = Lost(lost, tuple(approvals[lost])) if lost else NONE_LOST
     state = client.rules.upgrade(version, approvals[VERSION], lost=named)
     late = ", ".join(state.behind(version))
     where = f"; not there yet: {late}." if late else f", on all {len(state.nodes)} nodes."
     follows = f"The ledger follows version {version} of the rules{where}"
+    if version < rules.NEWEST:
+        again = "" if file is None else ", with a new file,"
+        follows += f" Run the command again{again} for version {version + 1}."
     return Report(_data(state), follows)
 
 

@@ -53,9 +53,8 @@ class NodeStatus:
         version: Its version of Tallystick.
         peers: The other nodes.
         rules_version: Version of the rules that it follows.
-        newest_rules_version: Newest version that it knows; a draft only if that is in force.
+        newest_rules_version: Newest version that it knows.
         reference_window_ns: How long a repeated UNIQUE reference is refused; 0 if not reported.
-        rules_draft: The draft of the next version that it knows; 0 for none.
     """
 
     address: str
@@ -82,7 +81,6 @@ class NodeStatus:
     peers: tuple[PeerInfo, ...]
     rules_version: int = rules.FIRST
     newest_rules_version: int = rules.FIRST
-    rules_draft: int = 0
     reference_window_ns: int = 0
 
 

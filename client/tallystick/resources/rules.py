@@ -1,7 +1,7 @@
 """`client.rules`: the version of the rules that the ledger follows, and upgrades to newer ones.
 
-approval = await client.rules.approve(2, signer=operator)  # off the ledger; each operator does so
-state = await client.rules.upgrade(2, [approval, *others])
+approval = await client.rules.approve(3, signer=operator)  # off the ledger; each operator does so
+state = await client.rules.upgrade(3, [approval, *others])
 
 An approval names the ledger and the version, and does not expire. An upgrade waits for all nodes,
 except for lost ones that the operators name (`Lost`). See docs/operations.md.
@@ -108,25 +108,27 @@ class Rules(Resource):
         return RulesState(followed[len(followed) // 2], nodes, silent)
 
     async def approve(
-        self, version: int, *, signer: Signer | SigningKey | None = None, draft: bool = False
+        self,
+        version: int,
+        *,
+        signer: Signer | SigningKey | None = None,
+        draft: bool = False,  # noqa: ARG002 - programs may pass it
     ) -> Approval:
         """Signs an approval of a version for this ledger. Nothing is sent.
 
         Args:
             version: The version after that in force.
             signer: An operator of the genesis; since version 3 any that is in office.
-            draft: Approve it although it is a draft, for trials: later releases cannot run a ledger
-                that follows one.
+            draft: Has no effect.
 
         Raises:
-            InvalidArgument: The key is none of these operators', or the version is a draft.
+            InvalidArgument: The key is none of these operators', or the version is unknown.
             ConfigurationError: The client has no genesis, which names them.
         """
-        if version > rules.RELEASED and not draft:
+        if version > rules.NEWEST:
             raise InvalidArgument(
-                f"Version {version} of the rules is not released: later releases cannot run a "
-                "ledger that follows a draft.",
-                advice="Wait for its release, or ask for the draft on a ledger for trials.",
+                f"This release does not know version {version} of the rules.",
+                advice="Install the release that has it.",
             )
         is_by_genesis = version < rules.THIRD
         key = self._operator(signer) if is_by_genesis else self._connection.signers.get(signer).key
@@ -339,14 +341,11 @@ def _problems(
             f"All nodes have to know the new rules, and {address} does not say: {error.details}",
             advice=_START_OR_NAME,
         )
-    wanted = f"version {version}"
-    if version > rules.RELEASED:
-        wanted = f"draft {rules.DRAFT} of {wanted}"
     for node in state.nodes:
-        if not _knows(node, version):
+        if node.newest_rules_version < version:
             yield ProtocolError(
                 f"Node {node.raft_id} ({node.address}) runs Tallystick {node.version}, which does "
-                f"not know {wanted} of the rules.",
+                f"not know version {version} of the rules.",
                 advice="Install the release of this program on that node, then try again.",
             )
     unknown = roster.members.keys() - {each.raft_id for each in state.nodes} - set(lost)
@@ -356,10 +355,3 @@ def _problems(
                 f"All nodes have to know the new rules, and node {peer.raft_id} does not run.",
                 advice=_START_OR_NAME,
             )
-
-
-def _knows(node: NodeStatus, version: int) -> bool:
-    """Whether a node knows the same version, or draft of it, as this program."""
-    if version > rules.RELEASED:
-        return node.newest_rules_version == version - 1 and node.rules_draft == rules.DRAFT
-    return node.newest_rules_version >= version

@@ -39,9 +39,7 @@ from tallystick_cluster.manage import (
 )
 from tallystick_cluster.membership import add_node, remove_node
 from tallystick_cluster.statuses import all_statuses
-from tallystick_cluster.terms import Terms
 from tallystick_cluster.traffic import setup_traffic
-from tallystick_ledger import rules
 from tallystick_node.errors import NodeError
 
 _log = logging.getLogger(__name__)
@@ -72,8 +70,7 @@ def run_changes(directory: Path, *, kills: int, seed: int = 1) -> Findings:
         ExceptionGroup: A change cannot be finished, or the SDK gave up.
         StartRefusedError: A node's directory is not whole at the end.
     """
-    terms = Terms(rules_version=rules.THIRD)
-    layout = create_cluster(directory, node_count=3, now_ns=time.time_ns(), terms=terms)
+    layout = create_cluster(directory, node_count=3, now_ns=time.time_ns())
     witness = Witness()
     try:
         start_all(layout)

@@ -31,7 +31,7 @@ from tallystick_cluster.statuses import STATUS_TIMEOUT_S
 from tallystick_cluster.terms import DAY_NS, DEFAULT_REFERENCE_DAYS, Terms
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
-from tallystick_ledger.rules import RELEASED
+from tallystick_ledger.rules import NEWEST
 from tallystick_node.keep import KEEP_DIRECTORY, advice, keep, keep_of
 
 app = typer.Typer(no_args_is_help=True, help="Start and stop a ledger on this machine.")
@@ -89,7 +89,7 @@ def up(
                 layout = ClusterLayout.open(where)
         else:
             days = reference_days or DEFAULT_REFERENCE_DAYS
-            terms = Terms(rules_version=rules or RELEASED, reference_days=days)
+            terms = Terms(rules_version=rules or NEWEST, reference_days=days)
             layout = make_cluster(where, nodes or _NODES, terms)
         directories = [layout.node_directory(node.raft_id) for node in layout.nodes]
         kept = [keep(each) for each in directories if not keep_of(each).exists()]

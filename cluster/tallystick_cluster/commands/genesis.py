@@ -24,7 +24,7 @@ from tallystick_ledger.genesis import Genesis, GenesisNode
 from tallystick_ledger.ids import PublicKey
 from tallystick_ledger.limits import KEY_BYTES
 from tallystick_ledger.roster import Roster
-from tallystick_ledger.rules import RELEASED, Rules
+from tallystick_ledger.rules import NEWEST, Rules
 
 app = typer.Typer(no_args_is_help=True, help="Make the genesis file of a new ledger; show one.")
 
@@ -88,7 +88,7 @@ def new(
         origin=origin,
         operators=tuple(_operator(each) for each in operator or ()),
         operator_quorum=quorum,
-        rules_version=rules or RELEASED,
+        rules_version=rules or NEWEST,
         max_lifetime_s=max_lifetime_s,
         reference_days=reference_days or DEFAULT_REFERENCE_DAYS,
     )
@@ -155,11 +155,10 @@ def _report(path: Path, genesis: Genesis) -> Report:
         "caps": asdict(genesis.caps),
         "predecessor": None if genesis.predecessor is None else genesis.predecessor.ledger_id.hex(),
     }
-    is_draft = genesis.rules_version > RELEASED
     facts = [
         ("origin", genesis.origin),
         ("operators", f"{len(genesis.operators)}; {_decide(genesis)}"),
-        ("rules", f"version {genesis.rules_version} at the beginning{', a draft' * is_draft}"),
+        ("rules", f"version {genesis.rules_version} at the beginning"),
         *((f"node {node.raft_id}", node.ledger_key.hex()) for node in genesis.nodes),
         ("references", f"with --unique refused for {duration(genesis.reference_window_ns)}"),
         ("envelopes live", f"up to {duration(genesis.max_lifetime_ns)}"),

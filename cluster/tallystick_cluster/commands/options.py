@@ -8,11 +8,6 @@ from tallystick_cluster.terms import DAY_NS, DEFAULT_REFERENCE_DAYS
 from tallystick_ledger import rules
 from tallystick_ledger.limits import MAX_REFERENCE_WINDOW_NS
 
-_DRAFTS = (
-    f" Version {rules.NEWEST} is a draft, for trials: later releases cannot run such a ledger."
-    if rules.NEWEST > rules.RELEASED
-    else ""
-)
 _MAX_DAYS = MAX_REFERENCE_WINDOW_NS // DAY_NS
 ReferenceDaysOption: TypeAlias = Annotated[
     int | None,
@@ -30,7 +25,6 @@ RulesOption: TypeAlias = Annotated[
         "--rules",
         min=rules.FIRST,
         max=rules.NEWEST,
-        help=f"Version of the rules that the ledger begins with. Default: {rules.RELEASED}."
-        + _DRAFTS,
+        help=f"Version of the rules that the ledger begins with. Default: {rules.NEWEST}.",
     ),
 ]

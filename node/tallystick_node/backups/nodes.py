@@ -47,7 +47,6 @@ from tallystick_node.peers.identity import (
 )
 from tallystick_node.storage import Store
 from tallystick_node.storage.database import Database
-from tallystick_node.storage.drafts import note_draft
 from tallystick_node.storage.rows import HardState, LogEntry
 
 _TERM: Final = 1
@@ -108,7 +107,6 @@ def make_node(
         shutil.rmtree(directory / DATABASE_DIRECTORY)  # half of one: no node has run on it
     with backup.log() as joined:
         make_store(directory, identity, FileBlocks(joined), on_written)
-    note_draft(directory)
     (directory / _UNFINISHED).rename(directory / INCARNATION_FILE)
     sync_directory(directory)
 

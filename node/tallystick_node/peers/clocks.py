@@ -47,7 +47,7 @@ class Vitals:
         term: its Raft term.
         last_term, last_index: of the last entry of its log.
         newest_rules: newest version of the rules that it knows.
-        rules_draft: number of its draft; 0 for a released version.
+        rules_draft: 0 unless it knows only a draft of that version.
         durable_commit_index: up to where it would know after a restart that entries are committed,
             and can prove who the nodes are: nodes that are removed stay until then.
         nodes: the state's table of nodes, once they have changed.
@@ -60,14 +60,13 @@ class Vitals:
     last_term: int = 0
     last_index: int = 0
     newest_rules: int = rules.NEWEST
-    rules_draft: int = rules.draft_of(rules.NEWEST)
+    rules_draft: int = 0
     durable_commit_index: int = 0
     nodes: bytes = field(default=b"", repr=False, compare=False)
 
     def know_rules(self, version: int) -> bool:
-        """Whether the node knows a version of the rules as this one does: the same draft of it."""
-        draft = self.rules_draft if version == self.newest_rules else 0
-        return version <= self.newest_rules and draft == rules.draft_of(version)
+        """Whether the node knows a version of the rules. A draft decides otherwise."""
+        return version < self.newest_rules if self.rules_draft else version <= self.newest_rules
 
     def encode(self) -> bytes:
         """As it travels; later versions may append to it."""

@@ -19,7 +19,6 @@ under an id whose promises it has forgotten. Operators can let it come back (rec
 | nodes.bin | the state's table of nodes when this one was invited, or heard of them otherwise |
 | INCARNATION | 32 hexadecimal digits |
 | RESTORED | the ledger's restorations, if it goes on from a back-up |
-| DRAFT | which draft of the rules it was used with (storage/drafts.py) |
 | identity/ | ca.pem, node.pem, node-key.pem; ledger.seed, cosigner.seed (32 bytes each) |
 | db/ | the store |
 """
@@ -43,7 +42,6 @@ from tallystick_ledger.roster import Member, Roster
 from tallystick_node.directories import sync_directory
 from tallystick_node.errors import AlreadyInitialisedError, NotInitialisedError, WrongStoreError
 from tallystick_node.storage import Store
-from tallystick_node.storage.drafts import note_draft
 
 IDENTITY_DIRECTORY: Final = "identity"
 DATABASE_DIRECTORY: Final = "db"
@@ -208,7 +206,6 @@ def initialise(directory: Path, genesis_bytes: bytes, raft_id: int, *, nodes: by
     _write_new(directory / GENESIS_FILE, genesis_bytes)
     if nodes:
         _write_new(directory / NODES_FILE, nodes)
-    note_draft(directory)
     # Last: without it the node does not start.
     _write_new(directory / INCARNATION_FILE, incarnation.hex().encode() + b"\n")
     sync_directory(directory)

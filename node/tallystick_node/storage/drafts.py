@@ -1,62 +1,39 @@
-"""Which draft of the rules a node's directory was used with.
+"""Directories of ledgers that follow a draft of version 3 of the rules.
 
-A version of the rules that is not released yet changes from draft to draft (`rules.DRAFT`), so that
-the same log would give other results. `DRAFT` in the node's directory holds the newest released
-version and the number of the draft after it, as the release knew them that ran here last. A
-directory whose ledger follows a draft starts only with a release that has the same one. All others
-start with every release that knows their rules.
+The drafts decided otherwise than version 3, so the same log would give other results. Programs that
+knew a draft wrote a file `DRAFT` into each node's directory: the newest released version, and the
+number of the draft after it. A directory without that file never met a draft.
 """
 
 from pathlib import Path
 from typing import Final
 
-import structlog
-
 from tallystick_ledger import rules
-from tallystick_node.directories import replace_file
-from tallystick_node.errors import OtherDraftError
+from tallystick_node.directories import sync_directory
+from tallystick_node.errors import DraftRulesError
 
 DRAFT_FILE: Final = "DRAFT"
-# Releases that noted nothing knew version 2 and no draft.
-_NOT_NOTED: Final = (2, 0)
-
-_log = structlog.get_logger(__name__)
 
 
-def check_draft(directory: Path, in_force: int) -> None:
-    """Refuses a directory that follows another draft than this release; else notes this one.
+def refuse_draft(directory: Path, in_force: int) -> None:
+    """Refuses a directory whose ledger follows a draft; else removes the file.
 
     Args:
         directory: The node's.
         in_force: The version of the rules that its ledger follows.
 
     Raises:
-        OtherDraftError: It does.
+        DraftRulesError: It follows a draft.
     """
-    noted, known = _noted(directory), (rules.RELEASED, rules.DRAFT)
-    if noted == known:
+    mark = directory / DRAFT_FILE
+    if not mark.exists():
         return
-    if in_force > min(noted[0], rules.RELEASED):
-        has = f"draft {rules.DRAFT}" if in_force > rules.RELEASED else "the final version"
-        raise OtherDraftError(
-            f"this directory follows {f'draft {noted[1]}' if noted[1] else 'an unknown draft'} of "
-            f"rules version {in_force}; this release has {has}: run it with the release that it "
-            "was made with, or begin a new ledger"
+    if in_force >= rules.THIRD:
+        number = mark.read_bytes().strip().rpartition(b" ")[2]
+        draft = f"draft {number.decode()}" if number.isdigit() else "an unknown draft"
+        raise DraftRulesError(
+            f"this directory follows {draft} of rules version {in_force}; this release has the "
+            "final version: run it with the release that it was made with, or begin a new ledger"
         )
-    note_draft(directory)
-
-
-def note_draft(directory: Path) -> None:
-    """Notes that this release has used a directory."""
-    try:
-        replace_file(directory / DRAFT_FILE, f"{rules.RELEASED} {rules.DRAFT}\n".encode())
-    except OSError as error:  # of a full disk, say; a ledger of released rules does without
-        _log.warning("the draft of the rules is not noted", why=str(error))
-
-
-def _noted(directory: Path) -> tuple[int, int]:
-    try:
-        released, draft = (directory / DRAFT_FILE).read_text().split()
-        return int(released), int(draft)
-    except (OSError, ValueError):
-        return _NOT_NOTED
+    mark.unlink()  # for good, before the ledger can change over to the final version
+    sync_directory(directory)

@@ -516,7 +516,7 @@ class GetStatusRequest(_message.Message):
     def __init__(self, with_state_digest: _Optional[bool] = ..., linearizable: _Optional[bool] = ..., with_nodes: _Optional[bool] = ...) -> None: ...
 
 class GetStatusResponse(_message.Message):
-    __slots__ = ("raft_id", "role", "term", "leader", "last_index", "commit_index", "applied_index", "next_sequence", "log_time_ns", "tree_size", "tree_root", "state_digest", "ledger_id", "account_count", "open_hold_count", "live_id_count", "signatures_verified", "log_syncs", "peers", "version", "uptime_ms", "rules_version", "newest_rules_version", "reference_window_ns", "rules_draft", "nodes")
+    __slots__ = ("raft_id", "role", "term", "leader", "last_index", "commit_index", "applied_index", "next_sequence", "log_time_ns", "tree_size", "tree_root", "state_digest", "ledger_id", "account_count", "open_hold_count", "live_id_count", "signatures_verified", "log_syncs", "peers", "version", "uptime_ms", "rules_version", "newest_rules_version", "reference_window_ns", "nodes")
     RAFT_ID_FIELD_NUMBER: _ClassVar[int]
     ROLE_FIELD_NUMBER: _ClassVar[int]
     TERM_FIELD_NUMBER: _ClassVar[int]
@@ -541,7 +541,6 @@ class GetStatusResponse(_message.Message):
     RULES_VERSION_FIELD_NUMBER: _ClassVar[int]
     NEWEST_RULES_VERSION_FIELD_NUMBER: _ClassVar[int]
     REFERENCE_WINDOW_NS_FIELD_NUMBER: _ClassVar[int]
-    RULES_DRAFT_FIELD_NUMBER: _ClassVar[int]
     NODES_FIELD_NUMBER: _ClassVar[int]
     raft_id: int
     role: str
@@ -567,9 +566,8 @@ class GetStatusResponse(_message.Message):
     rules_version: int
     newest_rules_version: int
     reference_window_ns: int
-    rules_draft: int
     nodes: bytes
-    def __init__(self, raft_id: _Optional[int] = ..., role: _Optional[str] = ..., term: _Optional[int] = ..., leader: _Optional[_Union[LeaderHint, _Mapping]] = ..., last_index: _Optional[int] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., next_sequence: _Optional[int] = ..., log_time_ns: _Optional[int] = ..., tree_size: _Optional[int] = ..., tree_root: _Optional[bytes] = ..., state_digest: _Optional[bytes] = ..., ledger_id: _Optional[bytes] = ..., account_count: _Optional[int] = ..., open_hold_count: _Optional[int] = ..., live_id_count: _Optional[int] = ..., signatures_verified: _Optional[int] = ..., log_syncs: _Optional[int] = ..., peers: _Optional[_Iterable[_Union[PeerStatus, _Mapping]]] = ..., version: _Optional[str] = ..., uptime_ms: _Optional[int] = ..., rules_version: _Optional[int] = ..., newest_rules_version: _Optional[int] = ..., reference_window_ns: _Optional[int] = ..., rules_draft: _Optional[int] = ..., nodes: _Optional[bytes] = ...) -> None: ...
+    def __init__(self, raft_id: _Optional[int] = ..., role: _Optional[str] = ..., term: _Optional[int] = ..., leader: _Optional[_Union[LeaderHint, _Mapping]] = ..., last_index: _Optional[int] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., next_sequence: _Optional[int] = ..., log_time_ns: _Optional[int] = ..., tree_size: _Optional[int] = ..., tree_root: _Optional[bytes] = ..., state_digest: _Optional[bytes] = ..., ledger_id: _Optional[bytes] = ..., account_count: _Optional[int] = ..., open_hold_count: _Optional[int] = ..., live_id_count: _Optional[int] = ..., signatures_verified: _Optional[int] = ..., log_syncs: _Optional[int] = ..., peers: _Optional[_Iterable[_Union[PeerStatus, _Mapping]]] = ..., version: _Optional[str] = ..., uptime_ms: _Optional[int] = ..., rules_version: _Optional[int] = ..., newest_rules_version: _Optional[int] = ..., reference_window_ns: _Optional[int] = ..., nodes: _Optional[bytes] = ...) -> None: ...
 
 class PeerStatus(_message.Message):
     __slots__ = ("raft_id", "connected", "match_index", "state")
