@@ -49,9 +49,9 @@ KEEPALIVE_TIMEOUT_MS: Final = 5_000
 # of them runs into its timeout. The time doubles with each that changes nothing: the node is slow.
 SILENCE_S: Final = 1.5
 MAX_SILENCE_S: Final = 60.0
-# A read token's life. The longest that nodes take is 60 s; half of it bears with clocks that are
-# half a minute apart, whichever is ahead. Each attempt signs anew, so none runs out on the way.
-READ_TOKEN_LIFETIME_S: Final = 30
+# A read token's life. Nodes take 60 s and 5 s more for clocks; half of that bears with clocks that
+# are half a minute apart, whichever is ahead. Each attempt signs anew, so none runs out on the way.
+READ_TOKEN_LIFETIME_S: Final = 32
 
 # Between attempts: full jitter over the upper half of a delay that doubles up to the bound.
 BACKOFF_FIRST_S: Final = 0.02
