@@ -15,11 +15,12 @@ from tallystick.cli.session import AmountArgument, AmountOptions, JsonOption, Op
 from tallystick.errors import InvalidArgument
 from tallystick.texts.amounts import format_amount, parse_amount
 from tallystick.texts.hexadecimal import digits_of
+from tallystick.texts.settings_files import checked
 from tallystick_gateway import opening
 from tallystick_gateway.api_keys import ApiKeys
 from tallystick_gateway.price_lists import read_prices
 from tallystick_gateway.server import run as run_gateway
-from tallystick_gateway.settings import FILE_NAME, Route, Settings, checked
+from tallystick_gateway.settings import FILE_NAME, Route, Settings
 from tallystick_gateway.tariffs import WHOLE
 
 app = typer.Typer(

@@ -14,41 +14,27 @@ are relative to the directory.
 """
 
 import os
-import re
-from collections.abc import Mapping
 from pathlib import Path
-from typing import Annotated, Final, Self, TypeVar
+from typing import Annotated, Final, Self
 from urllib.parse import urlsplit
 
 from pydantic import (
-    AfterValidator,
-    BaseModel,
     BeforeValidator,
-    ConfigDict,
     Field,
-    ValidationError,
     ValidationInfo,
     field_validator,
     model_validator,
 )
 
 from tallystick import Meter, NameKind
+from tallystick.texts.settings_files import Address, Section, checked
 from tallystick.texts.text_files import read_toml
 from tallystick_gateway.errors import ConfigurationError
 
 FILE_NAME: Final = "gateway.toml"
-_ADDRESS: Final = re.compile(r"(\[[0-9a-fA-F:.]+\]|[^:/\[\]]+):([0-9]{1,5})")
-_MAX_PORT: Final = 65_535
 _METERS: Final = {meter.label: meter for meter in Meter}
 FREE: Final = "free"  # instead of a price, as in price lists
 _ONCE_FREE: Final = "0.000000001"  # what earlier versions wrote for it
-
-
-def _address(text: str) -> str:
-    found = _ADDRESS.fullmatch(text)
-    if found is None or int(found[2]) > _MAX_PORT:
-        raise ValueError(f"must be HOST:PORT, such as 127.0.0.1:8080, not {text!r}")
-    return text
 
 
 def _price(value: object) -> object:
@@ -57,18 +43,10 @@ def _price(value: object) -> object:
     return FREE if value == _ONCE_FREE else str(value) if isinstance(value, int) else value
 
 
-_Address = Annotated[str, AfterValidator(_address)]
 _Price = Annotated[str, BeforeValidator(_price)]
 
 
-class _Section(BaseModel):
-    model_config = ConfigDict(extra="forbid", frozen=True)
-
-
-_S = TypeVar("_S", bound=_Section)
-
-
-class Route(_Section):
+class Route(Section):
     """A model that the gateway sells, and who makes its answers.
 
     Attributes:
@@ -142,7 +120,7 @@ class Route(_Section):
         return secret
 
 
-class Settings(_Section):
+class Settings(Section):
     """Everything that a gateway is started with.
 
     Attributes:
@@ -170,8 +148,8 @@ class Settings(_Section):
     key: Path = Path("meter.key")
     price_key: Path | None = None
     x402: bool = False
-    listen: _Address = "127.0.0.1:8080"
-    metrics: _Address | None = None
+    listen: Address = "127.0.0.1:8080"
+    metrics: Address | None = None
     max_body_bytes: int = Field(default=8 << 20, gt=0, le=1 << 30)
     max_calls: int = Field(default=1_000, gt=0)
     max_calls_each: int = Field(default=250, gt=0)
@@ -214,24 +192,3 @@ class Settings(_Section):
     def file(self, path: Path) -> Path:
         """Returns a path of these settings as it is from here."""
         return self.directory / path.expanduser()
-
-
-def checked(kind: type[_S], fields: Mapping[str, object], where: str) -> _S:
-    """Makes settings of values that somebody has typed.
-
-    Args:
-        kind: `Settings` or `Route`.
-        fields: Their values.
-        where: Where these stand, for the message.
-
-    Raises:
-        ConfigurationError: One is missing or wrong.
-    """
-    try:
-        return kind.model_validate(fields)
-    except ValidationError as error:
-        problem = min(error.errors(), key=lambda each: each["type"] == "missing")
-        place = ".".join(map(str, problem["loc"]))
-        what = problem["msg"].removeprefix("Value error, ")
-        said = f"{place}: {what}" if place else what
-        raise ConfigurationError(f"{where}: {said}.") from error

@@ -1,0 +1,52 @@
+"""Settings files of the services beside the SDK: sections that refuse unknown names."""
+
+import re
+from collections.abc import Mapping
+from typing import Annotated, Final, TypeVar
+
+from pydantic import AfterValidator, BaseModel, ConfigDict, ValidationError
+
+from tallystick.errors import ConfigurationError
+
+_ADDRESS: Final = re.compile(r"(\[[0-9a-fA-F:.]+\]|[^:/\[\]]+):([0-9]{1,5})")
+_MAX_PORT: Final = 65_535
+
+
+def _address(text: str) -> str:
+    found = _ADDRESS.fullmatch(text)
+    if found is None or int(found[2]) > _MAX_PORT:
+        raise ValueError(f"must be HOST:PORT, such as 127.0.0.1:8080, not {text!r}")
+    return text
+
+
+Address = Annotated[str, AfterValidator(_address)]
+
+
+class Section(BaseModel):
+    """A file of settings, or a table in it."""
+
+    model_config = ConfigDict(extra="forbid", frozen=True)
+
+
+_S = TypeVar("_S", bound=Section)
+
+
+def checked(kind: type[_S], fields: Mapping[str, object], where: str) -> _S:
+    """Makes settings of values that somebody has typed.
+
+    Args:
+        kind: The section.
+        fields: Their values.
+        where: Where these stand, for the message.
+
+    Raises:
+        ConfigurationError: One is missing or wrong.
+    """
+    try:
+        return kind.model_validate(fields)
+    except ValidationError as error:
+        problem = min(error.errors(), key=lambda each: each["type"] == "missing")
+        place = ".".join(map(str, problem["loc"]))
+        what = problem["msg"].removeprefix("Value error, ")
+        said = f"{place}: {what}" if place else what
+        raise ConfigurationError(f"{where}: {said}.") from error
