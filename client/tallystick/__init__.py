@@ -85,6 +85,7 @@ _NAMES: Final = {
     "tallystick.keys.vouchers": "Voucher",
     "tallystick.x402": "X402Offer X402Payment X402Scheme",
     "tallystick_ledger.crossings": "Crossing verify_crossing",
+    "tallystick_ledger.codes": "Code",
     "tallystick_ledger.genesis": "Genesis",
     "tallystick_ledger.ids": """
         AccountId CardId ChannelId ClaimId EnvelopeId GrantId HoldId LedgerId ListId MandateId
@@ -94,12 +95,14 @@ _NAMES: Final = {
     "tallystick_ledger.notes": "Note",
     "tallystick_ledger.receipts": "SignedReceipt",
     "tallystick_ledger.records": """
-        Approval CaptureSource CardTerms CorrectionReason Destination LimitTarget LimitWindow
-        NameKind Overrun Price PrincipalType QuoteLine Record ReturnReason Scope ServedUsage
+        Approval Capture CaptureSource CardTerms CorrectionReason Destination Kind LimitTarget
+        LimitWindow NameKind Overrun Price PrincipalType QuoteLine Record Refund Release Reserve
+        ReturnReason Scope ServedUsage Transfer
     """,
+    "tallystick_ledger.results": "Cause",
     "tallystick_ledger.state_rows": """
-        AccountRow CardRow ChannelRow ClaimRow DestinationRow DisputeRow HoldRow HoldStatus KeyRow
-        KeyStatus LimitRow MandateRow RecoveryRow TermsRow ZoneRow
+        AccountFlags AccountRow CardRow ChannelRow ClaimRow CorrectionRow DestinationRow DisputeRow
+        HoldRow HoldStatus KeyRow KeyStatus LimitRow MandateRow RecoveryRow TermsRow UnitRow ZoneRow
     """,
     "tallystick_ledger.zones": "ZoneTable",
 }

@@ -165,6 +165,7 @@ from tallystick.transport.stream import SubmitStream as SubmitStream
 from tallystick.x402 import X402Offer as X402Offer
 from tallystick.x402 import X402Payment as X402Payment
 from tallystick.x402 import X402Scheme as X402Scheme
+from tallystick_ledger.codes import Code as Code
 from tallystick_ledger.crossings import Crossing as Crossing
 from tallystick_ledger.crossings import verify_crossing as verify_crossing
 from tallystick_ledger.genesis import Genesis as Genesis
@@ -188,10 +189,12 @@ from tallystick_ledger.keys import SigningKey as SigningKey
 from tallystick_ledger.notes import Note as Note
 from tallystick_ledger.receipts import SignedReceipt as SignedReceipt
 from tallystick_ledger.records import Approval as Approval
+from tallystick_ledger.records import Capture as Capture
 from tallystick_ledger.records import CaptureSource as CaptureSource
 from tallystick_ledger.records import CardTerms as CardTerms
 from tallystick_ledger.records import CorrectionReason as CorrectionReason
 from tallystick_ledger.records import Destination as Destination
+from tallystick_ledger.records import Kind as Kind
 from tallystick_ledger.records import LimitTarget as LimitTarget
 from tallystick_ledger.records import LimitWindow as LimitWindow
 from tallystick_ledger.records import NameKind as NameKind
@@ -200,13 +203,20 @@ from tallystick_ledger.records import Price as Price
 from tallystick_ledger.records import PrincipalType as PrincipalType
 from tallystick_ledger.records import QuoteLine as QuoteLine
 from tallystick_ledger.records import Record as Record
+from tallystick_ledger.records import Refund as Refund
+from tallystick_ledger.records import Release as Release
+from tallystick_ledger.records import Reserve as Reserve
 from tallystick_ledger.records import ReturnReason as ReturnReason
 from tallystick_ledger.records import Scope as Scope
 from tallystick_ledger.records import ServedUsage as ServedUsage
+from tallystick_ledger.records import Transfer as Transfer
+from tallystick_ledger.results import Cause as Cause
+from tallystick_ledger.state_rows import AccountFlags as AccountFlags
 from tallystick_ledger.state_rows import AccountRow as AccountRow
 from tallystick_ledger.state_rows import CardRow as CardRow
 from tallystick_ledger.state_rows import ChannelRow as ChannelRow
 from tallystick_ledger.state_rows import ClaimRow as ClaimRow
+from tallystick_ledger.state_rows import CorrectionRow as CorrectionRow
 from tallystick_ledger.state_rows import DestinationRow as DestinationRow
 from tallystick_ledger.state_rows import DisputeRow as DisputeRow
 from tallystick_ledger.state_rows import HoldRow as HoldRow
@@ -217,6 +227,7 @@ from tallystick_ledger.state_rows import LimitRow as LimitRow
 from tallystick_ledger.state_rows import MandateRow as MandateRow
 from tallystick_ledger.state_rows import RecoveryRow as RecoveryRow
 from tallystick_ledger.state_rows import TermsRow as TermsRow
+from tallystick_ledger.state_rows import UnitRow as UnitRow
 from tallystick_ledger.state_rows import ZoneRow as ZoneRow
 from tallystick_ledger.zones import ZoneTable as ZoneTable
 

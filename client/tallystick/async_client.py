@@ -31,6 +31,7 @@ from tallystick.resources.bridges import Bridges
 from tallystick.resources.cards import Cards
 from tallystick.resources.channels import Channels
 from tallystick.resources.claims import Claims
+from tallystick.resources.confirmed import Confirmed
 from tallystick.resources.disputes import Disputes
 from tallystick.resources.grants import Grants
 from tallystick.resources.history import History
@@ -85,6 +86,7 @@ class AsyncClient(AsyncOldNames):
     orders = Group(Orders)
     rules = Group(Rules)
     rows = Group(Rows)
+    confirmed = Group(Confirmed)
 
     _replaced: ClassVar[list[tuple[str, str, str]]] = []
 

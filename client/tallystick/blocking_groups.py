@@ -8,6 +8,7 @@ from tallystick.resources.bridges import Bridges
 from tallystick.resources.cards import Cards
 from tallystick.resources.channels import Channels
 from tallystick.resources.claims import Claims
+from tallystick.resources.confirmed import Confirmed
 from tallystick.resources.disputes import Disputes
 from tallystick.resources.grants import Grants
 from tallystick.resources.history import History
@@ -250,6 +251,13 @@ class BlockingRows(Blocking[Rows]):
     get = waits(Rows.get)
 
 
+class BlockingConfirmed(Blocking[Confirmed]):
+    """`client.confirmed` of a `Client`."""
+
+    rows = waits(Confirmed.rows)
+    records = waits(Confirmed.records)
+
+
 class BlockingGroups(ClientCore):
     """The groups of a `Client`."""
 
@@ -277,6 +285,7 @@ class BlockingGroups(ClientCore):
     orders = Group(BlockingOrders, Orders)
     rules = Group(BlockingRules, Rules)
     rows = Group(BlockingRows, Rows)
+    confirmed = Group(BlockingConfirmed, Confirmed)
 
 
 class BlockingOldNames(BlockingGroups):

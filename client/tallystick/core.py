@@ -190,6 +190,13 @@ class ClientCore:
         """
         return self.signer.principal
 
+    def now_ns(self) -> int:
+        """Returns the time by which the client dates envelopes, in nanoseconds since 1970.
+
+        This is the machine's clock, or the ledger's time if most nodes have said that it is ahead.
+        """
+        return self._connection.time_in(0)
+
     def read_amount(self, text: str) -> int:
         """Reads an amount such as `12.50 USD`; returns it in the unit's smallest step.
 

@@ -15,7 +15,16 @@ from tallystick.errors import InvalidArgument, ProtocolError
 from tallystick_ledger import cont
 from tallystick_ledger.codes import Code
 from tallystick_ledger.errors import LedgerError
-from tallystick_ledger.ids import AccountId, EnvelopeId, PublicKey, SequenceNumber, TimestampNs
+from tallystick_ledger.ids import (
+    AccountId,
+    EnvelopeId,
+    LedgerId,
+    PrincipalId,
+    PublicKey,
+    SequenceNumber,
+    TimestampNs,
+    object_id,
+)
 from tallystick_ledger.limits import EFFECT_BYTES, ID_BYTES, RECORD_BYTES
 from tallystick_ledger.records import Kind, Raw, Record, decode, decode_head, head_fields
 from tallystick_ledger.results import Effect, decode_effects
@@ -137,6 +146,13 @@ class HistoryRecord:
         if not self.data:
             return None
         return decode(self.data + self.conts) if self.conts else decode_head(self.data)
+
+    def is_made_by(self, principal: PrincipalId, ledger_id: LedgerId) -> bool:
+        """Whether a key of this principal signed what the record made, as the id of that shows."""
+        if self.envelope_id is None or self.envelope_sequence is None:
+            return False
+        index = self.sequence - self.envelope_sequence
+        return self.made == object_id(ledger_id, principal, self.envelope_id, index)
 
 
 @dataclass(frozen=True, slots=True)

@@ -23,7 +23,6 @@ trusted.
 
 import asyncio
 import math
-from collections import Counter
 from collections.abc import AsyncIterator, Callable, Hashable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -68,7 +67,7 @@ _SIGNER: Final = HEADER.slice_of("signer")
 _Fact = TypeVar("_Fact", bound=Hashable)
 _NS_PER_S: Final = 1_000_000_000
 _UNAUTHENTICATED: Final = grpc.StatusCode.UNAUTHENTICATED
-_CLOCKS_DIFFER: Final = "token is not good"  # in a node's message if that is why it refuses
+CLOCKS_DIFFER: Final = "token is not good"  # in a node's message if that is why it refuses
 _KEY_OVER: Final = (Code.KEY_REVOKED, Code.KEY_EXPIRED)
 
 
@@ -137,7 +136,7 @@ class Witnesses:
         key: SigningKey,
         read: Callable[[Answer], _Fact],
     ) -> _Fact | None:
-        """Returns an answer that two nodes agree on; None if there is none.
+        """Returns an answer as soon as two nodes agree on it; None if no two do.
 
         Args:
             method: The RPC.
@@ -153,10 +152,19 @@ class Witnesses:
             except TallystickError:
                 return None
 
-        said = Counter(await asyncio.gather(*map(ask, self._pool.witnesses)))
-        del said[None]
-        needed = 1 if self._pool.is_lone else 2
-        return next((fact for fact, count in said.most_common(1) if count >= needed), None)
+        asked = [asyncio.create_task(ask(address)) for address in self._pool.witnesses]
+        heard: set[_Fact] = set()
+        try:
+            for answered in asyncio.as_completed(asked):
+                fact = await answered
+                if fact is not None:
+                    if self._pool.is_lone or fact in heard:
+                        return fact
+                    heard.add(fact)
+        finally:
+            for task in asked:
+                task.cancel()
+        return None
 
     async def judge(
         self, stored: Sendable, verdict: Verdict | None = None, source: str = ""
@@ -341,7 +349,7 @@ def _explains(denied: AccessDenied, verdict: Verdict) -> bool:
     call = denied.__cause__
     if not isinstance(call, grpc.aio.AioRpcError) or call.code() is not _UNAUTHENTICATED:
         return True
-    if _CLOCKS_DIFFER in (call.details() or "") or not isinstance(verdict, Receipt):
+    if CLOCKS_DIFFER in (call.details() or "") or not isinstance(verdict, Receipt):
         return False
     return all(result.code in _KEY_OVER for _, result in verdict.refusals)
 

@@ -75,7 +75,7 @@ class Rows(Resource):
     ) -> AsyncGenerator[list[_Row], None]:
         while True:
             answer = await self._connection.reader.ask(GET_ROWS, request, *asking)
-            yield [row for row in _decoded(kind, answer) if row is not None]
+            yield [row for row in decode_rows(kind, answer) if row is not None]
             request.after = answer.next
             if not answer.next:
                 return
@@ -107,17 +107,12 @@ class Rows(Resource):
             ConnectionFailed, AccessDenied, ProtocolError: No node answered the question.
             InvalidArgument: One of them is no key of such a row.
         """
-        size = kind.key_size()
-        raw = [each.to_bytes(size, "little") if isinstance(each, int) else each for each in keys]
-        if any(len(each) != size for each in raw):
-            raise InvalidArgument(f"The key of a {kind.__name__} has {size} bytes.")
         options = ledger_pb2.ReadOptions(stale=stale, at_least_sequence=at_least_sequence)
         found: list[_Row | None] = []
-        for start in range(0, len(raw), limits.MAX_PAGE_RECORDS):
-            part = b"".join(raw[start : start + limits.MAX_PAGE_RECORDS])
+        for part in pages_of_keys(kind, keys):
             request = ledger_pb2.GetRowsRequest(table=kind.TABLE, keys=part, options=options)
             answer = await self._connection.ask(GET_ROWS, request, signer, deadline_s)
-            found += _decoded(kind, answer)
+            found += decode_rows(kind, answer)
         return found
 
 
@@ -132,7 +127,20 @@ async def has_destination(
     return row is not None
 
 
-def _decoded(kind: type[_Row], answer: ledger_pb2.GetRowsResponse) -> list[_Row | None]:
+def pages_of_keys(kind: type[Row], keys: Sequence[bytes | int]) -> list[bytes]:
+    """Returns the keys of rows back to back, as many in each part as one request takes.
+
+    Raises:
+        InvalidArgument: One of them is no key of such a row.
+    """
+    size, most = kind.key_size(), limits.MAX_PAGE_RECORDS
+    raw = [each.to_bytes(size, "little") if isinstance(each, int) else each for each in keys]
+    if any(len(each) != size for each in raw):
+        raise InvalidArgument(f"The key of a {kind.__name__} has {size} bytes.")
+    return [b"".join(raw[start : start + most]) for start in range(0, len(raw), most)]
+
+
+def decode_rows(kind: type[_Row], answer: ledger_pb2.GetRowsResponse) -> list[_Row | None]:
     """Decodes rows, which can have different lengths; None for rows of zeros."""
     try:
         return [kind.decode(row) if any(row) else None for row in kind.split(answer.rows)]
