@@ -19,6 +19,7 @@ PACKAGES = (
     "tallystick",
     "tallystick_cluster",
     "tallystick_core",
+    "tallystick_bridge",
     "tallystick_gateway",
     "tallystick_ledger",
     "tallystick_loadtests",

@@ -49,6 +49,7 @@ FLOAT_MATH: Final = frozenset({"comb", "factorial", "gcd", "isqrt", "lcm", "perm
 FIRST_PARTY: Final = frozenset(
     {
         "tallystick",
+        "tallystick_bridge",
         "tallystick_cluster",
         "tallystick_core",
         "tallystick_gateway",
@@ -62,6 +63,7 @@ FIRST_PARTY: Final = frozenset(
 LAYERS: Final[dict[str, frozenset[str]]] = {
     "tallystick_ledger": frozenset(),
     "tallystick": frozenset({"tallystick_core", "tallystick_ledger", "tallystick_proto"}),
+    "tallystick_bridge": frozenset({"tallystick"}),
     "tallystick_gateway": frozenset({"tallystick"}),
     "tallystick_node": frozenset({"tallystick_core", "tallystick_ledger", "tallystick_proto"}),
     "tallystick_cluster": FIRST_PARTY - {"tallystick_loadtests"},

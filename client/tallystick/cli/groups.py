@@ -53,6 +53,11 @@ OWN: Final[Panels] = {
         "exchange": _own("exchange:app", "Swap one unit for another at a quoted rate."),
         "channel": _own("channel:app", "Pay for many requests with signed vouchers."),
         "netting": _own("netting:app", "Offset what members owe each other, and settle the rest."),
+        "bridge": Entry(
+            "tallystick_bridge.commands:app",
+            "Run an agent that carries payments between ledgers.",
+            "bridge",
+        ),
     },
     "Metering and prices": {
         "market": _own("market:app", "Compare the prices of all sellers."),

@@ -1,0 +1,106 @@
+"""`tallystick bridge`: runs an agent, and shows what it has and owes."""
+
+import asyncio
+import logging
+from dataclasses import asdict
+from pathlib import Path
+from typing import Annotated, Any, Final
+
+import typer
+
+from tallystick.cli.output import Report, Table
+from tallystick.cli.phrases import counted
+from tallystick.cli.session import JsonOption
+from tallystick_bridge.agent import run as run_agent
+from tallystick_bridge.settings import FILE_NAME, Settings
+from tallystick_bridge.status import RouteStatus, read_status
+
+app = typer.Typer(no_args_is_help=True, help="Run an agent that carries payments between ledgers.")
+
+_File = Annotated[Path, typer.Argument(help="The agent's settings.")]
+_SHOWN: Final = 50
+
+
+@app.command()
+def run(file: _File = Path(FILE_NAME)) -> None:
+    """Carry payments until Ctrl-C or SIGTERM."""
+    logging.basicConfig(format="%(asctime)s %(levelname)s %(message)s", level=logging.INFO)
+    settings = Settings.load(file)
+    routes = counted(len(settings.routes), "route")
+    run_agent(
+        settings, ready=lambda url: typer.echo(f"Serving {routes} at {url}. Ctrl-C stops it.")
+    )
+
+
+@app.command()
+def status(
+    file: _File = Path(FILE_NAME),
+    lost_days: Annotated[
+        int,
+        typer.Option(
+            min=0, max=400, help="Also search so many days for holds that were paid and expired."
+        ),
+    ] = 0,
+    as_json: JsonOption = False,
+) -> None:
+    """Show positions and what is under way. Exit code 1 if something waits for a person."""
+    found = asyncio.run(read_status(Settings.load(file), lost_days=lost_days))
+    items = [(each.name, item) for each in found for item in each.items]
+    urgent = [(name, item) for name, item in items if item.needs_person]
+    shown = [*urgent, *((name, item) for name, item in items if not item.needs_person)][:_SHOWN]
+    rows = [
+        (name, item.what, item.amount, f"{item.age_s:,} s", item.state + " (!)" * item.needs_person)
+        for name, item in shown
+    ]
+    unread = [each for each in found if each.route is None]
+    summary = (
+        f"{len(items):,} under way, {len(urgent):,} waiting for a person{' (!)' * bool(urgent)}."
+    )
+    Report(
+        {"routes": [_as_data(each) for each in found], "needs_person": len(urgent)},
+        summary + f" Not read: {counted(len(unread), 'route')}." * bool(unread),
+        [(each.name, (each.obstacle and f"stopped: {each.obstacle}") or "open") for each in found],
+        tables=[
+            Table(
+                ("route", "account", "balance>", "on hold for it>", "can pay>"),
+                [row for each in found for row in _positions(each)],
+            ),
+            Table(
+                ("route", "under way", "amount>", "age>", "state"),
+                rows,
+                note="--json lists all of them." * (len(items) > len(rows)),
+            ),
+        ],
+    ).print(as_json=as_json)
+    if urgent or unread:
+        raise typer.Exit(1)
+
+
+def _positions(found: RouteStatus) -> list[tuple[str, ...]]:
+    if found.route is None or found.position is None:
+        return []
+    source, target, position = found.route.source, found.route.target, found.position
+    here, there = position.source, position.target
+    return [
+        (found.name, str(source), *map(source.written, (here.balance, here.credits_pending)), ""),
+        (found.name, str(target), target.written(there.balance), "", target.written(position.room)),
+    ]
+
+
+def _as_data(found: RouteStatus) -> dict[str, Any]:
+    data = {"name": found.name, "obstacle": found.obstacle, "items": [*map(asdict, found.items)]}
+    if found.position is None:
+        return data
+    source, target = found.position.source, found.position.target
+    return data | {
+        "from": {
+            "account": source.account,
+            "balance": str(source.balance),
+            "on_hold": str(source.credits_pending),
+        },
+        "to": {
+            "account": target.account,
+            "balance": str(target.balance),
+            "room": str(found.position.room),
+        },
+    }

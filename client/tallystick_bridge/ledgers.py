@@ -1,0 +1,126 @@
+"""One ledger as the agent uses it: a client, the agent's keys, and envelopes with a fixed date."""
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator, Sequence
+from contextlib import aclosing, asynccontextmanager
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+from tallystick import (
+    AccountId,
+    AsyncClient,
+    ConfigurationError,
+    Draft,
+    HistoryFilter,
+    HistoryRecord,
+    Receipt,
+    Record,
+    Signer,
+    TallystickError,
+    read_key_file,
+)
+from tallystick.environment import MACHINE
+from tallystick.profile import find_key, find_profile
+from tallystick.texts.book import load_book
+from tallystick_bridge import limits
+from tallystick_bridge.settings import Settings
+
+LOG: Final = logging.getLogger("tallystick.bridge")
+
+
+class Ledger:
+    """A ledger of the settings.
+
+    Attributes:
+        name: What the settings call it.
+        client: Signs with the key that ends holds.
+        genesis: The ledger's.
+        spender: Pays payees.
+        book: The address book beside its profile.
+    """
+
+    def __init__(self, settings: Settings, name: str) -> None:
+        """Reads its profile and keys; asks no node.
+
+        Raises:
+            ConfigurationError: One of them is missing or wrong.
+        """
+        own = settings.ledgers[name]
+        profile = settings.path(own.profile)
+
+        def key_file(key: str) -> Path:
+            return settings.path(key) if settings.path(key).is_file() else find_key(key, profile)
+
+        self.name = name
+        self.client = AsyncClient.from_profile(
+            profile, key=key_file(own.key), read_deadline_s=limits.LEDGER_DEADLINE_S
+        )
+        if self.client.genesis is None:
+            raise ConfigurationError(f"The profile {profile} names no genesis; receipts need it.")
+        self.genesis = self.client.genesis
+        self.spender = self.client.signer
+        if own.spend_key is not None:
+            self.spender = read_key_file(key_file(own.spend_key)).signer(self.client.principal)
+        self.book = load_book((find_profile(profile) or profile).parent)
+
+    async def send(
+        self, records: Sequence[Record], *, decided_ns: int, signer: Signer | None = None
+    ) -> Receipt:
+        """Sends records that each take effect or not by themselves.
+
+        Args:
+            records: At least one.
+            decided_ns: When the caller began to read what it has decided by. The envelope expires
+                soon after that, however long this process was stopped in between.
+            signer: None for the client's.
+        """
+        life_s = min(limits.ENVELOPE_LIFE_S, self.genesis.max_lifetime_ns / limits.NS_PER_S)
+        back_ns = int(limits.DATED_BACK_S * life_s / limits.ENVELOPE_LIFE_S * limits.NS_PER_S)
+        dated = replace(MACHINE, now_ns=lambda: decided_ns - back_ns)
+        draft = Draft(self.client.ledger_id, signer or self.client.signer, life_s, dated)
+        for record in records:
+            draft.add(record)
+        return await self.client.submit(draft.seal(), deadline_s=limits.LEDGER_DEADLINE_S)
+
+    async def next_sequence(self, account: AccountId) -> int:
+        """Returns a sequence number from which to watch an account, and miss nothing new."""
+        return (await self.client.history.page(account, page_size=1)).next_sequence
+
+    async def follow(
+        self, account: AccountId, wanted: HistoryFilter, sequence: int
+    ) -> AsyncIterator[HistoryRecord]:
+        """Iterates over an account's history from a sequence number on, through all outages."""
+        while True:
+            async with retrying():
+                watch = self.client.history.watch(account, wanted=wanted, from_sequence=sequence)
+                async with aclosing(watch) as entries:
+                    async for entry in entries:
+                        sequence = entry.sequence + 1
+                        yield entry
+
+    def time_of(self, at_ns: int, other: "Ledger") -> int:
+        """Returns a time of this ledger that is surely before a moment of another one."""
+        behind_ns = min(0, self.client.now_ns() - other.client.now_ns())
+        return max(0, at_ns + behind_ns - limits.CLOCKS_DIFFER_S * limits.NS_PER_S)
+
+
+@asynccontextmanager
+async def retrying(what: str = "") -> AsyncIterator[None]:
+    """Ends a block that a ledger has failed, after a pause; the caller's loop tries again.
+
+    Args:
+        what: Names the work in a warning; empty for no warning.
+
+    Raises:
+        ConfigurationError: No repetition mends that.
+    """
+    try:
+        yield
+    except ConfigurationError:
+        raise
+    except TallystickError as error:
+        if what:
+            LOG.warning("%s waits: %s: %s", what, error.code, error.details)
+        await asyncio.sleep(limits.AWAY_RETRY_S if error.retryable else limits.POSITION_EVERY_S)

@@ -1,0 +1,73 @@
+"""Prometheus metrics of an agent: counts and times, no ids and no amounts.
+
+docs/bridges.md lists them, with what to alert on.
+"""
+
+from collections.abc import Callable
+from typing import Final
+
+from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
+
+_PREFIX: Final = "tallystick_bridge_"
+GAUGES: Final = {
+    "open": "1 while the route makes offers",
+    "ledger_away": "1 while a ledger of the route does not answer",
+    "room": "How many of the largest payments the funds and limits allow",
+    "under_way": "Open holds",
+    "waiting": "Open holds that something holds up",
+    "oldest_seconds": "Age of the oldest open hold",
+    "refunds_waiting": "Refunds that are not passed on yet",
+}
+ALARMS: Final = ("paid_not_captured", "expired", "too_many_returns")
+
+
+class Metrics:
+    """The metrics of one agent, by route."""
+
+    def __init__(self) -> None:
+        """Makes a registry for them alone."""
+        registry = self.registry = CollectorRegistry()
+        self.gauges = {
+            name: Gauge(_PREFIX + name, text, ["route"], registry=registry)
+            for name, text in GAUGES.items()
+        }
+        self.payments = Counter(
+            f"{_PREFIX}payments", "By how they ended", ["route", "outcome"], registry=registry
+        )
+        self.alarms = Counter(
+            f"{_PREFIX}alarms", "What needs a person", ["route", "kind"], registry=registry
+        )
+        self.arrival = Histogram(
+            f"{_PREFIX}arrival_seconds", "From a hold to its payment", ["route"], registry=registry
+        )
+
+
+class RouteMetrics:
+    """The part of one route."""
+
+    def __init__(self, metrics: Metrics, route: str) -> None:
+        """Starts its alarms at zero, so that the first one shows as growth."""
+        self._all, self._route = metrics, route
+        for kind in ALARMS:
+            metrics.alarms.labels(route, kind)
+
+    def watch(self, name: str, read: Callable[[], float]) -> None:
+        """Lets a gauge be read whenever somebody asks."""
+        self._all.gauges[name].labels(self._route).set_function(read)
+
+    def set(self, **values: float) -> None:
+        """Sets gauges, by their names."""
+        for name, value in values.items():
+            self._all.gauges[name].labels(self._route).set(value)
+
+    def ended(self, outcome: str) -> None:
+        """Counts a payment that was paid, refunded, or given back for a reason."""
+        self._all.payments.labels(self._route, outcome.lower()).inc()
+
+    def alarm(self, kind: str) -> None:
+        """Counts one of `ALARMS`."""
+        self._all.alarms.labels(self._route, kind).inc()
+
+    def arrived(self, after_s: float) -> None:
+        """Notes how long a payee waited since the agent saw the hold."""
+        self._all.arrival.labels(self._route).observe(after_s)

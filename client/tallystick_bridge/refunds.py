@@ -1,0 +1,217 @@
+"""Passes refunds on: a payee refunds the agent's transfer, and the agent refunds the payer's hold.
+
+The payer gets the same share of its price as the payee has returned of its payment, fee included,
+rounded down over all refunds of the payment together.
+
+Each refund is passed on once. Its reference is UNIQUE and made of the payee's ledger and the
+refund's sequence number, and the amount follows from the history alone, so copies of the agent
+agree. And the payer never gets more than its share of what two nodes say the payee has returned.
+"""
+
+import asyncio
+import time
+from collections import Counter
+from contextlib import aclosing
+from dataclasses import dataclass, replace
+from typing import Final
+
+from tallystick import (
+    AccountId,
+    Capture,
+    Code,
+    CorrectionRow,
+    HistoryFilter,
+    HistoryRecord,
+    HoldId,
+    HoldRow,
+    Kind,
+    Outcome,
+    Refund,
+    SequenceNumber,
+)
+from tallystick_bridge import deliveries, limits
+from tallystick_bridge.ledgers import LOG, Ledger, retrying
+from tallystick_bridge.metrics import RouteMetrics
+from tallystick_bridge.routes import Route
+
+_REFUNDS: Final = HistoryFilter((Kind.REFUND,), Outcome.EXECUTED)
+_LEDGER_BYTES: Final = 4
+
+
+@dataclass(frozen=True, slots=True)
+class Returned:
+    """A refund that the agent has received.
+
+    Attributes:
+        sequence: Its number on the payee's ledger.
+        at_ns: Its time.
+        refund: The record.
+        before: What earlier refunds returned of the same payment.
+    """
+
+    sequence: int
+    at_ns: int
+    refund: Refund
+    before: int
+
+
+class NotYet(Exception):  # noqa: N818 - says what happened
+    """The refund cannot be passed on at the moment; the text says why."""
+
+
+class Refunds:
+    """The refunds of one route."""
+
+    def __init__(self, route: Route) -> None:
+        """Reads nothing yet."""
+        self._route = route
+        self._here, self._there = route.source.ledger, route.target.ledger
+        self._returned = Counter[int]()  # by the sequence number of the payment
+        self._next_sequence = 0
+
+    async def unfinished(self) -> list[Returned]:
+        """Reads the refunds that the agent has received and, by their references, not passed on."""
+        self._returned.clear()
+        self._next_sequence = await self._there.next_sequence(self._route.target.account)
+        passed_on = {
+            record.reference
+            for entry in await _recent(self._here, self._route.source.account)
+            if isinstance(record := entry.record, Refund)
+            and any(each.debit_account == self._route.source.account for each in entry.effects)
+        }
+        entries = await _recent(self._there, self._route.target.account)
+        received = [self._note(each) for each in entries if each.sequence < self._next_sequence]
+        return [each for each in received if each and self._reference(each) not in passed_on]
+
+    async def owed(self, returned: Returned) -> Refund | None:
+        """Returns the refund for the payer; None if nothing is owed.
+
+        Raises:
+            NotYet: The hold is not captured yet.
+        """
+        cited = returned.refund.cited
+        (transfer,), (there,) = await asyncio.gather(
+            self._there.client.confirmed.records([cited]),
+            self._there.client.confirmed.rows(CorrectionRow, [cited]),
+        )
+        hold = deliveries.hold_of(self._route, transfer)
+        sequence = await self._capture_of(hold, there.cited_at_ns) if hold and there else 0
+        if not sequence or there is None:
+            return None
+        (capture,), (here,) = await asyncio.gather(
+            self._here.client.confirmed.records([sequence]),
+            self._here.client.confirmed.rows(CorrectionRow, [sequence]),
+        )
+        if not isinstance(capture, Capture) or (capture.hold, capture.delivered) != (hold, cited):
+            return None
+
+        def share(amount: int) -> int:
+            return capture.amount * amount // there.amount
+
+        own = share(returned.before + returned.refund.amount) - share(returned.before)
+        amount = min(own, share(there.corrected) - (0 if here is None else here.corrected))
+        if amount <= 0:
+            return None
+        reference = self._reference(returned)
+        return Refund(
+            SequenceNumber(sequence), amount, returned.refund.reason, reference, unique=True
+        )
+
+    async def pass_on(self, metrics: RouteMetrics) -> None:
+        """Passes refunds on as they come, without end."""
+        found = None
+        while found is None:
+            async with retrying():
+                found = await self.unfinished()
+        # Each with the time from which it is due, and the delay before that.
+        waiting = dict.fromkeys(found, (0.0, 0.0))
+        metrics.watch("refunds_waiting", lambda: len(waiting))
+        news = asyncio.Event()
+
+        async def follow() -> None:
+            account = self._route.target.account
+            async for entry in self._there.follow(account, _REFUNDS, self._next_sequence):
+                if returned := self._note(entry):
+                    waiting[returned] = (0.0, 0.0)
+                    news.set()
+
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(follow())
+            while True:
+                news.clear()
+                for returned, (due_s, delay_s) in list(waiting.items()):
+                    if due_s <= time.monotonic():
+                        later_s = min(2 * delay_s or limits.RETRY_FIRST_S, limits.RETRY_MAX_S)
+                        waiting[returned] = (time.monotonic() + later_s, later_s)
+                        async with retrying():
+                            if await self._send(returned, metrics, is_first=not delay_s):
+                                del waiting[returned]
+                await (asyncio.sleep(limits.AWAY_RETRY_S) if waiting else news.wait())
+
+    async def _send(self, returned: Returned, metrics: RouteMetrics, *, is_first: bool) -> bool:
+        """Passes one refund on; returns whether it needs no further attempt."""
+        decided_ns = self._here.client.now_ns()
+        try:
+            refund = await self.owed(returned)
+        except NotYet:
+            return False
+        if refund is None:
+            return True
+        code = (await self._here.send([refund], decided_ns=decided_ns))[0].code
+        if code is Code.OK:
+            metrics.ended("REFUNDED")
+        elif code is not Code.REFERENCE_USED and is_first:
+            said = returned.sequence, self._there.name, code.name
+            LOG.warning("Refund %d on %s cannot be passed on: %s.", *said)
+        return code in (Code.OK, Code.REFERENCE_USED)
+
+    def _note(self, entry: HistoryRecord) -> Returned | None:
+        """Counts a refund to the agent; None for one that the agent has made itself."""
+        record, account = entry.record, self._route.target.account
+        is_received = any(each.credit_account == account for each in entry.effects)
+        if not isinstance(record, Refund) or not is_received:
+            return None
+        before = self._returned[record.cited]
+        self._returned[record.cited] += record.amount
+        return Returned(entry.sequence, entry.timestamp_ns, record, before)
+
+    def _reference(self, returned: Returned) -> int:
+        ledger = int.from_bytes(self._there.client.ledger_id[:_LEDGER_BYTES], "little")
+        return ledger << 64 | returned.sequence
+
+    async def _capture_of(self, hold: HoldId, paid_ns: int) -> int:
+        """Returns the sequence number of a hold's CAPTURE; 0 if it ended without one.
+
+        Raises:
+            NotYet: It is open.
+        """
+        client, since_ns = self._here.client, self._here.time_of(paid_ns, self._there)
+        (row,) = await client.confirmed.rows(HoldRow, [hold])
+        if row is not None and row.is_open:
+            raise NotYet("its hold is not captured")
+        until_ns = since_ns + 2 * self._here.genesis.hold_max_lifetime_ns
+        if row is not None:
+            since_ns, until_ns = row.ended_at_ns, row.ended_at_ns + 1
+        wanted = HistoryFilter(
+            (Kind.CAPTURE,), Outcome.EXECUTED, since_ns=since_ns, until_ns=until_ns
+        )
+        history = client.history(
+            self._route.source.account,
+            wanted=wanted,
+            oldest_first=True,
+            page_size=limits.ROUND_PAYMENTS,
+        )
+        async with aclosing(history) as entries:
+            async for entry in entries:
+                if any(each.origin == hold for each in entry.effects):
+                    return entry.sequence
+        return 0
+
+
+async def _recent(ledger: Ledger, account: AccountId) -> list[HistoryRecord]:
+    """Returns an account's refunds of the time in which they can be passed on, the oldest first."""
+    since_ns = ledger.client.now_ns() - limits.REFUNDS_FOR_S * limits.NS_PER_S
+    wanted = replace(_REFUNDS, since_ns=since_ns)
+    size = limits.ROUND_PAYMENTS
+    history = ledger.client.history(account, wanted=wanted, oldest_first=True, page_size=size)
+    return [entry async for entry in history]

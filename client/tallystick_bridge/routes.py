@@ -1,0 +1,347 @@
+"""A route: its terms as the ledgers confirm them, its position, and what it says to a payment."""
+
+import asyncio
+import math
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from typing import Final
+
+from tallystick import (
+    AccessDenied,
+    AccountFlags,
+    AccountId,
+    AccountRow,
+    ConfigurationError,
+    Destination,
+    HoldRow,
+    InvalidArgument,
+    KeyRow,
+    LimitOf,
+    ReturnReason,
+    Scope,
+    Signer,
+    UnitRow,
+)
+from tallystick.bridging.offers import RouteOffer
+from tallystick.reading.witnesses import CLOCKS_DIFFER
+from tallystick.texts.amounts import format_amount, parse_amount
+from tallystick_bridge import limits
+from tallystick_bridge.ledgers import Ledger
+from tallystick_bridge.settings import Settings
+
+_DESTINATIONS_SINCE: Final = 3  # version of the rules
+_PERCENT_DIGITS: Final = 4  # to millionths
+_UNDER_WAY_TIMES_MOST: Final = 10
+_STOPS: Final = {
+    AccountFlags.SUSPENDED: "suspended",
+    AccountFlags.FROZEN: "frozen",
+    AccountFlags.CLOSED: "closed",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class End:
+    """The agent's account at one end of a route."""
+
+    ledger: Ledger
+    account: AccountId
+    unit: UnitRow
+
+    def __str__(self) -> str:
+        return f"{self.ledger.book.account_name(self.account)}@{self.ledger.name}"
+
+    def written(self, steps: int) -> str:
+        """Writes an amount of its unit for people."""
+        return format_amount(steps, self.unit.symbol, self.unit.exponent)
+
+    def steps(self, text: str) -> int:
+        """Reads an amount, which must name its unit.
+
+        Raises:
+            InvalidArgument: It does not.
+        """
+        symbol = self.unit.symbol
+        if symbol not in text.upper():
+            raise InvalidArgument(f"{text!r} is not an amount in {symbol}, such as '5 {symbol}'.")
+        return parse_amount(text, {symbol: self.unit.exponent}, example=symbol).steps
+
+    async def row(self) -> AccountRow:
+        """Reads the account."""
+        return await _own_account(self.ledger, self.account)
+
+
+@dataclass(frozen=True, slots=True)
+class Position:
+    """What a route has to work with.
+
+    Attributes:
+        source: The account for which payers reserve.
+        target: The account that pays payees.
+        room: What `target` can pay by its funds and limits.
+        obstacle: Why it can pay nothing at all, in words; empty if nothing stands in the way.
+        is_safe: Whether the payee's ledger remembers references long enough.
+    """
+
+    source: AccountRow
+    target: AccountRow
+    room: int
+    obstacle: str
+    is_safe: bool
+
+
+class Route:
+    """A route whose settings both ledgers have confirmed; `open_route` makes one.
+
+    Attributes:
+        name: What the settings call it.
+        source: Where payers reserve.
+        target: Where payees are paid from.
+        spare: The account that marks go to.
+        terms: Rate, fees and bounds.
+        most_under_way: The most that is paid and not captured, in the unit of `target`.
+        payers: Allowed principals; None for all.
+        payees: Allowed accounts; None for all.
+        arrival_s: How long recent payments took.
+    """
+
+    def __init__(self, settings: Settings, name: str, source: End, target: End) -> None:
+        """Reads amounts and names of its settings.
+
+        Raises:
+            ConfigurationError: One of them is wrong.
+        """
+        own = self._own = settings.routes[name]
+        self.name, self.source, self.target = name, source, target
+        self.arrival_s = limits.FIRST_ARRIVAL_S
+        self._position: asyncio.Task[Position] | None = None
+        self._position_s = -math.inf
+
+        def read(field: str, how: Callable[[str], int], default: int = 0) -> int:
+            with _line(settings, f"routes.{name}.{field}"):
+                return default if (text := getattr(own, field)) is None else how(text)
+
+        most = read("most", target.steps)
+        self.most_under_way = read("most_under_way", target.steps, _UNDER_WAY_TIMES_MOST * most)
+        with _line(settings, f"routes.{name}.rate"):
+            pays, gets = _rate(own.rate, source, target)
+        with _line(settings, f"routes.{name}"):
+            here, there = source.ledger, target.ledger
+            self.spare = there.book.account(own.spare)
+            self.payers = None if own.payers is None else {*map(here.book.principal, own.payers)}
+            self.payees = None if own.payees is None else {*map(there.book.account, own.payees)}
+            self.terms = RouteOffer(
+                from_ledger=here.client.ledger_id,
+                agent_account=source.account,
+                from_unit=source.unit.unit,
+                to_ledger=there.client.ledger_id,
+                to_unit=target.unit.unit,
+                pays=pays,
+                gets=gets,
+                fee=read("fee", source.steps),
+                fee_ppm=read("fee_percent", _millionths),
+                least=read("least", target.steps, 1),
+                most=most,
+                margin_s=round(min(own.margin_hours * 3_600, 2**31)),
+                arrival_ms=0,
+                valid_until_ns=0,
+            )
+            if self.most_under_way < most:
+                raise InvalidArgument("most_under_way is less than most.")
+            longest_s = here.genesis.hold_max_lifetime_ns // limits.NS_PER_S
+            if self.terms.margin_s + limits.MIN_MARGIN_S > longest_s:
+                raise InvalidArgument(
+                    f"margin_hours must be below {longest_s / 3_600:g}, the longest life of a hold "
+                    f"on {here.name}."
+                )
+
+    def obstacle(self, position: Position) -> str:
+        """Says why the route makes no offers; empty if it does."""
+        is_short = position.room < self.terms.least
+        return (
+            position.obstacle
+            or self._closed_because(self.source.ledger.client.now_ns())
+            or f"the funds or limits of {self.target} are used up" * is_short
+        )
+
+    def _closed_because(self, now_ns: int) -> str:
+        """Says why the settings let no new payment begin; empty if they do."""
+        if not self._own.open:
+            return "its settings close it"
+        return "its rate has ended" if now_ns >= self._rate_until_ns else ""
+
+    @property
+    def _rate_until_ns(self) -> float:
+        until = self._own.rate_until
+        return math.inf if until is None else int(until.timestamp()) * limits.NS_PER_S
+
+    def refusal(
+        self, hold: HoldRow, destination: Destination, now_ns: int, *, may_pay: bool
+    ) -> ReturnReason | None:
+        """Returns why the terms do not allow a payment; None if they do.
+
+        Args:
+            hold: What the payer has reserved.
+            destination: Whom it wants to pay, and how much.
+            now_ns: The time on the payer's ledger.
+            may_pay: Whether the payer is one of `payers`.
+        """
+        payee, amount = destination.account, destination.amount
+        is_allowed = may_pay and (self.payees is None or payee in self.payees)
+        if self._closed_because(now_ns):
+            return ReturnReason.CLOSED
+        if not is_allowed or payee in (self.target.account, self.spare):
+            return ReturnReason.NOT_ALLOWED
+        if not self.terms.least <= amount <= self.terms.most:
+            return ReturnReason.AMOUNT
+        if hold.maximum < self.terms.price(amount):
+            return ReturnReason.PRICE
+        is_late = hold.expires_at_ns - now_ns < self.terms.margin_s * limits.NS_PER_S
+        return ReturnReason.TOO_LATE if is_late else None
+
+    async def offer(self) -> RouteOffer | None:
+        """Returns what the route offers at the moment; None if it could not pay."""
+        position, now_ns = await self.position(), self.source.ledger.client.now_ns()
+        if self.obstacle(position):
+            return None
+        until_ns = min(now_ns + limits.OFFER_LIFE_S * limits.NS_PER_S, self._rate_until_ns)
+        return replace(
+            self.terms,
+            most=min(self.terms.most, position.room),
+            arrival_ms=math.ceil(self.arrival_s * 1_000),
+            valid_until_ns=int(until_ns),
+        )
+
+    async def position(self, age_s: float = limits.POSITION_AGE_S) -> Position:
+        """Returns the position, at most so old. Those who ask at the same time share one read."""
+        last = self._position
+        if last is not None and last.done() and (last.cancelled() or last.exception()):
+            age_s = limits.POSITION_AGE_S
+        if last is None or (last.done() and time.monotonic() - self._position_s > age_s):
+            last = self._position = asyncio.create_task(self._read_position())
+            last.add_done_callback(lambda task: task.cancelled() or task.exception())
+            self._position_s = time.monotonic()
+        return await asyncio.shield(last)
+
+    async def _read_position(self) -> Position:
+        there = self.target.ledger
+        source, target, bounds, status, _ = await asyncio.gather(
+            self.source.row(),
+            self.target.row(),
+            there.client.limits(),
+            there.client.status(),
+            self.source.ledger.client.status(),  # the client learns the ledger's time from it
+        )
+        spenders = LimitOf.account(target.account), LimitOf.principal(target.owner)
+        whose = {each.subject for each in (*spenders, LimitOf.key(there.spender.public_key))}
+        rooms = [
+            each.amount - each.used_at(there.client.now_ns())
+            for each in bounds
+            if each.subject in whose and each.unit == target.unit
+        ]
+        obstacle = stopped(self.source, source) or stopped(self.target, target)
+        window_ns = status.reference_window_ns or there.genesis.reference_window_ns  # old nodes
+        is_safe = window_ns >= limits.MIN_REFERENCE_WINDOW_S * limits.NS_PER_S
+        if not is_safe:
+            obstacle = f"{there.name} remembers references for less than an hour"
+        return Position(source, target, max(0, min([target.available, *rooms])), obstacle, is_safe)
+
+
+def stopped(end: End, row: AccountRow) -> str:
+    """Says why no money moves on an account of the agent; empty if it does."""
+    return next((f"{end} is {word}" for flag, word in _STOPS.items() if row.flags & flag), "")
+
+
+def check_accounts(settings: Settings, ledgers: dict[str, Ledger]) -> None:
+    """Checks that routes share no account in the same role, by the address books alone.
+
+    Raises:
+        ConfigurationError: They do, or a name is not known.
+    """
+    if len({each.client.ledger_id for each in ledgers.values()}) < len(ledgers):
+        raise ConfigurationError(f"{settings.file}: two ledgers have profiles of the same ledger.")
+    users: dict[tuple[str, AccountId], str] = {}
+    for name, route in settings.routes.items():
+        for role, place in (("from", route.source), ("to", route.target)):
+            with _line(settings, f"routes.{name}.{role}"):
+                account, _, ledger = place.partition("@")
+                other = users.setdefault((role, ledgers[ledger].book.account(account)), name)
+                if other != name:
+                    raise InvalidArgument(f"routes.{other} has this account there, too.")
+
+
+async def open_route(settings: Settings, name: str, ledgers: dict[str, Ledger]) -> Route:
+    """Checks a route against its ledgers.
+
+    Raises:
+        ConfigurationError: Something in the settings is wrong.
+        TallystickError: A ledger does not answer.
+    """
+    own = settings.routes[name]
+    here, there = (ledgers[each] for each in own.ledgers)
+
+    async def end(role: str, ledger: Ledger, place: str, signer: Signer, scope: Scope) -> End:
+        with _line(settings, f"ledgers.{ledger.name}"):
+            (key,) = await ledger.client.rows.get(KeyRow, [signer.public_key])
+            if key is None or key.scope not in (scope, Scope.OWNER):
+                raise InvalidArgument(f"routes.{name} needs a {scope.name} or OWNER key there.")
+        with _line(settings, f"routes.{name}.{role}"):
+            row = await _own_account(ledger, ledger.book.account(place.partition("@")[0]))
+            (unit,) = await ledger.client.confirmed.rows(UnitRow, [row.unit])
+            if unit is None or row.flags & (AccountFlags.ISSUANCE | AccountFlags.GRANT):
+                raise InvalidArgument("this is not an ordinary account.")
+        return End(ledger, row.account, unit)
+
+    source, target, status = await asyncio.gather(
+        end("from", here, own.source, here.client.signer, Scope.METER),
+        end("to", there, own.target, there.spender, Scope.SPEND),
+        here.client.status(),
+    )
+    route = Route(settings, name, source, target)
+    with _line(settings, f"routes.{name}.spare"):
+        spare = await _own_account(there, route.spare)
+        if spare.unit != target.unit.unit or spare.account == target.account:
+            raise InvalidArgument(f"must be a second account in {target.unit.symbol}.")
+    if status.rules_version < _DESTINATIONS_SINCE:
+        raise ConfigurationError(
+            f"{here.name} follows version {status.rules_version} of the rules, in which holds name "
+            "no destination.",
+            advice="Its operators change it over: tallystick rules upgrade.",
+        )
+    return route
+
+
+async def _own_account(ledger: Ledger, account: AccountId) -> AccountRow:
+    row = await ledger.client.accounts.get(account)
+    if row is None or row.owner != ledger.client.principal:
+        name = ledger.book.account_name(account)
+        raise InvalidArgument(f"the owner of the key has no account {name} on {ledger.name}.")
+    return row
+
+
+def _rate(text: str | None, source: End, target: End) -> tuple[int, int]:
+    """Returns how many steps at the source buy how many at the target."""
+    here, there = source.unit.symbol, target.unit.symbol
+    if text is None and here != there:
+        raise InvalidArgument(f"the units differ, so it is needed: '100 {here} = 710 {there}'.")
+    left, _, right = (text or f"1 {here} = 1 {there}").partition("=")
+    pays, gets = source.steps(left), target.steps(right)
+    if not pays or not gets:
+        raise InvalidArgument("no side of it can be zero.")
+    return pays, gets
+
+
+def _millionths(percent: str) -> int:
+    return parse_amount(percent.replace("%", ""), {"%": _PERCENT_DIGITS}, unit="%").steps
+
+
+@contextmanager
+def _line(settings: Settings, place: str) -> Iterator[None]:
+    """Turns what is wrong within the block into an error about a line of the settings."""
+    try:
+        yield
+    except (InvalidArgument, AccessDenied) as error:
+        if CLOCKS_DIFFER in error.details:  # no setting is wrong, and it may pass
+            raise
+        raise ConfigurationError(f"{settings.file}: {place}: {error.details}") from error

@@ -1,0 +1,155 @@
+"""Settings of an agent: one TOML file, or the same as Python objects.
+
+    [ledgers.south]
+    profile = "south"
+    key = "swift"
+
+    [ledgers.north]
+    profile = "north"
+    key = "swift"
+
+    [routes.south-north]
+    from = "swift.usd@south"
+    to = "swift.cny@north"
+    spare = "swift.spare"
+    rate = "1 USD = 7.10 CNY"
+    most = "10000 CNY"
+
+This module checks what needs no ledger; `routes.py` checks the rest. Paths are relative to the
+file.
+"""
+
+from collections import Counter
+from pathlib import Path
+from typing import Annotated, Final, Self
+
+from pydantic import AfterValidator, AwareDatetime, BeforeValidator, Field, model_validator
+
+from tallystick import ConfigurationError
+from tallystick.texts.settings_files import Address, Section, checked
+from tallystick.texts.text_files import read_toml
+from tallystick_bridge import limits
+
+FILE_NAME: Final = "bridge.toml"
+
+
+def _place(text: str) -> str:
+    account, _, ledger = text.partition("@")
+    if not account or not ledger:
+        raise ValueError(f"must be ACCOUNT@LEDGER, such as swift.usd@south, not {text!r}")
+    return text
+
+
+def _text(value: object) -> object:
+    if not isinstance(value, str):
+        raise ValueError('must be text, to be exact: "0.15 USD"')  # noqa: TRY004 - pydantic's
+    return value
+
+
+_Place = Annotated[str, AfterValidator(_place)]
+_Exact = Annotated[str, BeforeValidator(_text)]
+_Name = Annotated[str, Field(pattern=r"^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$")]
+
+
+class LedgerSettings(Section):
+    """How the agent reaches a ledger.
+
+    Attributes:
+        profile: The ledger's profile, or the directory that holds it.
+        key: A METER or OWNER key, by its name or file. It signs offers, and ends and refunds holds.
+        spend_key: A SPEND key that pays payees; None if `key` is an OWNER key and does that, too.
+    """
+
+    profile: Path
+    key: str
+    spend_key: str | None = None
+
+
+class RouteSettings(Section):
+    """Payments in one direction, from one unit to one unit.
+
+    Attributes:
+        source: `from` in the file: the agent's account for which payers reserve, ACCOUNT@LEDGER.
+        target: `to` in the file: its account that pays payees.
+        spare: Another account of the agent beside `target`, in the same unit. Before a payment goes
+            back, one step moves there under the payment's reference.
+        most: The largest payment, as the payee gets it.
+        least: The smallest one; None for one step.
+        most_under_way: The most that the agent has paid and not yet captured. Further payments wait
+            for their turn. None for ten times `most`.
+        rate: Such as `1 USD = 7.10 CNY`; None where both units have the same symbol.
+        rate_until: When the rate ends, and the route with it; None for never.
+        fee: For each payment, in the payer's unit; None for nothing.
+        fee_percent: A further fee, in per cent of the converted amount.
+        payers: The principals that may pay; None for all.
+        payees: The accounts that may be paid; None for all.
+        margin_hours: The agent begins a payment only while its hold lives so much longer. This is
+            the longest outage in which the agent loses nothing.
+        open: False gives back what comes, and finishes what was begun.
+    """
+
+    source: _Place = Field(alias="from")
+    target: _Place = Field(alias="to")
+    spare: str
+    most: _Exact
+    least: _Exact | None = None
+    most_under_way: _Exact | None = None
+    rate: _Exact | None = None
+    rate_until: AwareDatetime | None = None
+    fee: _Exact | None = None
+    fee_percent: _Exact = "0"
+    payers: tuple[str, ...] | None = None
+    payees: tuple[str, ...] | None = None
+    margin_hours: float = Field(
+        default=limits.DEFAULT_MARGIN_HOURS, ge=limits.MIN_MARGIN_S / 3_600, allow_inf_nan=False
+    )
+    open: bool = True
+
+    @property
+    def ledgers(self) -> tuple[str, str]:
+        """The names of the payer's and the payee's ledger."""
+        return self.source.partition("@")[2], self.target.partition("@")[2]
+
+
+class Settings(Section):
+    """Everything that an agent is started with.
+
+    Attributes:
+        file: Where these settings stand.
+        ledgers: By the names that routes use.
+        routes: By names for metrics and logs.
+        listen: Where payers ask for offers and receipts.
+        metrics: Where Prometheus reads; None for nowhere.
+    """
+
+    file: Path
+    ledgers: dict[_Name, LedgerSettings] = Field(min_length=2)
+    routes: dict[_Name, RouteSettings] = Field(min_length=1)
+    listen: Address = "127.0.0.1:8090"
+    metrics: Address | None = None
+
+    @model_validator(mode="after")
+    def _routes_join_ledgers(self) -> Self:
+        for name, route in self.routes.items():
+            for ledger, count in Counter(route.ledgers).items():
+                if ledger not in self.ledgers:
+                    raise ValueError(f"routes.{name} names {ledger!r}, which is not under ledgers")
+                if count > 1:
+                    raise ValueError(f"routes.{name} begins and ends on {ledger}")
+        return self
+
+    @classmethod
+    def load(cls, file: Path | str = FILE_NAME) -> Self:
+        """Reads the file.
+
+        Raises:
+            ConfigurationError: It is missing, or a line in it is missing or wrong.
+        """
+        lines = read_toml(Path(file))
+        if "file" in lines:
+            raise ConfigurationError(f"{file}: file is not a setting.")
+        return checked(cls, lines | {"file": Path(file)}, str(file))
+
+    def path(self, path: Path | str) -> Path:
+        """Returns a path of these settings as it is from here."""
+        return self.file.parent / Path(path).expanduser()

@@ -1,0 +1,170 @@
+"""What an agent's routes have and owe, read from the ledgers. The agent itself need not run."""
+
+import asyncio
+from contextlib import AsyncExitStack
+from dataclasses import dataclass, field
+
+from tallystick import (
+    Cause,
+    ConfigurationError,
+    HistoryFilter,
+    HoldId,
+    Outcome,
+    Reserve,
+    TallystickError,
+)
+from tallystick_bridge import deliveries, holds, limits
+from tallystick_bridge.agent import open_ledgers
+from tallystick_bridge.ledgers import Ledger
+from tallystick_bridge.refunds import NotYet, Refunds
+from tallystick_bridge.routes import Position, Route, open_route
+from tallystick_bridge.settings import Settings
+
+
+@dataclass(frozen=True, slots=True)
+class Item:
+    """Something that is under way, or went wrong.
+
+    Attributes:
+        what: A hold's id, or a refund or dispute with its sequence number.
+        amount: With its unit.
+        age_s: Since it began.
+        state: In words.
+        needs_person: Whether it will hardly end by itself.
+    """
+
+    what: str
+    amount: str
+    age_s: int
+    state: str
+    needs_person: bool
+
+
+@dataclass(slots=True)
+class RouteStatus:
+    """One route.
+
+    Attributes:
+        name: What the settings call it.
+        route: None if a ledger does not answer.
+        position: Likewise.
+        obstacle: Why it makes no offers; empty if it does.
+        items: What is under way, the oldest first.
+    """
+
+    name: str
+    route: Route | None = None
+    position: Position | None = None
+    obstacle: str = ""
+    items: list[Item] = field(default_factory=list)
+
+
+async def read_status(settings: Settings, *, lost_days: float = 0) -> list[RouteStatus]:
+    """Reads the status of all routes.
+
+    Args:
+        settings: The agent's.
+        lost_days: Also read so many days of history for holds that were paid and have expired.
+
+    Raises:
+        ConfigurationError: Something in the settings is wrong.
+    """
+    async with AsyncExitStack() as stack:
+        ledgers = await open_ledgers(stack, settings)
+        each = (_status(settings, name, ledgers, lost_days) for name in settings.routes)
+        return await asyncio.gather(*each)
+
+
+async def _status(
+    settings: Settings, name: str, ledgers: dict[str, Ledger], lost_days: float
+) -> RouteStatus:
+    try:
+        route = await open_route(settings, name, ledgers)
+        position = await route.position()
+        items = [*await _holds(route), *await _refunds(route), *await _disputes(route)]
+        items += await _lost(route, lost_days) if lost_days else []
+    except ConfigurationError:
+        raise
+    except TallystickError as error:
+        return RouteStatus(name, obstacle=f"a ledger does not answer: {error.details}")
+    items.sort(key=lambda item: -item.age_s)
+    return RouteStatus(name, route, position, route.obstacle(position), items)
+
+
+async def _holds(route: Route) -> list[Item]:
+    entries = await holds.open_holds(route)
+    made_ns = entries[0].timestamp_ns if entries else 0
+    found = await deliveries.look_up(route, {HoldId(e.made) for e in entries}, made_ns=made_ns)
+    items = []
+    for entry in entries:
+        hold, record = HoldId(entry.made), entry.record
+        state = "not begun"
+        if done := found.done.get(hold):
+            state = "marked, not released" if done.is_mark else "paid, not captured"
+        elif code := found.refused.get(hold):
+            state = f"refused on {route.target.ledger.name}: {code.name}"
+        age_s = _age_s(route.source.ledger, entry.timestamp_ns)
+        amount = route.source.written(record.maximum if isinstance(record, Reserve) else 0)
+        items.append(Item(hold.hex(), amount, age_s, state, age_s > limits.STUCK_AFTER_S))
+    return items
+
+
+async def _refunds(route: Route) -> list[Item]:
+    refunds, there, items = Refunds(route), route.target.ledger, []
+    for returned in await refunds.unfinished():
+        state = "not passed on"
+        try:
+            if await refunds.owed(returned) is None:
+                continue
+        except NotYet as error:
+            state = str(error)
+        age_s, amount = _age_s(there, returned.at_ns), route.target.written(returned.refund.amount)
+        what = f"refund {returned.sequence} on {there.name}"
+        items.append(Item(what, amount, age_s, state, age_s > limits.STUCK_AFTER_S))
+    return items
+
+
+async def _disputes(route: Route) -> list[Item]:
+    here = route.source.ledger
+    return [
+        Item(
+            f"dispute of {row.cited} on {here.name}",
+            route.source.written(row.disputed),
+            _age_s(here, row.opened_at_ns),
+            "not answered",
+            needs_person=True,
+        )
+        for row in await here.client.disputes()
+        if row.payee_account == route.source.account and row.is_open_at(here.client.now_ns())
+    ]
+
+
+async def _lost(route: Route, days: float) -> list[Item]:
+    here, account = route.source.ledger, route.source.account
+    since_ns = max(0, here.client.now_ns() - int(days * 86_400) * limits.NS_PER_S)
+    wanted = HistoryFilter(outcome=Outcome.EXECUTED, since_ns=since_ns)
+    expired = {
+        HoldId(effect.origin): entry.timestamp_ns
+        async for entry in here.client.history(
+            account, wanted=wanted, page_size=limits.ROUND_PAYMENTS
+        )
+        for effect in entry.effects
+        if effect.cause is Cause.EXPIRY and effect.credit_account == account
+    }
+    made_ns = since_ns - here.genesis.hold_max_lifetime_ns
+    found = await deliveries.look_up(route, expired, made_ns=made_ns)
+    return [
+        Item(
+            hold.hex(),
+            route.target.written(done.amount),
+            _age_s(here, expired[hold]),
+            "paid, and expired: lost",
+            needs_person=True,
+        )
+        for hold, done in found.done.items()
+        if not done.is_mark
+    ]
+
+
+def _age_s(ledger: Ledger, at_ns: int) -> int:
+    return max(0, ledger.client.now_ns() - at_ns) // limits.NS_PER_S

@@ -1,0 +1,76 @@
+"""Wrong settings stop an agent at its start, with the line that is wrong."""
+
+import pytest
+from tests.bridge.conftest import get
+
+from tallystick import ConfigurationError, Scope
+from tallystick_bridge import Agent, Settings
+
+pytestmark = pytest.mark.cluster
+
+
+async def refusal(scene, lines) -> str:
+    with pytest.raises(ConfigurationError) as caught:
+        async with Agent(Settings.load(scene.company.write(lines))) as agent:
+            await agent.ready()
+    return caught.value.details
+
+
+async def test_each_wrong_line_of_a_route_is_named(scene):
+    pool, payee = scene.pool.account.hex(), scene.payee.account.hex()
+    for terms, words in [
+        ({"most": None}, "most: Field required"),
+        ({"most": "1000"}, "most: '1000' is not an amount in CNY"),
+        ({"most": "1000 USD"}, "most: '1000 USD' is not an amount in CNY"),
+        ({"most": "1.001 CNY"}, "CNY has 2 decimals"),
+        ({"fee": 0.05}, "fee: must be text"),
+        ({"fee_percent": "101"}, "fee_ppm is 1010000"),
+        ({"least": "2000 CNY"}, "more than most"),
+        ({"most_under_way": "1 CNY"}, "most_under_way is less than most"),
+        ({"rate": None}, "rate: the units differ"),
+        ({"rate": "7 CNY = 1 USD"}, "is not an amount in USD"),
+        ({"rate": "0 USD = 7 CNY"}, "no side of it can be zero"),
+        ({"margin_hours": 0.01}, "margin_hours"),
+        ({"margin_hours": 168}, "must be below 168"),
+        ({"to": "swift.cny"}, "must be ACCOUNT@LEDGER"),
+        ({"to": f"{pool}@east"}, "'east', which is not under ledgers"),
+        ({"to": f"{pool}@south"}, "begins and ends on south"),
+        ({"to": "nobody@north"}, "to: 'nobody' is not an account"),
+        ({"to": f"{payee}@north"}, "to: the owner of the key has no account"),
+        ({"spare": pool}, "spare: must be a second account in CNY"),
+        ({"payers": ["nobody"]}, "'nobody' is not a principal"),
+        ({"fees": "1 USD"}, "fees: Extra inputs"),
+    ]:
+        said = await refusal(scene, scene.company.lines(**terms))
+        assert "routes.south-north" in said
+        assert words in said
+
+
+async def test_shared_accounts_and_weak_keys_are_refused(scene):
+    lines = scene.company.lines()
+    lines["routes"]["again"] = lines["routes"]["south-north"]
+    assert "routes.south-north has this account there, too" in await refusal(scene, lines)
+    lines = scene.company.lines()
+    lines["ledgers"]["north"]["key"] = await scene.north.key(scene.pool.signer, Scope.METER)
+    assert "needs a SPEND or OWNER key" in await refusal(scene, lines)
+    lines["ledgers"]["north"] = lines["ledgers"]["south"]
+    assert "profiles of the same ledger" in await refusal(scene, lines)
+
+
+async def test_the_port_answers_nothing_but_its_questions(scene):
+    north = scene.north.client.ledger_id.hex()
+    async with scene.agent() as agent:
+        await agent.ready()
+        for path in (
+            "/",
+            "/metrics",
+            f"/offers/{north}",
+            f"/members/{north}",
+            f"/receipts/{north}/1/{'0' * 32}",
+            f"/receipts/{north}/0/{'0' * 32}",
+            f"/receipts/{north}/{10**17}/{'0' * 32}",
+            f"/receipts/{north}/{10**30}/{'0' * 32}",
+        ):
+            assert await get(agent.url + path) == (404, "404: Not Found"), path
+        lines = scene.company.lines() | {"listen": agent.url.removeprefix("http://")}
+        assert "cannot listen" in await refusal(scene, lines)
