@@ -129,6 +129,8 @@ ALL_SIGN_S: Final = 2.0
 PROOF_GRACE_S: Final = 5.0
 # Requests for receipts at a time, to the nodes and to each agent.
 RECEIPTS_AT_ONCE: Final = 16
+# The pauses before a lone payment reads its history, until its watch answers after 0.1 s.
+FIRST_LOOKS_S: Final = (0.005, 0.01, 0.015, 0.025)
 # Ended holds that a watch remembers for payments that have not begun to wait yet.
 MAX_ENDS_KEPT: Final = 4_096
 # How long a payment is awaited, and for how long its agent may still begin: longer than clocks

@@ -156,3 +156,10 @@ def test_a_ledger_is_known_with_its_nodes(story: Story, home: Path) -> None:
     assert known_ledgers(home) == [("old", ledger.genesis, None)]
     Known(home).add("b@old", made(file))
     assert known_ledgers(home) == [("old", ledger.genesis, file.verify(ledger.genesis).newest)]
+
+
+def test_ledgers_that_a_hold_cannot_tell_apart(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("tallystick.bridging.known._NAMING_BYTES", 0)  # instead of forging one
+    introduce(home, made())
+    introduce(home, made(), "--as", "shop@alias")
+    assert "probably forged" in introduce(home, made(THIRD), exit_code=2)

@@ -17,7 +17,8 @@ from tests.cluster.nodes import Nodes
 from tallystick import AsyncClient, Client, HistoryFilter, Outcome, blocking
 from tallystick.bridging.offers import RouteOffer, sign_offers
 from tallystick.texts.book import load_book
-from tallystick_cluster.layout import create_cluster
+from tallystick_cluster.layout import ClusterLayout, create_cluster
+from tallystick_cluster.manage import stop_nodes
 from tallystick_cluster.terms import Terms
 from tallystick_ledger.crossings import reference_of
 from tallystick_ledger.records import Capture, CaptureSource, Kind, Release, Reserve
@@ -125,7 +126,6 @@ class World:
     north: Path
     swift: Agent
     rival: Agent
-    north_nodes: Nodes
 
     def balances(self) -> tuple[int, int]:
         """What alice can spend, and what the provider has."""
@@ -148,6 +148,7 @@ def world_in(home: Path) -> Iterator[World]:
             clusters.append(
                 Nodes(create_cluster(each, node_count=1, now_ns=time.time_ns(), terms=terms))
             )
+            stack.callback(lambda each=each: stop_nodes(ClusterLayout.open(each)))  # added ones
             stack.callback(clusters[-1].put_away)
             clusters[-1].start()
         for nodes in clusters:
@@ -171,4 +172,4 @@ def world_in(home: Path) -> Iterator[World]:
         for name in ("provider", "other"):
             tallystick("account", "introduce", f"{name}.cny", "-o", file, "-p", north)
             tallystick("introduce", file, "-p", south)
-        yield World(south, north, *agents, clusters[1])
+        yield World(south, north, *agents)

@@ -23,11 +23,14 @@ from tallystick import (
     PaymentUnderWay,
     PaymentUnproved,
     ReferenceTaken,
+    Scope,
     SignedReceipt,
+    Signer,
     SigningKey,
     blocking,
     limits,
 )
+from tallystick.bridging.known import known_ledgers
 from tallystick.bridging.offers import sign_offers
 from tallystick_ledger.crossings import verify_crossing
 from tallystick_ledger.records import Reserve, ReturnReason
@@ -243,6 +246,43 @@ async def test_many_at_once(world: World, monkeypatch: pytest.MonkeyPatch, kept:
     assert not [each for each in asyncio.all_tasks() if "_follow" in repr(each)]
 
 
+@pytest.mark.asyncio
+async def test_a_client_that_closes_leaves_the_payment_under_way(world: World) -> None:
+    world.swift.does = "nothing"
+    async with AsyncClient.from_profile(world.south, key="alice") as alice:
+        begun = await alice.bridges.begin(PAYEE, AMOUNT, from_account="alice.usd")
+        waiting = asyncio.create_task(alice.bridges.outcome(begun))
+        with pytest.raises(PaymentUnderWay):
+            await alice.bridges.outcome(begun, deadline_s=0.1)
+    with pytest.raises(PaymentUnderWay, match="may be under way"):
+        await asyncio.wait_for(waiting, 5)
+
+
+def test_a_spend_key_pays_with_a_client_that_has_no_book(world: World, alice: Client) -> None:
+    spender = Signer(SigningKey(b"s" * 32), alice.principal)
+    alice.keys.add(spender.key, Scope.SPEND)
+    tls, account = (world.south / "ca.pem").read_bytes(), alice.accounts.get("alice.usd").account
+    with Client(alice.endpoints, alice.genesis, tls=tls) as bare:
+        for name in (PAYEE, "swift"):
+            bare.bridges.introduce((world.south / f"introductions/{name}.json").read_text())
+        assert bare.bridges.send(PAYEE, AMOUNT, from_account=account, signer=spender).price == PRICE
+
+
+@pytest.mark.thorough
+def test_nodes_of_the_other_ledger_change(tmp_path: Path) -> None:
+    with world_in(tmp_path) as world, Client.from_profile(world.south, key="alice") as alice:
+        tallystick("cluster", "add", "--dir", world.north)
+        blocking.run(world.swift.there.proofs.members())  # while the node that it knows is there
+        tallystick("cluster", "remove", "--node", 1, "--dir", world.north)
+        world.swift.answers = {"members": lambda _: status(404)}
+        with pytest.raises(PaymentUnproved, match="proves nothing") as raised:
+            send(alice, via="swift")
+        world.swift.answers = {}
+        assert alice.bridges.outcome(raised.value.hold, "alice.usd").amount == AMOUNT
+        ((_, _, roster),) = known_ledgers(world.south)
+        assert set(roster.voters) == {2}
+
+
 def test_the_command_shows_the_terms_and_writes_both_receipts(world: World) -> None:
     mine, theirs = world.balances()
     command = "transfer", "alice.usd", PAYEE
@@ -265,6 +305,7 @@ def test_the_command_shows_the_terms_and_writes_both_receipts(world: World) -> N
     receipts = [SignedReceipt.parse(Path(f).read_text()) for f in re.findall(r"\S+-proof", said)]
     assert verify_crossing(*receipts, (world.swift.here.genesis, world.swift.there.genesis))
     assert world.balances() == (mine - PRICE, theirs + AMOUNT)
+    assert "to pay 90.00 CNY to provider@north" in tallystick("history", "alice.usd")
 
 
 def test_the_command_can_be_repeated(world: World) -> None:
@@ -281,6 +322,7 @@ def test_the_command_can_be_repeated(world: World) -> None:
     assert world.balances() == after
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(("typed", "more", "pays"), [("n", (), 0), ("y", (), 1), ("n", ["-y"], 1)])
 def test_a_terminal_is_asked(world, monkeypatch, typed: str, more: tuple, pays: int) -> None:
     class Terminal(io.StringIO):

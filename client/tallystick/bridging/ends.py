@@ -3,12 +3,15 @@
 All payments from one account through one agent share one watch, which runs while any of them waits.
 A watch remembers the newest ends that nobody waited for, because a hold can end before its payer
 hears that it was made. For what happened before the watch began, a payment reads the history.
+
+A node pauses after each answer of a watch, for longer than a quick agent takes. So the payment that
+begins a watch also looks into the history a few times during that first pause.
 """
 
 import asyncio
 from collections import OrderedDict
 from collections.abc import Iterator
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from dataclasses import replace
 from typing import Final
 
@@ -40,6 +43,10 @@ class _Watch:
             self.ended[hold] = record
         while len(self.ended) > limits.MAX_ENDS_KEPT:
             self.since = self.ended.popitem(last=False)[1].sequence + 1
+
+    def fail(self, error: Exception) -> None:
+        for hold in self.waiting:
+            self.tell(hold, error)
 
     def tell(self, hold: bytes, news: HistoryRecord | Exception) -> None:
         for each in self.waiting.get(hold, ()):
@@ -85,10 +92,11 @@ class Ends:
         """
         reader = self._connection.signers.key_to_read(signer)
         key = payment.account, payment.agent_account, reader.public_key
-        watch = self._watches.get(key)
+        watch, looking = self._watches.get(key), None
         if watch is None or watch.task is None or watch.task.done():
             watch = self._watches[key] = _Watch(since)
             watch.task = asyncio.create_task(self._follow(watch, payment, reader))
+            looking = asyncio.create_task(self._look(watch, payment, reader))
         if payment.hold in watch.ended:
             return watch.ended[payment.hold]
         end: asyncio.Future[HistoryRecord | Exception] = asyncio.Future()
@@ -97,6 +105,8 @@ class Ends:
             found = await self.search(payment, signer) if since < watch.since else since
             news = await end if isinstance(found, int) else found
         finally:
+            if looking is not None:
+                looking.cancel()
             watch.waiting[payment.hold].remove(end)
             if not watch.waiting[payment.hold]:
                 del watch.waiting[payment.hold]
@@ -106,6 +116,15 @@ class Ends:
         if isinstance(news, Exception):
             raise news
         return news
+
+    async def _look(self, watch: _Watch, payment: BegunPayment, reader: SigningKey) -> None:
+        with suppress(TallystickError):  # the watch reports what is wrong
+            for delay_s in limits.FIRST_LOOKS_S:
+                await asyncio.sleep(delay_s)
+                found = await self.search(payment, reader)
+                if not isinstance(found, int):
+                    watch.tell(payment.hold, found)
+                    return
 
     async def _follow(self, watch: _Watch, payment: BegunPayment, reader: SigningKey) -> None:
         """Goes on through outages of the ledger: each payment has its own deadline."""
@@ -119,10 +138,12 @@ class Ends:
                     async for record in records:
                         watch.note(record)
                         position = record.sequence + 1
+            except asyncio.CancelledError:  # by gRPC, if anybody still waits
+                watch.fail(ConnectionFailed("The client was closed."))
+                raise
             except TallystickError as error:
                 if not isinstance(error, ConnectionFailed) or self._connection.submitter.is_closed:
-                    for hold in watch.waiting:
-                        watch.tell(hold, error)
+                    watch.fail(error)
                     return
             await asyncio.sleep(limits.BACKOFF_MAX_S)
 

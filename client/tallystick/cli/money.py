@@ -121,8 +121,9 @@ def transfer(
 ) -> None:
     """Pay from one of your accounts to another account of the same unit, or on another ledger.
 
-    For a payee such as provider@north, an agent carries the payment. An amount in the payee's unit
-    is what arrives, and the fee comes on top. One in your own unit is the most that you spend.
+    To a payee such as provider@north, an agent carries the money.
+
+    An amount in the payee's unit is what arrives; one in your own is the most that you spend.
     """
     terms = abroad.Terms(at_most, via, held_days, wait_s, out, dry_run)
     if "@" in payee and payee not in options.book().accounts:

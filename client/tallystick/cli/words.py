@@ -11,13 +11,17 @@ record's fields say who and how much: the same few names of fields mean the same
 
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from enum import Enum
 from typing import Final, Self
 
+from tallystick.bridging.known import Known
+from tallystick.bridging.routing import writer
 from tallystick.cli.amounts import format_amount
 from tallystick.cli.book import Book
 from tallystick.cli.opened import Session
+from tallystick.errors import ConfigurationError
 from tallystick.statements.posting import OF_EFFECTS, OF_RECORDS
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import AccountId, PrincipalId, UnitId, issuance_account
@@ -126,6 +130,7 @@ class Names:
     have_ids: bool = False
     more: Mapping[AccountId, str] = field(default_factory=dict)
     _units: dict[AccountId, UnitId | None] = field(default_factory=dict)
+    _payees: dict[tuple[bytes, bytes], tuple[str, Callable[[int], str]]] | None = None
 
     @classmethod
     def of(cls, opened: Session, *, have_ids: bool = False) -> Self:
@@ -177,7 +182,15 @@ class Names:
         return None
 
     def destination(self, destination: Destination) -> str:
-        """Returns what an account on another ledger is to get; this ledger knows no unit of it."""
+        """Returns what an account on another ledger is to get; in steps for a stranger."""
+        if self._payees is None:
+            self._payees = {}
+            with suppress(ConfigurationError):  # only the notation depends on it
+                for name, each in Known(self.book.path.parent).payees().items():
+                    self._payees[each.account, each.ledger_id[:4]] = name, writer(each)
+        if found := self._payees.get((destination.account, destination.ledger)):
+            name, write = found
+            return f"{write(destination.amount)} to {self._with_id(name, destination.account)}"
         account, ledger = self.account(destination.account), destination.ledger.hex()
         return f"{destination.amount} steps to {account} on ledger {ledger}"
 
