@@ -187,8 +187,8 @@ def _record(receipt: SignedReceipt) -> Record | Raw:
 def _charged(receipt: SignedReceipt, capture: Capture) -> Half:
     """The payer's half.
 
-    A capture that repeats an earlier one succeeds too, whichever transfer it cites. Only the one
-    that ended the hold has an effect, and only the effect names the accounts.
+    A capture that repeats an earlier one succeeds too. Only the one that ended the hold has an
+    effect, and only the effect names the accounts.
     """
     if not receipt.outcome.is_ok:
         raise ProofError(f"the capture was refused: {receipt.outcome.code.name}")

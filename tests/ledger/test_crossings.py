@@ -1,12 +1,13 @@
 """Two receipts are one payment only if each part fits; tests/cluster has them from real nodes."""
 
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 from tests.ledger.receipt_samples import GENESIS, MINE, THEIRS, receipt
 
 from tallystick_ledger.codes import Code
-from tallystick_ledger.crossings import check_crossing, reference_of, verify_crossing
+from tallystick_ledger.crossings import check_crossing, misfit, reference_of, verify_crossing
 from tallystick_ledger.errors import ProofError
 from tallystick_ledger.records import Capture, CaptureSource, Destination, Release, Transfer
 from tallystick_ledger.results import Result
@@ -64,6 +65,12 @@ def test_a_pair_names_both_halves():
 def test_what_differs_is_named(one, other, said):
     with pytest.raises(ProofError, match=said):
         check_crossing(one, other)
+
+
+def test_an_exchange_is_no_payment():
+    """The payee has paid for it in another unit."""
+    exchange = SimpleNamespace(quote=SimpleNamespace(take_account=PAYEE))
+    assert "is an exchange" in misfit(replace(TRANSFER, exchange=exchange), HOLD, WANTED)
 
 
 def test_a_pair_that_fits_but_was_not_signed_proves_nothing():

@@ -1,42 +1,38 @@
 """`tallystick receipt` and `tallystick verify`: a record as a file that proves itself."""
 
+from contextlib import suppress
+from dataclasses import dataclass
 from pathlib import Path
-from typing import Annotated, Any, TypeAlias
+from typing import Annotated, Any
 
 import typer
 
-from tallystick.cli.book import Book, load_book
-from tallystick.cli.genesis_file import read_genesis
-from tallystick.cli.output import CommandFailed, Report
+from tallystick.cli.ledger_files import files_of, origin_in_restored
+from tallystick.cli.output import CommandFailed, Report, fields_of, steps_of
 from tallystick.cli.session import JsonOption, Options, ProfileOption
 from tallystick.cli.show import plain_effect, plain_fields
+from tallystick.cli.trusted import Trusted
 from tallystick.cli.words import Names, effect_phrase, record_accounts, record_phrase, refused
-from tallystick.errors import ConfigurationError, InvalidArgument
-from tallystick.profile import find_profile, load_profile
+from tallystick.errors import InvalidArgument
 from tallystick.texts.instants import format_instant
-from tallystick.texts.members_files import GET_ONE, find_history
+from tallystick.texts.members_files import GET_ONE
 from tallystick.texts.proof_files import parse_sent
 from tallystick.texts.sinks import for_shell
 from tallystick.texts.text_files import read_text, write_text
 from tallystick_ledger import restoration
-from tallystick_ledger.checkpoints import Checkpoint, Endorsement, origin_of
+from tallystick_ledger.checkpoints import Checkpoint, Endorsement
 from tallystick_ledger.codes import Code
+from tallystick_ledger.crossings import Half, check_crossing
 from tallystick_ledger.errors import LedgerError, ProofError, SavedTextError, UnknownNodesError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.limits import MAX_U64
+from tallystick_ledger.members_file import History
 from tallystick_ledger.receipts import SignedReceipt
-from tallystick_ledger.records import Kind, Raw, Record, decode
+from tallystick_ledger.records import Capture, Destination, Kind, Raw, Record, decode
 
 app = typer.Typer(help="Get a file that proves a record to anyone.")
 verify_app = typer.Typer(help="Check a receipt. Offline.")
 
-MembersOption: TypeAlias = Annotated[
-    Path | None,
-    typer.Option(
-        help="Who the nodes were at each size of the log: a file of `tallystick members save`. "
-        "Default: what the profile has learned."
-    ),
-]
 _QuorumOption = Annotated[
     int | None,
     typer.Option(min=1, help="Number of node signatures required. Default: all."),
@@ -82,30 +78,91 @@ def receipt(
 @verify_app.command()
 def verify(
     file: Annotated[Path, typer.Argument(help="From `tallystick receipt`.")],
+    other: Annotated[
+        Path | None,
+        typer.Argument(help="The other receipt of a payment between two ledgers."),
+    ] = None,
     genesis: Annotated[
-        Path | None, typer.Option(help="The ledger's genesis. Default: that of the profile.")
+        list[Path] | None,
+        typer.Option(
+            help="A ledger's genesis; repeat it for two. Default: that of the profile, and those "
+            "of the payees in the address book."
+        ),
     ] = None,
     quorum: _QuorumOption = None,
-    members: MembersOption = None,
-    restored: Annotated[
-        Path | None,
+    members: Annotated[
+        list[Path] | None,
         typer.Option(
-            help="What operators have decided when they restored the ledger from a back-up: the "
+            help="Who the nodes were at each size of the log: a file of `tallystick members save`, "
+            "one for each ledger. Default: what the profile and the address book know."
+        ),
+    ] = None,
+    restored: Annotated[
+        list[Path] | None,
+        typer.Option(
+            help="What operators have decided when they restored a ledger from a back-up: the "
             "file that `tallystick checkpoint` wrote, or RESTORED in a node's directory."
         ),
     ] = None,
     profile: ProfileOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Check a receipt: offline, from the file and the genesis alone.
+    """Check a receipt, or the two of a payment between ledgers: offline, by the genesis alone.
 
-    Names of accounts and units come from your address book. Exit code 1 if the receipt does
-    not prove what it says.
+    Names of accounts and units come from your address book. Exit code 1 if a receipt does
+    not prove what it says, or if two are not one payment.
     """
-    trusted = _genesis(genesis, profile)
-    read = _read(file, trusted)
-    found = find_profile(profile)
-    history = find_history(trusted, members, Path() if found is None else found.parent)
+    trusted = Trusted(genesis or (), profile)
+    files = [file] if other is None else [file, other]
+    read = [_read(each) for each in files]
+    ledgers = trusted.pick([(each, origin) for each, (_, origin) in zip(files, read, strict=True)])
+    among, checked = [*ledgers, *trusted.given], []
+    for path, (found, _), ledger in zip(files, read, ledgers, strict=True):
+        endorsement = _endorsed(path, found, trusted.history(ledger, among, members), quorum)
+        for decisions in files_of(ledger, among, restored, origin_in_restored):
+            _require_left(found, decisions, ledger)
+        checked.append(
+            _Checked(path, found, endorsement, trusted.name(ledger), trusted.names(ledger))
+        )
+    (_alone(*checked) if other is None else _pair(*checked)).print(as_json=as_json)
+
+
+@dataclass(frozen=True, slots=True)
+class _Checked:
+    """A verified receipt; `ledger_name` is empty but for another ledger of the address book."""
+
+    file: Path
+    receipt: SignedReceipt
+    endorsement: Endorsement
+    ledger_name: str
+    names: Names
+
+    @property
+    def destination(self) -> Destination | None:
+        """Whom it pays on another ledger, if it is such a capture."""
+        with suppress(LedgerError):
+            if isinstance(record := decode(self.receipt.record), Capture):
+                return record.destination
+        return None
+
+    def report(self, summary: str, more: dict[str, Any]) -> Report:
+        phrase = _phrase(self.receipt, self.names)
+        return _report(self.receipt, phrase, self.endorsement, summary, {"verified": True} | more)
+
+    def facts(self, label: str, half: Half) -> list[tuple[str, str]]:
+        """Its half of a payment, for people."""
+        names, sides = self.names, (half.debit_account, half.credit_account)
+        amount = names.money(half.amount, names.unit_of(*sides))
+        origin, endorsed = self.endorsement.checkpoint.origin, self.endorsement
+        signed = f"cosigned by {len(endorsed.cosigners)} of {endorsed.node_count} nodes"
+        return [
+            (label, f"{amount} from {names.account(sides[0])} to {names.account(sides[1])}"),
+            ("  record", f"{half.sequence}, at {format_instant(half.timestamp_ns)} UTC, {signed}"),
+            ("  ledger", f"{self.ledger_name}  {origin}".lstrip()),
+        ]
+
+
+def _endorsed(file: Path, read: SignedReceipt, history: History, quorum: int | None) -> Endorsement:
     try:
         endorsement = history.verify(read)
         endorsement.require(quorum)
@@ -115,10 +172,56 @@ def verify(
         raise CommandFailed(
             f"{file} proves nothing: {error}.", advice="Do not rely on what it says."
         ) from error
-    if restored is not None:
-        _require_left(read, restored, trusted)
-    phrase = _phrase(read, Names(_book(profile), have_ids=True))
-    _report(read, phrase, endorsement, "Verified.", {"verified": True}).print(as_json=as_json)
+    return endorsement
+
+
+def _alone(checked: _Checked) -> Report:
+    summary = f"Verified, on ledger {checked.ledger_name}." if checked.ledger_name else "Verified."
+    destination = checked.destination
+    if destination is None or not checked.receipt.outcome.is_ok:
+        return checked.report(summary, {})
+    cited = Capture.decode(checked.receipt.record).delivered
+    summary += (
+        " The other half is not shown: to prove that the payee was paid, add the receipt of "
+        f"record {cited} of ledger {destination.ledger.hex()}…"
+    )
+    return checked.report(summary, {"end_to_end": False})
+
+
+def _pair(one: _Checked, other: _Checked) -> Report:
+    """Checks two verified receipts as one payment.
+
+    Raises:
+        CommandFailed: They are none.
+    """
+    capture, transfer = (one, other) if one.destination else (other, one)
+    both = f"{one.file} and {other.file} are genuine, but not one payment"
+    if capture.destination is None:
+        raise CommandFailed(
+            f"{both}: neither is a capture with a destination.", advice="Verify each one alone."
+        )
+    try:
+        crossing = check_crossing(capture.receipt, transfer.receipt)
+    except ProofError as error:
+        raise CommandFailed(
+            f"{both}: {error}.", advice="They do not prove that the payee was paid."
+        ) from error
+    data = {
+        "verified": True,
+        "end_to_end": True,
+        **fields_of(crossing, "hold payer payee"),
+        **steps_of(crossing, "price amount"),
+        "capture": capture.report("", {}).data,
+        "transfer": transfer.report("", {}).data,
+    }
+    facts = [
+        *capture.facts("charged", crossing.charged),
+        *transfer.facts("delivered", crossing.delivered),
+        ("payer", crossing.payer.hex()),
+        ("payee", crossing.payee.hex()),
+        ("hold", crossing.hold.hex()),
+    ]
+    return Report(data, "Verified: paid once, end to end.", facts)
 
 
 def _require_left(receipt: SignedReceipt, file: Path, genesis: Genesis) -> None:
@@ -144,12 +247,12 @@ def _require_left(receipt: SignedReceipt, file: Path, genesis: Genesis) -> None:
         )
 
 
-def _read(file: Path, genesis: Genesis) -> SignedReceipt:
-    """Reads a receipt; says nothing about what it claims.
+def _read(file: Path) -> tuple[SignedReceipt, str]:
+    """Reads a receipt, and the origin of its ledger; says nothing about what it claims.
 
     Raises:
         InvalidArgument: There is no such file.
-        CommandFailed: It is no receipt, not a whole one, or one of another ledger.
+        CommandFailed: It is no receipt, or not a whole one.
     """
     try:
         read = parse_sent(file.read_bytes(), SignedReceipt.parse)
@@ -161,29 +264,7 @@ def _read(file: Path, genesis: Genesis) -> SignedReceipt:
             f"{file} cannot be checked, because it is not a whole receipt: {error}.",
             advice="Ask for the file that `tallystick receipt` wrote, as an attachment.",
         ) from error
-    if origin != origin_of(genesis):
-        raise CommandFailed(
-            f"{file} is a receipt of another ledger: {origin}, not {origin_of(genesis)}.",
-            advice="Name that ledger's genesis: --genesis.",
-        )
-    return read
-
-
-def _book(profile: Path | None) -> Book:
-    """The address book beside the profile; an empty one where there is none."""
-    found = find_profile(profile)
-    return load_book(Path() if found is None else found.parent)
-
-
-def _genesis(path: Path | None, profile: Path | None) -> Genesis:
-    if path is not None:
-        return read_genesis(path)
-    found = load_profile(profile).read_genesis()
-    if found is None:
-        raise ConfigurationError(
-            "The profile names no genesis.", advice="Name the file with --genesis."
-        )
-    return found
+    return read, origin
 
 
 def _phrase(receipt: SignedReceipt, names: Names) -> list[tuple[str, str]]:

@@ -1,23 +1,34 @@
-"""`tallystick audit`: a whole ledger, checked offline from its log."""
+"""`tallystick audit`: a whole ledger, or two, checked offline from the log."""
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import dataclass
 from pathlib import Path
+from tempfile import TemporaryFile
 from typing import Annotated
 
 import typer
+from tallystick_core import Applied
 
 from tallystick.cli.genesis_file import read_genesis
+from tallystick.cli.ledger_files import files_of, history_of, origin_in_restored
 from tallystick.cli.output import CommandFailed, Report
 from tallystick.cli.phrases import counted, moment
 from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.texts.instants import format_instant
-from tallystick.texts.members_files import GET_ONE, find_history
+from tallystick.texts.members_files import GET_ONE
 from tallystick.texts.proof_files import parse_sent
 from tallystick.texts.text_files import read_text
+from tallystick_cluster.commands.audit_crossings import print_crossings
 from tallystick_cluster.commands.progress import progress
-from tallystick_ledger.errors import ProofError, SavedTextError, UnknownNodesError
+from tallystick_cluster.crossings.extract import Extract
+from tallystick_cluster.crossings.judge import Direction, Payment, judge
+from tallystick_ledger.checkpoints import Checkpoint
+from tallystick_ledger.envelope import Header
+from tallystick_ledger.errors import LedgerError, ProofError, SavedTextError, UnknownNodesError
 from tallystick_ledger.genesis import Genesis
+from tallystick_ledger.ids import LedgerId
+from tallystick_ledger.limits import BLOCK_HEADER_BYTES, ENVELOPE_HEADER_BYTES
 from tallystick_ledger.members_file import History
 from tallystick_ledger.notes import Note
 from tallystick_ledger.receipts import FIRST_LINE, SignedReceipt
@@ -45,24 +56,28 @@ def audit_ledger(
         Path,
         typer.Argument(help="A back-up, a stopped node's directory, or a file of `node export`."),
     ],
-    genesis: Annotated[
+    other: Annotated[
         Path | None,
-        typer.Option(help="The ledger's genesis, from a source that you trust. Default: SOURCE's."),
+        typer.Argument(help="The same of a second ledger: also checks the payments between both."),
+    ] = None,
+    genesis: Annotated[
+        list[Path] | None,
+        typer.Option(help="Each ledger's genesis, from a source you trust. Default: SOURCE's."),
     ] = None,
     signed: Annotated[
         list[Path] | None,
         typer.Option(help="Receipts and checkpoints that nodes have signed: the log has to fit."),
     ] = None,
     members: Annotated[
-        Path | None,
+        list[Path] | None,
         typer.Option(
             help="Who the nodes were: a file of `tallystick members save`. Default: SOURCE's."
         ),
     ] = None,
     restored: Annotated[
-        Path | None,
+        list[Path] | None,
         typer.Option(
-            help="What operators have decided when they restored the ledger. Default: SOURCE's."
+            help="What operators have decided when they restored a ledger. Default: SOURCE's."
         ),
     ] = None,
     by_specification: Annotated[
@@ -75,16 +90,152 @@ def audit_ledger(
 ) -> None:
     """Check every signature, root and rule of a ledger, from its log alone.
 
-    Exit code 1 if anything is wrong; the message names the first block that is.
+    With two ledgers, also check that all that left one through an agent arrived on the other or
+    came back. Each file of an option counts for the ledger that it is about.
+
+    Exit code 1 if anything is wrong; the message names the first block that is, and a table lists
+    the payments.
     """
-    if not source.exists():
-        raise InvalidArgument(f"There is no {source}.")
-    if genesis is None and not source.is_dir():
-        raise InvalidArgument("A file has no genesis.", advice="Name the ledger's with --genesis.")
-    trusted = read_genesis(genesis or source / GENESIS_FILE)
-    restorations = _restorations(restored or source / RESTORED_FILE, trusted)
-    history = find_history(trusted, members, source)
-    shown, given_up = without_given_up(read_signed(signed or (), history), restorations)
+    given = Given(genesis or (), signed or (), members or (), restored or (), by_specification)
+    if other is None:
+        ledgers = _geneses([source], given.genesis)
+        _report(_audit(source, ledgers[0], ledgers, given)).print(as_json=as_json)
+        return
+    both = audit_both(source, other, given)
+    reports = [(str(each.source), _report(each)) for each in both.ledgers]
+    print_crossings(reports, both.directions, as_json=as_json)
+    if both.faults:
+        raise typer.Exit(1)
+
+
+@dataclass(frozen=True, slots=True)
+class Given:
+    """The options of `tallystick audit`; each file counts for the ledger that it is about."""
+
+    genesis: Sequence[Path] = ()
+    signed: Sequence[Path] = ()
+    members: Sequence[Path] = ()
+    restored: Sequence[Path] = ()
+    by_specification: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class AuditedSource:
+    """A log in which every record is as the rules say.
+
+    Attributes:
+        source: Where it lies.
+        genesis: Of its ledger.
+        found: What the audit has seen.
+        restorations: What operators have decided.
+        given_up: Signed files that cover more than these left.
+    """
+
+    source: Path
+    genesis: Genesis
+    found: Audited
+    restorations: Sequence[Restoration]
+    given_up: Sequence[tuple[Signed, Restoration]]
+
+
+@dataclass(frozen=True, slots=True)
+class AuditedPair:
+    """Two valid logs, and the payments between them.
+
+    Attributes:
+        ledgers: The first and the second.
+        directions: From the first to the second, and back.
+    """
+
+    ledgers: tuple[AuditedSource, AuditedSource]
+    directions: tuple[Direction, Direction]
+
+    @property
+    def faults(self) -> list[Payment]:
+        """The payments that went wrong, in either direction."""
+        return [payment for each in self.directions for payment in each.faults]
+
+
+def audit_both(first: Path, second: Path, given: Given | None = None) -> AuditedPair:
+    """Audits two ledgers and the payments between them. Faulty payments are part of the result.
+
+    Args:
+        first: A back-up, a stopped node's directory, or a file of `node export`.
+        second: The same of the other ledger.
+        given: Further files; an exported log needs its genesis.
+
+    Raises:
+        CommandFailed: A log breaks the rules, or is not the one that nodes have signed.
+        InvalidArgument, ConfigurationError: A file cannot be used, or both are of one ledger.
+    """
+    given = given or Given()
+    ledgers = _geneses([first, second], given.genesis)
+    if ledgers[0] == ledgers[1]:
+        raise InvalidArgument(
+            f"{first} and {second} are of the same ledger.", advice="Audit each one alone."
+        )
+    with TemporaryFile() as one, TemporaryFile() as other:
+        here, there = Extract(ledgers[0].ledger_id, one), Extract(ledgers[1].ledger_id, other)
+        audited = (
+            _audit(first, ledgers[0], ledgers, given, here.add),
+            _audit(second, ledgers[1], ledgers, given, there.add),
+        )
+        return AuditedPair(audited, (judge(here, there), judge(there, here)))
+
+
+def _geneses(sources: Sequence[Path], paths: Sequence[Path]) -> list[Genesis]:
+    """The genesis for each source: the one given for its ledger, else its own.
+
+    A given genesis is never left unused: a source that it does not fit fails its audit.
+    """
+    for source in sources:
+        if not source.exists():
+            raise InvalidArgument(f"There is no {source}.")
+    given = {each.ledger_id: each for each in map(read_genesis, paths)}
+    if len(given) > len(sources):
+        raise InvalidArgument(
+            f"--genesis names {len(given)} ledgers, for {counted(len(sources), 'log')}."
+        )
+    claimed = [_claimed_ledger(source) if given else None for source in sources]
+    spare = [each for ledger_id, each in given.items() if ledger_id not in claimed]
+    found = {at: given[each] for at, each in enumerate(claimed) if each in given}
+    for at, source in sorted(enumerate(sources), key=lambda each: each[1].is_dir()):
+        if at in found:
+            continue
+        if not spare and not source.is_dir():
+            raise InvalidArgument(
+                f"A file has no genesis: {source}.", advice="Name the ledger's with --genesis."
+            )
+        found[at] = spare.pop(0) if spare else read_genesis(source / GENESIS_FILE)
+    return [found[at] for at in range(len(sources))]
+
+
+def _claimed_ledger(source: Path) -> LedgerId | None:
+    """Which ledger a source says that it is of; None if it does not say."""
+    try:
+        if source.is_dir():
+            return Genesis.decode((source / GENESIS_FILE).read_bytes()).ledger_id
+        with source.open("rb") as file:
+            file.seek(BLOCK_HEADER_BYTES)
+            return Header.decode(file.read(ENVELOPE_HEADER_BYTES)).ledger_id
+    except (OSError, LedgerError):
+        return None
+
+
+def _audit(
+    source: Path,
+    trusted: Genesis,
+    among: Sequence[Genesis],
+    given: Given,
+    on_applied: Callable[[bytes, Applied], None] = lambda _, __: None,
+) -> AuditedSource:
+    decisions = files_of(trusted, among, given.restored, origin_in_restored)
+    restorations = max(
+        (_restorations(path, trusted) for path in decisions or [source / RESTORED_FILE]), key=len
+    )
+    history = history_of(trusted, among, given.members, source)
+    kept = read_signed(files_of(trusted, among, given.signed, _origin_in_signed), history)
+    shown, given_up = without_given_up(kept, restorations)
     roots = {each.size: each.root for each in restorations} | roots_of(shown)
     try:
         if is_backup(source) and (endorsed := Backup(source).signed(trusted)):
@@ -95,13 +246,19 @@ def audit_ledger(
                 trusted,
                 blocks,
                 signed=roots,
-                by_specification=by_specification,
+                by_specification=given.by_specification,
                 threads=processor_count(),
                 on_block=lambda number: advance(number, total),
+                on_applied=on_applied,
             )
     except NodeError as error:
         raise CommandFailed(f"{source}: {error}.", advice="Keep it as it is.") from error
-    _report(found, trusted, restorations, given_up).print(as_json=as_json)
+    return AuditedSource(source, trusted, found, restorations, given_up)
+
+
+def _origin_in_signed(path: Path) -> str:
+    read = parse_sent(path.read_bytes(), _parse)
+    return Checkpoint.parse((read if isinstance(read, Note) else read.checkpoint).text).origin
 
 
 @contextmanager
@@ -199,12 +356,9 @@ def _restorations(path: Path, genesis: Genesis) -> tuple[Restoration, ...]:
         raise CommandFailed(f"{path} restores nothing: {error}.") from error
 
 
-def _report(
-    found: Audited,
-    genesis: Genesis,
-    restorations: Sequence[Restoration],
-    given_up: Sequence[tuple[Signed, Restoration]],
-) -> Report:
+def _report(audited: AuditedSource) -> Report:
+    found, genesis = audited.found, audited.genesis
+    restorations, given_up = audited.restorations, audited.given_up
     first, last = map(format_instant, (found.first_ns, found.last_ns))
     data = {
         "ledger_id": genesis.ledger_id.hex(),

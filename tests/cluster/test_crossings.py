@@ -1,0 +1,249 @@
+"""`verify` and `audit` on payments between two real ledgers, by honest and dishonest agents."""
+
+import asyncio
+import shutil
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+
+import pytest
+from tests.client.test_cli import run
+from tests.cluster.two_ledgers import AMOUNT, PRICE, Side, Trip, reserve, side
+from tests.node.history_tools import until_ended
+
+from tallystick import SignedReceipt, verify_crossing
+from tallystick.bridging.introductions import make_introduction
+from tallystick.bridging.known import Known
+from tallystick.texts.book import FILE_NAME, AccountEntry, Book
+from tallystick_cluster.commands.audit import Given, audit_both
+from tallystick_cluster.crossings.judge import Fault, Verdict
+from tallystick_ledger.members_file import MembersFile
+from tallystick_ledger.records import Destination
+
+__all__ = ["run"]  # a fixture
+
+
+@dataclass
+class Story:
+    """The directory has both ledgers, logs of several moments, and receipts."""
+
+    directory: Path
+    a: Side
+    b: Side
+    trips: dict[str, Trip] = field(default_factory=dict)
+
+    async def begin(self, name: str, **options) -> Trip:
+        self.trips[name] = await reserve(self.a, self.b, **options)
+        return self.trips[name]
+
+    def export(self, moment: str) -> None:
+        self.a.export(self.directory / f"a-{moment}.log")
+        self.b.export(self.directory / f"b-{moment}.log")
+
+    def audited(self, a: str, b: str):
+        """The direction from A to B, and its payments by name."""
+        given = Given([self.directory / "b.bin", self.directory / "a.bin"])
+        logs = (self.directory / f"a-{a}.log", self.directory / f"b-{b}.log")
+        there, _ = audit_both(*logs, given).directions
+        return there, {self.name(each.held.hold): each for each in there.payments}
+
+    def name(self, hold: bytes) -> str:
+        return next(name for name, trip in self.trips.items() if trip.hold == hold)
+
+
+async def _honest(story: Story) -> None:
+    a, b, begin = story.a, story.b, story.begin
+    await begin("expired", life_s=3)
+    await (await begin("paid and expired", life_s=3, agent="rival")).pay()
+    # The agent's own business, which no hold explains.
+    await replace(await begin("open"), hold=b"\x77" * 16).pay()
+    first = await (await begin("arrived")).finish()
+    await a.save_receipt("payer", first.captured_at, story.directory / "capture")
+    await b.save_receipt("agent", first.paid_at, story.directory / "transfer")
+    await replace(first).capture()  # succeeds, and changes nothing
+    await first.pay("stranger")
+    await first.pay("rival", amount=3)
+    cheaper = await (await (await begin("cheaper")).pay()).capture(price=PRICE - 30)
+    await b.save_receipt("agent", cheaper.paid_at, story.directory / "another")
+    await b.client.refund(cheaper.paid_at, 500, signer=b.signers["payee"])
+    await a.client.refund(cheaper.captured_at, 35, signer=a.signers["agent"])
+    marked = await (await begin("marked")).pay(to="spare", amount=1)
+    await marked.release()
+    await marked.pay("stranger")
+    spare = Destination.of(b.genesis.ledger_id, b.accounts["spare"], 1)
+    await (await (await begin("like a mark", destination=spare)).pay("", "spare", 1)).release()
+    await (await (await begin("to the agent", destination=spare)).pay("", "spare", 1)).capture()
+    await (await begin("nobody", destination=replace(spare, account=b"\x05" * 16))).release()
+    await begin("third ledger", destination=replace(spare, ledger=b"else"))
+    await (await begin("paid")).pay()
+    await (await reserve(b, a)).finish()
+    await until_ended(a.client, story.trips["paid and expired"].hold, a.signers["payer"])
+
+
+async def _dishonest(story: Story) -> None:
+    begin, first = story.begin, story.trips["arrived"]
+    await (await begin("not paid")).capture(first.paid_at)
+    await (await (await begin("too little")).pay(amount=AMOUNT - 1)).capture()
+    await (await (await begin("somebody else")).pay(to="stranger")).capture()
+    await (await begin("far ahead")).capture(10**9)
+    await (await (await begin("twice")).pay(unique=False)).finish()
+    await (await (await begin("given back")).pay()).release()
+    await (await begin("wrongly")).pay(amount=7)
+    await (await begin("by the rival", agent="rival")).finish()  # says who the rival is on B
+    await (await begin("last")).capture(10**9)
+
+
+async def _tell(directory: Path) -> Story:
+    async with side(directory / "a", "USD") as a, side(directory / "b", "EUR") as b:
+        story = Story(directory, a, b)
+        await _honest(story)
+        story.export("honest")
+        await (await story.begin("later")).finish()
+        story.export("later")
+        await _dishonest(story)
+        story.export("end")
+    for name, each in (("a", a), ("b", b)):
+        (directory / f"{name}.bin").write_bytes(each.layout.genesis)
+        (directory / f"{name}.json").write_text(MembersFile(each.genesis).encode())
+    return story
+
+
+@pytest.fixture(scope="module")
+def told(tmp_path_factory) -> Story:
+    return asyncio.run(_tell(tmp_path_factory.mktemp("crossings")))
+
+
+@pytest.fixture
+def story(told, run, monkeypatch) -> Story:  # noqa: ARG001 - `run` changes the directory first
+    monkeypatch.chdir(told.directory)
+    return told
+
+
+BOTH = ("--genesis", "a.bin", "--genesis", "b.bin")
+
+
+def test_two_receipts_are_one_payment_in_either_order(story, run):
+    members = ("--members", "b.json", "--members", "a.json")
+    for files in (("capture", "transfer"), ("transfer", "capture")):
+        ran = run("verify", *files, *BOTH, *members)
+        assert (ran.exit_code, ran.out.splitlines()[-1]) == (0, "Verified: paid once, end to end.")
+        receipts = [SignedReceipt.parse(Path(each).read_text()) for each in files]
+        found = verify_crossing(*receipts, [story.a.genesis, story.b.genesis])
+        assert (found.payer, found.price) == (story.a.accounts["payer"], PRICE)
+    data = run("verify", "transfer", "capture", *BOTH, "--json").json
+    assert (data["end_to_end"], data["price"], data["amount"]) == (True, "1100", "1000")
+    assert (data["capture"]["kind"], data["payee"]) == ("CAPTURE", story.b.accounts["payee"].hex())
+
+
+@pytest.mark.parametrize(
+    ("words", "code", "said"),
+    [
+        (("capture", *BOTH), 0, "The other half is not shown"),
+        (("capture", "another", *BOTH), 1, "not one payment: the capture cites record"),
+        (("capture", "capture", *BOTH), 1, "not one payment: the payment is for ledger"),
+        (("transfer", "another", *BOTH), 1, "neither is a capture with a destination"),
+        (("capture", "transfer", *BOTH, "--quorum", "2"), 1, "2 are required"),
+        (("capture", "transfer", "--profile", "a"), 1, "transfer is a receipt of another ledger"),
+        (("capture", "transfer", "--profile", "a", "--genesis", "b.bin"), 0, "end to end"),
+        (("capture", "--profile", "a", "--genesis", "b.bin"), 1, "of another ledger"),
+        (("capture", "--profile", "a", "--members", "b.json"), 2, "of another ledger"),
+    ],
+)
+@pytest.mark.usefixtures("story")
+def test_what_verify_says(run, words, code, said):
+    ran = run("verify", *words)
+    assert (ran.exit_code, said in ran.out + ran.err) == (code, True), ran
+
+
+def test_the_address_book_knows_the_other_ledger(story, run, tmp_path):
+    shutil.copy("a.bin", tmp_path)
+    lines = "endpoints = ['127.0.0.1:1']\ninsecure = true\ngenesis = 'a.bin'\n"
+    (tmp_path / "tallystick.toml").write_text(lines)
+    b = story.b
+    shop = (b.signers["payee"].key, b.genesis, b.accounts["payee"], b.unit, "EUR", 2)
+    Known(tmp_path).add("shop@north", make_introduction(*shop, name="shop"))
+    # Another ledger can say anything about an id, so it must not borrow the reader's own names.
+    Book(tmp_path / FILE_NAME, accounts={"mine": AccountEntry(b.accounts["agent"])}).save()
+    ran = run("verify", "capture", "transfer", "--profile", str(tmp_path))
+    assert "10.00 EUR from " in ran.out
+    assert (" to shop@north (" in ran.out, "mine" in ran.out) == (True, False)
+    ran = run("verify", "transfer", "--profile", str(tmp_path))
+    assert ran.out.endswith("Verified, on ledger north.\n")
+
+
+def test_an_honest_agent_cannot_be_framed(story):
+    found, payments = story.audited("honest", "honest")
+    assert {name: each.verdict.value for name, each in payments.items()} == {
+        **dict.fromkeys(("arrived", "cheaper", "to the agent"), "arrived"),
+        **dict.fromkeys(("expired", "marked", "like a mark", "nobody"), "came back"),
+        "paid and expired": "came back",  # no capture says yet who the rival is on B
+        **dict.fromkeys(("open", "paid"), "under way"),
+    }
+    assert (len(payments["paid"].paid), len(payments["open"].paid)) == (1, 0)
+    untied = {story.name(each.hold) for each in found.by_others}
+    assert untied == {"arrived", "marked", "paid and expired"}
+    assert found.not_judged_count == 0
+    assert found.refunds_due == [payments["cheaper"]]
+    assert payments["cheaper"].refund_due == (PRICE - 30) // 2 - 35
+    agent = found.agents[story.a.accounts["agent"]]
+    arrived = agent.totals[Verdict.ARRIVED]
+    assert (agent.sent.count, agent.sent.held) == (9, 9 * PRICE)
+    assert (arrived.charged, arrived.amounts) == (3 * PRICE - 30, {story.b.unit: 2 * AMOUNT + 1})
+
+
+def test_a_shorter_log_is_no_fault_and_no_proof(story, run):
+    found, payments = story.audited("later", "honest")
+    assert found.having(Verdict.NOT_JUDGED) == [payments["later"]]
+    found, payments = story.audited("honest", "later")
+    assert [story.name(each.hold) for each in found.without_hold] == ["later"]
+    for logs in (("a-later.log", "b-honest.log"), ("a-honest.log", "b-later.log")):
+        ran = run("audit", *logs, *BOTH)
+        assert (ran.exit_code, story.trips["later"].hold.hex() in ran.out) == (0, True)
+        assert ran.out.endswith("1 record beyond the other log; audit later logs.\n")
+
+
+def test_each_fault_is_found(story):
+    found, payments = story.audited("end", "end")
+    assert {story.name(each.held.hold): each.fault for each in found.faults} == {
+        **dict.fromkeys(
+            ("not paid", "too little", "somebody else", "far ahead"), Fault.NOT_DELIVERED
+        ),
+        "twice": Fault.PAID_TWICE,
+        "given back": Fault.PAID_AND_RETURNED,
+        "paid and expired": Fault.PAID_AND_EXPIRED,
+        "wrongly": Fault.PAID_WRONGLY,
+    }
+    assert found.having(Verdict.NOT_JUDGED) == [payments["last"]]
+
+
+@pytest.mark.usefixtures("story")
+def test_the_command_audits_both_and_fails_for_faults(run):
+    signed = ("--signed", "transfer", "--signed", "capture", "--members", "b.json")
+    ran = run("audit", "a-honest.log", "b-honest.log", *BOTH, *signed)
+    assert (ran.exit_code, ran.out.count("as nodes have signed it")) == (0, 2), ran.err
+    assert "arrived\t3\t33.00 USD\t32.70 USD\t20.01 EUR\n" in ran.out
+    assert "arrived\t1\t11.00 EUR\t11.00 EUR\t10.00 USD\n" in ran.out
+    assert "the payee gave back 5.00 EUR; the agent owes 5.00 USD" in ran.out
+    assert ran.out.endswith("Found no fault.\n")
+    ran = run("audit", "b/node-1", "a-end.log", "--genesis", "a.bin")
+    assert (ran.exit_code, ran.out.endswith("Found 8 faults.\n")) == (1, True), ran
+    assert all(each.value in ran.out for each in Fault)
+    ran = run("audit", "a/node-1", "b/node-1", "--json")
+    assert (ran.exit_code, ran.json["fault_count"], ran.json["not_judged_count"]) == (1, 8, 1)
+    assert ran.json["directions"][0]["faults"][0]["fault"] == "PAID_AND_EXPIRED"
+
+
+@pytest.mark.parametrize(
+    ("words", "code", "said"),
+    [
+        (("a/node-1", "a-end.log", "--genesis", "a.bin"), 2, "of the same ledger"),
+        (("a/node-1", "b-end.log"), 2, "A file has no genesis: b-end.log"),
+        (("a/node-1", "nothing"), 2, "There is no nothing"),
+        (("a/node-1", *BOTH), 2, "2 ledgers, for 1 log"),
+        (("a/node-1", "--genesis", "b.bin"), 1, "block 1"),
+        (("a/node-1", "b/node-1", "--signed", "a.bin"), 6, "a.bin proves nothing"),
+    ],
+)
+@pytest.mark.usefixtures("story")
+def test_what_audit_refuses(run, words, code, said):
+    ran = run("audit", *words)
+    assert (ran.exit_code, said in ran.err) == (code, True), ran
