@@ -43,12 +43,13 @@ def _stop(name: str) -> None:
 def test_the_day_runs_as_typed(run, page):
     blocks = FENCE.findall(page.replace("127.0.0.1:8090", *free_addresses(1)))
     Path("bridge.toml").write_text(*(text for kind, text in blocks if kind == "toml"))
-    said = []
+    said, numbers = [], {}
     with ExitStack() as running:
         running.callback(_stop, "south")
         running.callback(_stop, "north")
         for line in "".join(text for kind, text in blocks if kind == "console").splitlines():
-            words = shlex.split(line, comments=True)[2:]
+            typed = re.sub(r"T?HERE", lambda found: numbers[found[0]], line)
+            words = shlex.split(typed, comments=True)[2:]
             if words == ["bridge", "run"]:
                 command = [Path(sys.executable).with_name("tallystick"), *words]
                 agent = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
@@ -63,6 +64,8 @@ def test_the_day_runs_as_typed(run, page):
             cause = line.partition("# refused: ")[2]
             assert (ran.exit_code != 0) == bool(cause), (line, ran.out, ran.err)
             assert cause in ran.err.lower(), (line, ran.err)
+            for number, abroad in re.findall(r"receipt in (\d+)(@north)?\.tlog-proof", ran.out):
+                numbers.setdefault("THERE" if abroad else "HERE", number)
             said.append((" ".join(words), ran.out))
     assert agent.returncode == 0
 
