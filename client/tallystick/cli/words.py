@@ -191,7 +191,7 @@ class Names:
         if found := self._payees.get((destination.account, destination.ledger)):
             name, write = found
             return f"{write(destination.amount)} to {self._with_id(name, destination.account)}"
-        account, ledger = self.account(destination.account), destination.ledger.hex()
+        account, ledger = self.id(destination.account), destination.ledger.hex()
         return f"{destination.amount} steps to {account} on ledger {ledger}"
 
     def id(self, value: bytes) -> str:
