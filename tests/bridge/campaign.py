@@ -328,7 +328,10 @@ class Campaign:
         if ran.returncode:
             self.faults.append(f"the audit fails: {ran.stdout[-500:]} {ran.stderr[-500:]}")
             return
-        agents = [it for way in json.loads(ran.stdout)["directions"] for it in way["agents"]]
+        ways = json.loads(ran.stdout)["directions"]
+        for name in ("not_judged", "refunds_due", "without_hold", "by_others"):
+            self.faults += [f"the audit lists {name}: {it}" for way in ways for it in way[name]]
+        agents = [it for way in ways for it in way["agents"]]
         for verdict in ("sent", "arrived", "came_back", "under_way"):
             self.figures[f"audit: {verdict}"] = sum(each[verdict]["count"] for each in agents)
 
