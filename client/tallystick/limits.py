@@ -131,6 +131,8 @@ PROOF_GRACE_S: Final = 5.0
 RECEIPTS_AT_ONCE: Final = 16
 # The pauses before a lone payment reads its history, until its watch answers after 0.1 s.
 FIRST_LOOKS_S: Final = (0.005, 0.01, 0.015, 0.025)
+# How long a search of a history may take: a lying node can send pages without end.
+LONGEST_SEARCH_S: Final = 300.0
 # Ended holds that a watch remembers for payments that have not begun to wait yet.
 MAX_ENDS_KEPT: Final = 4_096
 # How long a payment is awaited, and for how long its agent may still begin: longer than clocks

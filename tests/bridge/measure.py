@@ -89,7 +89,9 @@ async def measure(clusters: list[Cluster], count: int) -> None:
     payer, near, far = await south.party("payer"), await south.party("b"), await north.party("c")
     inbox, bridges, own = company.parties[0], south.client.bridges, {"signer": payer.signer}
     url = f"http://{address}"
-    await bridges.introduce(await bridges.introduction(inbox.account, url=url, signer=inbox.signer))
+    await bridges.introduce(
+        await bridges.introduction(inbox.account, url=url, signer=inbox.signer), "agent"
+    )
     await bridges.introduce(
         await north.client.bridges.introduction(far.account, signer=far.signer), "c@north"
     )

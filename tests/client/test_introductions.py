@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 from tests.client.whole_command import tallystick
-from tests.ledger.test_members_file import Story, genesis_of, story
+from tests.ledger.test_members_file import LEARNER, Ledger, Story, genesis_of, story
 
 from tallystick import ConfigurationError, Introduction, InvalidArgument, RouteOffer, SigningKey
 from tallystick.bridging import introductions, offers, signed_texts
@@ -15,6 +15,7 @@ from tallystick.bridging.introductions import make_introduction
 from tallystick.bridging.known import Known, known_ledgers
 from tallystick.profile import write_profile
 from tallystick.texts.book import FILE_NAME, AccountEntry, Book, UnitEntry
+from tallystick_ledger.members_file import MembersFile
 
 __all__ = ["story"]
 KEY = SigningKey(b"k" * 32)
@@ -23,6 +24,7 @@ OFFER = RouteOffer(
     b"a" * 32, b"b" * 16, b"c" * 16, b"d" * 32, b"e" * 16, 5, 36, 9, 7, 1, 9, 5, 5, 5
 )
 URL = "https://agent.example"
+TWINS = 3_237, 8_635  # a short search found them
 
 
 def made(ledger=THERE, account=b"a" * 16, key=KEY, exponent=2, **more) -> Introduction:
@@ -142,8 +144,10 @@ def test_agents_are_here_and_payees_elsewhere(home: Path) -> None:
         (made(HERE, url=URL, exponent=9), "shop", "9 decimals"),
     ):
         assert why in introduce(home, introduction, "--as", name, exit_code=2)
-    introduce(home, made(HERE, url=URL))
-    assert "another URL" in introduce(home, made(HERE, url=f"{URL}:1"), exit_code=2)
+    # Whoever is paid once must not slip in as an agent, who gets the money of all payments.
+    assert "of an agent" in introduce(home, made(HERE, url=URL), exit_code=2)
+    assert "as an agent" in introduce(home, made(HERE, url=URL), "--as", "shop")
+    assert "another URL" in introduce(home, made(HERE, url=f"{URL}:1"), "--as", "shop", exit_code=2)
     assert "0 payees on other ledgers, 1 agent." in tallystick("introduce", "-p", home)
     (home / "introductions/shop.json").write_text("{}")
     with pytest.raises(ConfigurationError, match=r"shop\.json is damaged"):
@@ -158,8 +162,32 @@ def test_a_ledger_is_known_with_its_nodes(story: Story, home: Path) -> None:
     assert known_ledgers(home) == [("old", ledger.genesis, file.verify(ledger.genesis).newest)]
 
 
-def test_ledgers_that_a_hold_cannot_tell_apart(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("tallystick.bridging.known._NAMING_BYTES", 0)  # instead of forging one
+def test_former_nodes_cannot_introduce_another_past(story: Story, home: Path) -> None:
+    _, file, *_ = story
+    forged = Ledger()
+    forged.invite(9)
+    other = made(MembersFile(forged.genesis, (forged.step(LEARNER, 9, 3, (1, 2)),)))
+    introduce(home, made(file), "--as", "a@old")
+    introduce(home, made(forged.genesis), "--as", "older@old")
+    for name in ("b@old", "b@alias", "a@old"):
+        assert "other nodes" in introduce(home, other, "--as", name, exit_code=2)
+
+
+def test_a_unit_has_one_symbol_and_one_count_of_decimals(home: Path) -> None:
     introduce(home, made())
-    introduce(home, made(), "--as", "shop@alias")
-    assert "probably forged" in introduce(home, made(THIRD), exit_code=2)
+    said = introduce(home, made(account=b"b" * 16, exponent=4), "--as", "b@north", exit_code=2)
+    assert "CNY with 4 decimals, but shop@north as CNY with 2" in said
+
+
+def test_ledgers_that_a_hold_cannot_tell_apart(home: Path) -> None:
+    one, twin = (replace(THERE, random_bytes=each.to_bytes(32)) for each in TWINS)
+    assert one.ledger_id[:4] == twin.ledger_id[:4]
+    introduce(home, made(one))
+    introduce(home, made(one), "--as", "shop@alias")
+    assert "probably forged" in introduce(home, made(twin), "--as", "a@twin", exit_code=2)
+    (home / "genesis.bin").write_bytes(twin.encode())
+    assert "like that of your own" in introduce(home, made(one), exit_code=2)
+
+
+def test_a_text_as_read_from_a_file_of_windows() -> None:
+    assert Introduction.parse("\ufeff" + made().text.replace("\n", "\r\n")) == made()

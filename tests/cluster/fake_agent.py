@@ -168,7 +168,7 @@ def world_in(home: Path) -> Iterator[World]:
             url = blocking.run(agents[-1].start())
             stack.callback(lambda agent=agents[-1]: blocking.run(agent.stop()))
             tallystick("account", "introduce", f"{name}.usd", "--url", url, "-o", file, "-p", south)
-            tallystick("introduce", file, "-p", south)
+            tallystick("introduce", file, "--as", name, "-p", south)
         for name in ("provider", "other"):
             tallystick("account", "introduce", f"{name}.cny", "-o", file, "-p", north)
             tallystick("introduce", file, "-p", south)

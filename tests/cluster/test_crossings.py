@@ -170,6 +170,26 @@ def test_the_address_book_knows_the_other_ledger(story, run, tmp_path):
     assert ran.out.endswith("Verified, on ledger north.\n")
 
 
+def test_a_ledger_of_the_command_line_borrows_no_names(story, run, tmp_path):
+    shutil.copy("a.bin", tmp_path)
+    lines = "endpoints = ['127.0.0.1:1']\ninsecure = true\ngenesis = 'a.bin'\n"
+    (tmp_path / "tallystick.toml").write_text(lines)
+    Book(tmp_path / FILE_NAME, accounts={"mine": AccountEntry(story.b.accounts["payee"])}).save()
+    ran = run("verify", "transfer", "--genesis", "b.bin", "--profile", str(tmp_path))
+    assert (ran.exit_code, "mine" in ran.out) == (0, False)
+
+
+def test_a_pair_fails_if_two_known_ledgers_fit_its_destination(story, run, tmp_path, monkeypatch):
+    twin = replace(story.b.genesis, random_bytes=bytes(range(32)))
+    (tmp_path / "twin.bin").write_bytes(twin.encode())
+    words = "verify", "capture", "transfer", *BOTH, "--genesis", str(tmp_path / "twin.bin")
+    assert run(*words).exit_code == 0
+    fitting = story.b.genesis.ledger_id, twin.ledger_id  # forging one takes 2**32 tries
+    monkeypatch.setattr(Destination, "is_on", lambda _, ledger_id: ledger_id in fitting)
+    ran = run(*words)
+    assert (ran.exit_code, "probably forged" in ran.err) == (1, True)
+
+
 def test_an_honest_agent_cannot_be_framed(story):
     found, payments = story.audited("honest", "honest")
     assert {name: each.verdict.value for name, each in payments.items()} == {

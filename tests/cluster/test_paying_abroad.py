@@ -5,11 +5,13 @@ import io
 import itertools
 import json
 import re
+import shutil
 import sys
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from tests.client.test_introductions import KEY
 from tests.client.whole_command import output_of, run, tallystick
 from tests.cluster.fake_agent import MARGIN_S, World, ok, status, world_in
 
@@ -30,7 +32,8 @@ from tallystick import (
     blocking,
     limits,
 )
-from tallystick.bridging.known import known_ledgers
+from tallystick.bridging.introductions import make_introduction
+from tallystick.bridging.known import Known, known_ledgers
 from tallystick.bridging.offers import sign_offers
 from tallystick_ledger.crossings import verify_crossing
 from tallystick_ledger.records import Reserve, ReturnReason
@@ -264,7 +267,7 @@ def test_a_spend_key_pays_with_a_client_that_has_no_book(world: World, alice: Cl
     tls, account = (world.south / "ca.pem").read_bytes(), alice.accounts.get("alice.usd").account
     with Client(alice.endpoints, alice.genesis, tls=tls) as bare:
         for name in (PAYEE, "swift"):
-            bare.bridges.introduce((world.south / f"introductions/{name}.json").read_text())
+            bare.bridges.introduce((world.south / f"introductions/{name}.json").read_text(), name)
         assert bare.bridges.send(PAYEE, AMOUNT, from_account=account, signer=spender).price == PRICE
 
 
@@ -314,7 +317,8 @@ def test_the_command_can_be_repeated(world: World) -> None:
     first, after = json.loads(output_of(*command, "12.50", "USD", *once)), world.balances()
     world.swift.changes = {"gets": 35}
     assert json.loads(output_of(*command, "12.50", "USD", *once)) == first | {"fee": None}
-    assert "REFERENCE_TAKEN" in tallystick(*command, 13, "USD", *once, exit_code=3)
+    said = tallystick(*command, 13, "USD", *once, exit_code=3)
+    assert ("REFERENCE_TAKEN" in said, first["hold"] in said) == (True, True)
     world.swift.does = ReturnReason.BUSY
     error = json.loads(run(*command, 9, "CNY", "--json").out)["error"]
     assert (error["code"], error["reason"]) == ("PAYMENT_RETURNED", "BUSY")
@@ -334,3 +338,30 @@ def test_a_terminal_is_asked(world, monkeypatch, typed: str, more: tuple, pays: 
     monkeypatch.setattr(sys, "stdin", Terminal(f"{typed}\n"))
     ran = run("transfer", "alice.usd", PAYEE, 9, "CNY", *more)
     assert (ran.exit_code == 0, world.balances()[1]) == (pays, theirs + 900 * pays)
+
+
+@pytest.fixture
+def own_book(world: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """The introductions of a copy of the payer's profile."""
+    shutil.copytree(world.south, tmp_path / "copy", ignore=shutil.ignore_patterns("node-*"))
+    monkeypatch.setenv("TALLYSTICK_PROFILE", str(tmp_path / "copy"))
+    return tmp_path / "copy/introductions"
+
+
+def test_a_payment_that_was_made_is_reported_whatever_else_the_book_has(own_book: Path) -> None:
+    shutil.copy(own_book / f"{PAYEE}.json", own_book / "alias@north.json")
+    (own_book / "other@north.json").write_text("<<<<<<< HEAD")
+    said = tallystick("transfer", "alice.usd", PAYEE, 9, "CNY")
+    assert "Paid 9.00 CNY to provider@north" in said
+
+
+def test_a_payee_cannot_pass_its_unit_off_as_the_payers(world: World, own_book: Path) -> None:
+    true, before = Known(own_book.parent).get(PAYEE), world.balances()
+    lie = make_introduction(KEY, true.genesis, true.account, true.unit, "USD", 5, name="shop")
+    for each in own_book.glob("*@*"):
+        each.unlink()
+    Known(own_book.parent).add(PAYEE, lie)
+    command = "transfer", "alice.usd", PAYEE, "12.50", "USD", "--json"
+    assert "12.50 USD for provider@north cost 1753.59 USD" in tallystick(*command, exit_code=2)
+    assert world.balances() == before
+    tallystick(*command, "--at-most", "1800 USD")

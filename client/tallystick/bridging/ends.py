@@ -17,6 +17,7 @@ from typing import Final
 
 from tallystick import limits
 from tallystick.bridging.payments import BegunPayment
+from tallystick.bridging.searches import first_confirmed
 from tallystick.connection import Connection
 from tallystick.errors import ConnectionFailed, TallystickError
 from tallystick.keys.keyfile import Signer
@@ -62,7 +63,20 @@ class Ends:
         self._history = History(connection)
         self._watches: dict[tuple[bytes, bytes, bytes], _Watch] = {}
 
-    async def search(
+    async def confirmed(
+        self, payment: BegunPayment, signer: Signer | SigningKey | None
+    ) -> HistoryRecord | None:
+        """Returns the end as two nodes have it; None while the hold is open."""
+        wanted = replace(_wanted(payment), since_ns=payment.timestamp_ns)
+        return await first_confirmed(
+            self._connection,
+            payment.account,
+            wanted,
+            lambda record: payment.hold in _ended_by(record),
+            signer,
+        )
+
+    async def _search(
         self, payment: BegunPayment, signer: Signer | SigningKey | None
     ) -> HistoryRecord | int:
         """Returns the end from the history, or the sequence number before which there is none."""
@@ -83,14 +97,14 @@ class Ends:
                 return page.next_sequence
 
     async def wait(
-        self, payment: BegunPayment, since: int, signer: Signer | SigningKey | None
+        self, payment: BegunPayment, signer: Signer | SigningKey | None
     ) -> HistoryRecord:
-        """Waits for the end of a hold that was open before the sequence number `since`.
+        """Waits until one node says that a hold has ended.
 
         Raises:
             TallystickError: The key may not read the history, or the client was closed.
         """
-        reader = self._connection.signers.key_to_read(signer)
+        reader, since = self._connection.signers.key_to_read(signer), payment.sequence + 1
         key = payment.account, payment.agent_account, reader.public_key
         watch, looking = self._watches.get(key), None
         if watch is None or watch.task is None or watch.task.done():
@@ -102,7 +116,7 @@ class Ends:
         end: asyncio.Future[HistoryRecord | Exception] = asyncio.Future()
         watch.waiting.setdefault(payment.hold, []).append(end)
         try:
-            found = await self.search(payment, signer) if since < watch.since else since
+            found = await self._search(payment, signer) if since < watch.since else since
             news = await end if isinstance(found, int) else found
         finally:
             if looking is not None:
@@ -121,7 +135,7 @@ class Ends:
         with suppress(TallystickError):  # the watch reports what is wrong
             for delay_s in limits.FIRST_LOOKS_S:
                 await asyncio.sleep(delay_s)
-                found = await self.search(payment, reader)
+                found = await self._search(payment, reader)
                 if not isinstance(found, int):
                     watch.tell(payment.hold, found)
                     return

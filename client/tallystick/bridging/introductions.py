@@ -89,6 +89,7 @@ class Introduction:
         try:
             if len(text) > limits.MAX_INTRODUCTION_BYTES:
                 raise FieldError(f"it has more than {limits.MAX_INTRODUCTION_BYTES:,} characters")
+            text = text.removeprefix("\ufeff")  # as `Path.read_text` leaves it
             content = signed_texts.parse_text(FORMAT, text, _NAMES)
             key = PublicKey(signed_texts.bytes_of("key", content["key"], KEY_BYTES))
             signed_texts.require_signature(content, key)

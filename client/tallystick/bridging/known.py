@@ -30,6 +30,7 @@ DIRECTORY: Final = "introductions"
 _SUFFIX: Final = ".json"
 _FILE: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._@-]*\.json")
 _NAMING_BYTES: Final = 4  # of a ledger's id, in a destination
+PROBABLY_FORGED: Final = "A payment cannot tell them apart. One of the two is probably forged."
 
 
 class Known:
@@ -62,9 +63,9 @@ class Known:
         """Returns the payees by name."""
         return {name: self.get(name) for name in self.names() if "@" in name}
 
-    def one_of_each_ledger(self, without: str = "") -> dict[str, Introduction]:
-        """Returns a payee for each ledger's name; `without` is a payee to leave out."""
-        names = {_ledger_of(each): each for each in self.names() if "@" in each and each != without}
+    def one_of_each_ledger(self) -> dict[str, Introduction]:
+        """Returns a payee for each ledger's name."""
+        names = {_ledger_of(each): each for each in self.names() if "@" in each}
         return {ledger_name: self.get(name) for ledger_name, name in names.items()}
 
     def history(self, payee: Introduction) -> History:
@@ -114,7 +115,7 @@ class Known:
             replace: Whether the name may get another account, unit, key, ledger or URL.
 
         Raises:
-            InvalidArgument: It may not, and would; or other names use `north` for another ledger.
+            InvalidArgument: It may not, and would; or it contradicts what other names say.
             ConfigurationError: The file cannot be written.
         """
         if self._directory is None:
@@ -150,19 +151,38 @@ class Known:
                 )
         if "@" not in name:
             return
-        for other, payee in self.one_of_each_ledger(without=name).items():
-            if payee.ledger_id == new.ledger_id:
-                continue
-            if other == _ledger_of(name):
+        for other in self.names():
+            if "@" in other and not (replace and other == name):
+                self._require_in_line(name, new, other)
+
+    def _require_in_line(self, name: str, new: Introduction, other: str) -> None:
+        """Requires that a payee's introduction does not contradict that of another one."""
+        old, ledger_name = self.get(other), _ledger_of(other)
+        if old.ledger_id != new.ledger_id:
+            if ledger_name == _ledger_of(name):
                 raise InvalidArgument(
-                    f"In the address book, {other} is another ledger.",
+                    f"In the address book, {ledger_name} is another ledger.",
                     advice="Choose another name after the @.",
                 )
-            if payee.ledger_id[:_NAMING_BYTES] == new.ledger_id[:_NAMING_BYTES]:
+            if share_a_name(old.ledger_id, new.ledger_id):
                 raise InvalidArgument(
-                    f"The id of this ledger begins like that of {other}, which is another one.",
-                    advice="A payment cannot tell them apart. One of the two is probably forged.",
+                    f"The id of this ledger begins like that of another one, {ledger_name}.",
+                    advice=PROBABLY_FORGED,
                 )
+            return
+        advice = "One of the two is false. Ask that ledger's operators, and keep only the true one."
+        if any(
+            a != b for a, b in zip(self.history(old).rosters, new.history.rosters, strict=False)
+        ):
+            raise InvalidArgument(
+                f"This introduction gives its ledger other nodes than {other} has.", advice=advice
+            )
+        if old.unit == new.unit and (old.symbol, old.exponent) != (new.symbol, new.exponent):
+            raise InvalidArgument(
+                f"This introduction names its unit as {new.symbol} with {new.exponent} decimals, "
+                f"but {other} as {old.symbol} with {old.exponent}.",
+                advice=advice,
+            )
 
     def _find(self, name: str) -> Introduction | None:
         _require_whole_name(name)
@@ -210,6 +230,11 @@ def known_ledgers(where: Book | Path) -> list[tuple[str, Genesis, Roster | None]
         (name, history.genesis, history.newest if len(history.rosters) > 1 else None)
         for name, history in known_histories(where).items()
     ]
+
+
+def share_a_name(one: LedgerId, other: LedgerId) -> bool:
+    """Whether a destination names both ledgers alike."""
+    return one[:_NAMING_BYTES] == other[:_NAMING_BYTES]
 
 
 def _ledger_of(name: str) -> str:

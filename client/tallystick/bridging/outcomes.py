@@ -31,10 +31,10 @@ from tallystick.reading.history import HistoryRecord
 from tallystick.resources.proofs import Proofs
 from tallystick.texts.instants import format_instant
 from tallystick_ledger.crossings import check_crossing
-from tallystick_ledger.errors import ProofError
+from tallystick_ledger.errors import LedgerError, ProofError
 from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.receipts import SignedReceipt
-from tallystick_ledger.records import Capture, Release, ReturnReason
+from tallystick_ledger.records import Capture, Raw, Record, Release, ReturnReason
 from tallystick_ledger.results import Cause
 
 
@@ -67,16 +67,20 @@ class Outcomes:
         """Waits for the end of a hold, and proves it; see `bridges.outcome`."""
         until_s = self.loop.time() + within_s
         try:
-            end = payment.sequence + 1 if is_new else await self._ends.search(payment, signer)
-            if isinstance(end, int):
+            end = None if is_new else await self._ends.confirmed(payment, signer)
+            if end is None:
                 async with asyncio.timeout_at(until_s):
-                    end = await self._ends.wait(payment, end, signer)
+                    end = await self._ends.wait(payment, signer)
+                # A receipt proves a capture. That the money is back takes a second node's word.
+                if not isinstance(_ending(payment, end), Capture):
+                    end = await self._ends.confirmed(payment, signer)
+            if end is None:
+                raise ProtocolError("only one node says that the money is back")
+            record = _ending(payment, end)
         except TimeoutError:
             raise _under_way(payment, "is under way") from None
         except TallystickError as error:
             raise _under_way(payment, f"may be under way ({error.details.rstrip('.')})") from error
-        has_expired = (Cause.EXPIRY, payment.hold) in ((e.cause, e.origin) for e in end.effects)
-        record = None if has_expired else end.record
         if isinstance(record, Capture):
             until_s = max(until_s, self.loop.time() + limits.PROOF_GRACE_S)
             return await self._proved(payment, end, record, signer, until_s)
@@ -164,6 +168,16 @@ class Outcomes:
                 next(each for each in payees if payment.destination.is_on(each.ledger_id)),
             )
         raise InvalidArgument("the address book lacks its agent or the payee's ledger")
+
+
+def _ending(payment: BegunPayment, end: HistoryRecord) -> Record | Raw | None:
+    """Returns the record that ended the hold; None if it has expired."""
+    if (Cause.EXPIRY, payment.hold) in ((each.cause, each.origin) for each in end.effects):
+        return None
+    try:
+        return end.record
+    except LedgerError as error:
+        raise ProtocolError(f"a node shows a record that is none: {error}") from error
 
 
 def _under_way(payment: BegunPayment, state: str) -> PaymentUnderWay:

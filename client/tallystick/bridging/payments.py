@@ -6,6 +6,7 @@ Prices and fees are in the smallest steps of the payer's unit, amounts in those 
 from dataclasses import dataclass, field
 
 from tallystick.bridging.offers import RouteOffer
+from tallystick.errors import ReferenceTaken
 from tallystick_ledger.ids import AccountId, HoldId, SequenceNumber, TimestampNs
 from tallystick_ledger.receipts import SignedReceipt
 from tallystick_ledger.records import Destination
@@ -75,6 +76,14 @@ class BegunPayment:
     timestamp_ns: TimestampNs
     expires_at_ns: TimestampNs
     route: Route | None = None
+
+    def taking(self, reference: int) -> ReferenceTaken:
+        """Returns the error for another payment that wants this one's reference."""
+        return ReferenceTaken(
+            f"Reference {reference} was used for another payee or amount, in the payment of hold "
+            f"{self.hold.hex()}.",
+            advice="Look at its outcome first. Only if you mean another one, use a new reference.",
+        )
 
 
 @dataclass(frozen=True, slots=True)

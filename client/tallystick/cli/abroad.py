@@ -2,7 +2,7 @@
 
 import sys
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from decimal import Context
 from pathlib import Path
@@ -19,10 +19,10 @@ from tallystick.cli.opened import Session
 from tallystick.cli.output import Report
 from tallystick.cli.session import MAX_SECONDS, Options
 from tallystick.errors import (
+    ConfigurationError,
     InvalidArgument,
     PaymentUnderWay,
     PaymentUnproved,
-    ReferenceTaken,
 )
 from tallystick.texts.amounts import ParsedAmount, parse_amount
 from tallystick.texts.sinks import for_shell, for_terminal
@@ -87,6 +87,11 @@ def transfer(
             if terms.dry_run:
                 options.print(offer)
                 return
+            if at_most is None and not spend and _is_disguised(opened, payee, route):
+                raise InvalidArgument(
+                    f"The payee's {payee.symbol} is dearer than yours: {offer.summary}",
+                    advice="Nothing was paid. If that is right, add --at-most with that total.",
+                )
             _confirm(options, opened, offer)
             # Not `route=`: its offer may have expired while the person read it.
             begun = bridges.begin(
@@ -102,7 +107,7 @@ def transfer(
             _note(options, f"Reserved as hold {begun.hold.hex()}; waiting for the agent.")
         with _advising(payer):
             paid = bridges.outcome(begun, deadline_s=0 if terms.dry_run else terms.wait_s)
-        report = _paid(opened, paid, None if terms.dry_run else out)
+        report = _paid(opened, paid, None if terms.dry_run else out, name)
     options.print(report)
 
 
@@ -165,7 +170,7 @@ def _require_same(
     # What the payer wanted to spend was the price, and less than what one more step would cost.
     fits = 0 <= steps - first.price <= first.price // amount + 2 if spend else steps == amount
     if not fits or first.destination != Destination.of(payee.ledger_id, payee.account, amount):
-        raise ReferenceTaken(f"Reference {reference} was used for another payee or amount.")
+        raise first.taking(reference)
 
 
 def _offer(opened: Session, account: AccountId, payee: Introduction, route: Route) -> Report:
@@ -195,6 +200,17 @@ def _offer(opened: Session, account: AccountId, payee: Introduction, route: Rout
         "held_s": int(route.held_s),
     }
     return Report(data, f"{gets} for {route.payee} cost {price}.", facts)
+
+
+def _is_disguised(opened: Session, payee: Introduction, route: Route) -> bool:
+    """Whether an amount looks like the payer's own money, and costs more before any fee.
+
+    The payee chooses the symbol and the decimals in its introduction.
+    """
+    offer, own = route.offer, opened.measure(route.offer.from_unit)
+    if own is None or own.symbol.casefold() != payee.symbol.casefold():
+        return False
+    return bool(offer.pays * 10**payee.exponent > offer.gets * 10**own.exponent)
 
 
 def _span(seconds: float) -> str:
@@ -227,16 +243,15 @@ def _advising(account: str) -> Iterator[None]:
         raise
 
 
-def _paid(opened: Session, paid: BridgedPayment, out: Path | None) -> Report:
+def _paid(opened: Session, paid: BridgedPayment, out: Path | None, name: str = "") -> Report:
     """Writes both receipts to `out`, unless that is None, and says what was paid."""
     crossing, known = check_crossing(paid.capture, paid.transfer), Known(opened.directory)
     there = crossing.delivered.ledger_id
-    names = (
-        name
-        for name, each in known.payees().items()
-        if (each.ledger_id, each.account) == (there, crossing.payee)
-    )
-    name = next(names, "")
+    for each in () if name else known.names():
+        with suppress(ConfigurationError):  # a damaged file must not hide that the payment was made
+            if (known.get(each).ledger_id, known.get(each).account) == (there, crossing.payee):
+                name = each
+                break
     gets = writer(known.get(name))(paid.amount) if name else opened.written(paid.amount, None)
     ledger_name = name.partition("@")[2] or there.hex()[:8]
     data: dict[str, Any] = {

@@ -29,7 +29,7 @@ def introduce(
         str,
         typer.Option(
             "--as",
-            help="provider@north for a payee, swift for an agent. Default: what the file suggests.",
+            help="swift for an agent; provider@north for a payee, whose file suggests a default.",
         ),
     ] = "",
     replace: ReplaceOption = False,
@@ -47,7 +47,8 @@ def introduce(
         text = read_text(file, max_bytes=limits.MAX_INTRODUCTION_BYTES, error_type=InvalidArgument)
         read = Introduction.parse(text)
         name = opened.client.bridges.introduce(read, name, replace=replace)
-    summary = f"Noted {name}. Compare the fingerprint with its owner's before you pay."
+    role = "" if "@" in name else " as an agent, which you trust with the money that it carries"
+    summary = f"Noted {name}{role}. Compare the fingerprint with its owner's before you pay."
     options.print(report_of(read, summary, name=name))
 
 

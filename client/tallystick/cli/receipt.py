@@ -124,6 +124,8 @@ def verify(
         checked.append(
             _Checked(path, found, endorsement, trusted.name(ledger), trusted.names(ledger))
         )
+        if other is not None and (destination := checked[-1].destination):
+            trusted.require_one(destination)
     (_alone(*checked) if other is None else _pair(*checked)).print(as_json=as_json)
 
 

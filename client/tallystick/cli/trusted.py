@@ -1,14 +1,14 @@
 """The ledgers whose receipts `tallystick verify` can check, and what it calls their accounts.
 
 They are those of `--genesis`, that of the profile, and those of the payees in the address book.
-The nodes of an introduced ledger can sign anything about any account id. So its receipts never
+The nodes of another ledger can sign anything about any account id. So its receipts never
 show the names of your own accounts, only those that were introduced on that ledger.
 """
 
 from collections.abc import Sequence
 from pathlib import Path
 
-from tallystick.bridging.known import Known, known_histories
+from tallystick.bridging.known import PROBABLY_FORGED, Known, known_histories
 from tallystick.cli.book import FILE_NAME, AccountEntry, Book, UnitEntry, load_book
 from tallystick.cli.genesis_file import read_genesis
 from tallystick.cli.ledger_files import history_of
@@ -19,6 +19,7 @@ from tallystick.profile import find_profile, load_profile
 from tallystick_ledger.checkpoints import origin_of
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.members_file import History
+from tallystick_ledger.records import Destination
 
 
 class Trusted:
@@ -68,6 +69,15 @@ class Trusted:
                 )
         return [known[origin] for _, origin in origins]
 
+    def require_one(self, destination: Destination) -> None:
+        """Raises CommandFailed if a destination fits two ledgers: it has four bytes of an id."""
+        known = (*self.given, self._own, *(each.genesis for each in self._introduced.values()))
+        fitting = {origin_of(each) for each in known if each and destination.is_on(each.ledger_id)}
+        if len(fitting) > 1:
+            raise CommandFailed(
+                f"The payment may be for {' or '.join(sorted(fitting))}.", advice=PROBABLY_FORGED
+            )
+
     def history(
         self, genesis: Genesis, among: Sequence[Genesis], members: Sequence[Path] | None
     ) -> History:
@@ -84,7 +94,7 @@ class Trusted:
     def names(self, genesis: Genesis) -> Names:
         """Returns the names of a ledger's accounts and units."""
         known = Known(self._directory)
-        if not self.name(genesis):
+        if not self.name(genesis) and self._own in (None, genesis):
             agents = known.agents().items()
             more = {each.account: agent for agent, each in agents if each.genesis == genesis}
             return Names(load_book(self._directory), have_ids=True, more=more)

@@ -134,7 +134,7 @@ class Witnesses:
         method: ReadMethod[Answer],
         request: Message,
         key: SigningKey,
-        read: Callable[[Answer], _Fact],
+        read: Callable[[Answer], _Fact | Message],
     ) -> _Fact | None:
         """Returns an answer as soon as two nodes agree on it; None if no two do.
 
@@ -142,15 +142,19 @@ class Witnesses:
             method: The RPC.
             request: The request.
             key: Signs it.
-            read: Extracts the part that must agree.
+            read: Extracts the part that must agree, or returns the next request to that node.
         """
 
         async def ask(address: str) -> _Fact | None:
+            said: _Fact | Message = request
             try:
-                answer = await self._reader.ask_once(address, method, request, key, self._timeout_s)
-                return read(answer)
+                while isinstance(said, Message):
+                    said = read(
+                        await self._reader.ask_once(address, method, said, key, self._timeout_s)
+                    )
             except TallystickError:
                 return None
+            return said
 
         asked = [asyncio.create_task(ask(address)) for address in self._pool.witnesses]
         heard: set[_Fact] = set()

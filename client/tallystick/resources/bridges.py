@@ -16,24 +16,24 @@ import asyncio
 import dataclasses
 import math
 from collections.abc import Callable
-from contextlib import aclosing
 from typing import Final
 
 from tallystick import limits
 from tallystick.bridging.introductions import Introduction, make_introduction
-from tallystick.bridging.known import Known
+from tallystick.bridging.known import PROBABLY_FORGED, Known, share_a_name
 from tallystick.bridging.offers import MAX_DELIVERED
 from tallystick.bridging.outcomes import Outcomes
 from tallystick.bridging.payments import BegunPayment, BridgedPayment, Route
 from tallystick.bridging.routing import Wish, order
+from tallystick.bridging.searches import first_confirmed
 from tallystick.connection import Connection
 from tallystick.draft import build, require_amount
 from tallystick.errors import InvalidArgument, NoRoute, ReferenceTaken, ReferenceUsed
 from tallystick.keys.keyfile import Signer
+from tallystick.reading.history import HistoryRecord
 from tallystick.reading.open_holds import RESERVES
 from tallystick.resources.accounts import Accounts
 from tallystick.resources.base import Resource
-from tallystick.resources.history import History
 from tallystick.resources.proofs import Proofs
 from tallystick.resources.units import Units
 from tallystick.transport.retry import TimeLeft
@@ -104,7 +104,7 @@ class Bridges(Resource):
         Args:
             introduction: The file's text, or what `Introduction.parse` made of it.
             name: `provider@north` for a payee on another ledger, `swift` for an agent on this one;
-                empty for what the introduction suggests.
+                empty for what a payee's introduction suggests.
             replace: Whether the name may get another account, unit, key, ledger or URL.
 
         Returns:
@@ -117,12 +117,22 @@ class Bridges(Resource):
         if isinstance(introduction, str):
             introduction = Introduction.parse(introduction)
         is_here = introduction.ledger_id == self._connection.ledger_id
-        name = name or introduction.name + ("" if is_here else f"@{introduction.ledger_name}")
         if is_here and not introduction.url:
             raise InvalidArgument(
                 "This account is on your own ledger, and no agent: its introduction has no URL.",
                 advice=f"Pay it directly: tallystick account add NAME {introduction.account.hex()}",
             )
+        if is_here and not name:  # else a payee could slip in as the cheapest agent
+            raise InvalidArgument(
+                "This is the introduction of an agent, not of a payee. You would trust it with "
+                "the money of payments to anybody.",
+                advice="If you want that, give it a name: tallystick introduce FILE --as NAME",
+            )
+        if not is_here and share_a_name(introduction.ledger_id, self._connection.ledger_id):
+            raise InvalidArgument(
+                "The id of this ledger begins like that of your own.", advice=PROBABLY_FORGED
+            )
+        name = name or f"{introduction.name}@{introduction.ledger_name}"
         if is_here == ("@" in name):
             raise InvalidArgument(
                 f"This is an agent on your own ledger, so its name has no @: {name!r} has."
@@ -304,9 +314,12 @@ class Bridges(Resource):
             if first is None and isinstance(error, NoRoute):
                 raise
             first = first or await self._search(account, _having(reference), signer)
-            if first is None or first.destination != destination:
-                use = "something else" if first is None else "another payee or amount"
-                raise ReferenceTaken(f"Reference {reference} was used for {use}.") from None
+            if first is None:
+                raise ReferenceTaken(
+                    f"Reference {reference} was used for something else."
+                ) from None
+            if first.destination != destination:
+                raise first.taking(reference) from None
             return first
         placed = made.receipt.sequence, made.receipt.timestamp_ns
         agent = record.payee_account
@@ -379,20 +392,20 @@ class Bridges(Resource):
         signer: Signer | SigningKey | None,
         agent: AccountId | None = None,
     ) -> BegunPayment | None:
+        def fits(each: HistoryRecord) -> bool:
+            record = each.record
+            if not isinstance(record, Reserve) or record.payer_account != account:
+                return False
+            return record.destination is not None and is_wanted(each.made, record)
+
         wanted = dataclasses.replace(RESERVES, counterparty=agent)
-        records = History(self._connection)(
-            account, wanted=wanted, page_size=limits.MAX_PAGE_RECORDS, signer=signer
-        )
-        async with aclosing(records):
-            async for each in records:
-                record = each.record
-                if not isinstance(record, Reserve) or record.payer_account != account:
-                    continue
-                if record.destination is not None and is_wanted(each.made, record):
-                    terms = record.payee_account, record.destination, record.maximum
-                    times = each.sequence, each.timestamp_ns, record.expires_at_ns
-                    return BegunPayment(HoldId(each.made), account, *terms, *times)
-        return None
+        found = await first_confirmed(self._connection, account, wanted, fits, signer)
+        record = None if found is None else found.record
+        if found is None or not isinstance(record, Reserve) or record.destination is None:
+            return None
+        terms = record.payee_account, record.destination, record.maximum
+        times = found.sequence, found.timestamp_ns, record.expires_at_ns
+        return BegunPayment(HoldId(found.made), account, *terms, *times)
 
     @property
     def _outcomes(self) -> Outcomes:

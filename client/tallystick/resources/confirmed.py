@@ -14,6 +14,7 @@ from typing import TypeVar
 
 from google.protobuf.message import Message
 
+from tallystick.connection import Connection
 from tallystick.errors import ConnectionFailed, ProtocolError
 from tallystick.keys.keyfile import Signer
 from tallystick.reading.reads import decode_envelope, envelope_request
@@ -52,7 +53,9 @@ class Confirmed(Resource):
         found: list[_Row | None] = []
         for part in pages_of_keys(kind, keys):
             request = ledger_pb2.GetRowsRequest(table=kind.TABLE, keys=part)
-            rows = await self._agreed(GET_ROWS, request, lambda said: said.rows, signer, deadline_s)
+            rows = await agreed(
+                self._connection, GET_ROWS, request, lambda said: said.rows, signer, deadline_s
+            )
             found += decode_rows(kind, ledger_pb2.GetRowsResponse(rows=rows))
         return found
 
@@ -77,7 +80,9 @@ class Confirmed(Resource):
         for sequence in sorted(set(sequences)):
             if receipt is None or sequence >= receipt.sequence + receipt.record_count:
                 request = envelope_request(sequence, None)
-                said = await self._agreed(GET_ENVELOPE, request, _placed, signer, deadline_s)
+                said = await agreed(
+                    self._connection, GET_ENVELOPE, request, _placed, signer, deadline_s
+                )
                 info = decode_envelope(ledger_pb2.GetEnvelopeResponse.FromString(said))
                 envelope, receipt = info.envelope, info.receipt
             if receipt is not None and receipt[index := sequence - receipt.sequence].ok:
@@ -87,24 +92,25 @@ class Confirmed(Resource):
                     raise ProtocolError(f"Record {sequence} cannot be read: {error}.") from error
         return [found.get(sequence) for sequence in sequences]
 
-    async def _agreed(
-        self,
-        method: ReadMethod[Answer],
-        request: Message,
-        read: Callable[[Answer], _Fact],
-        signer: Signer | SigningKey | None,
-        deadline_s: float | None,
-    ) -> _Fact:
-        """Asks all nodes until two agree on the part that `read` extracts."""
-        key, within_s = self._connection.asking(signer, deadline_s)
-        time, backoff = TimeLeft(within_s), Backoff(self._connection.environment.jitter)
-        while (fact := await self._connection.witnesses.same(method, request, key, read)) is None:
-            if time.is_over:
-                raise ConnectionFailed("No two nodes give the same answer.")
-            # Raises with the cause if no node answers, or if they refuse the key.
-            await self._connection.reader.ask(method, request, key, within_s)
-            await asyncio.sleep(backoff.next_delay_s())
-        return fact
+
+async def agreed(
+    connection: Connection,
+    method: ReadMethod[Answer],
+    request: Message,
+    read: Callable[[Answer], _Fact | Message],
+    signer: Signer | SigningKey | None,
+    deadline_s: float | None,
+) -> _Fact:
+    """Asks all nodes until two agree on the part that `read` extracts; see `Witnesses.same`."""
+    key, within_s = connection.asking(signer, deadline_s)
+    time, backoff = TimeLeft(within_s), Backoff(connection.environment.jitter)
+    while (fact := await connection.witnesses.same(method, request, key, read)) is None:
+        if time.is_over:
+            raise ConnectionFailed("No two nodes give the same answer.")
+        # Raises with the cause if no node answers, or if they refuse the key.
+        await connection.reader.ask(method, request, key, within_s)
+        await asyncio.sleep(backoff.next_delay_s())
+    return fact
 
 
 def _placed(answer: ledger_pb2.GetEnvelopeResponse) -> bytes:
