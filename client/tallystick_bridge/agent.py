@@ -15,7 +15,7 @@ import socket
 from collections.abc import Callable
 from contextlib import AsyncExitStack, suppress
 from types import TracebackType
-from typing import Self
+from typing import Self, cast
 
 import uvloop
 from aiohttp import web
@@ -203,5 +203,14 @@ async def _serve(stack: AsyncExitStack, app: web.Application, address: str) -> s
     runner = web.AppRunner(app, access_log=None, shutdown_timeout=1, keepalive_timeout=30)
     await runner.setup()
     stack.push_async_callback(runner.cleanup)
-    await web.SockSite(runner, listening).start()
+    handlers = cast("web.Server", runner.server)
+
+    def connected() -> asyncio.Protocol:
+        for oldest in handlers.connections[: -limits.MAX_CONNECTIONS]:
+            if oldest.transport is not None:
+                oldest.transport.abort()
+        return handlers()
+
+    server = await asyncio.get_running_loop().create_server(connected, sock=listening)
+    stack.callback(server.close)
     return f"http://{host}:{listening.getsockname()[1]}"

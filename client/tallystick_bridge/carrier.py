@@ -78,6 +78,7 @@ class _Payment:
         destination: Likewise; None also for a hold without one.
         reason: Why it goes back, by this round.
         done: The transfer that used its reference.
+        read_until_ns: The history of the payee's ledger has no such transfer before that time.
         at_risk: What may have been paid for it and is not captured.
         cause: What it waits for.
         is_ended: Whether one node says so. The next round confirms that.
@@ -92,6 +93,7 @@ class _Payment:
     destination: Destination | None = None
     reason: ReturnReason | None = None
     done: Done | None = None
+    read_until_ns: int = 0
     at_risk: int = 0
     cause: str = ""
     is_ended: bool = False
@@ -178,16 +180,15 @@ class Carrier:
 
     async def _confirm(self, taken: list[_Payment]) -> bool:
         """Step 1. Forgets holds that have ended; returns whether captures would be refused."""
-        confirmed, new = self._here.client.confirmed, [each for each in taken if each.row is None]
-        rows, destinations, account = await asyncio.gather(
-            confirmed.rows(HoldRow, [each.hold for each in taken]),
-            confirmed.rows(DestinationRow, [each.hold for each in new]),
-            self._route.source.row(),
+        source = self._route.source
+        rows, account, _ = await asyncio.gather(
+            self._here.client.confirmed.rows(HoldRow, [each.hold for each in taken]),
+            source.row(),
+            self._read_destinations(taken),
         )
-        for each, named in zip(new, destinations, strict=True):
-            each.destination = None if named is None else named.destination
+        await self._read_destinations(taken)  # "none" counts only after the hold was seen
         for each, row in zip(taken, rows, strict=True):
-            if row is not None and row.is_open and row.payee_account == account.account:
+            if row is not None and row.is_open and row.payee_account == source.account:
                 each.row, each.is_ended = row, False
                 continue
             self._forget(each)
@@ -195,12 +196,20 @@ class Carrier:
                 self._alarm("paid_not_captured", each, "is paid, but ended without a capture")
             elif each.cause and row is not None and row.status is HoldStatus.EXPIRED:
                 self._alarm("expired", each, "has expired")
-        return bool(stopped(self._route.source, account))
+        return bool(stopped(source, account))
+
+    async def _read_destinations(self, payments: list[_Payment]) -> None:
+        if new := [each for each in payments if each.row is None and each.destination is None]:
+            rows = await self._here.client.confirmed.rows(DestinationRow, [it.hold for it in new])
+            for each, named in zip(new, rows, strict=True):
+                each.destination = each.destination if named is None else named.destination
 
     async def _decide(self, payments: list[_Payment], decided_ns: int) -> None:
         """Steps 2 and 3."""
         position = await self._route.position(2 * limits.POSITION_EVERY_S)
-        await self._look_up(payments, decided_ns - limits.REMEMBERED_S * limits.NS_PER_S)
+        until_ns = decided_ns - limits.REMEMBERED_S * limits.NS_PER_S
+        for is_read in (True, False):  # or a new hold would make an old one's search begin anew
+            await self._look_up([p for p in payments if bool(p.read_until_ns) is is_read], until_ns)
         payments = [each for each in payments if each.done is None]
         if not position.is_safe:
             await self._look_up(payments)
@@ -221,14 +230,15 @@ class Carrier:
 
     def _within_risk(self, payments: list[_Payment]) -> list[_Payment]:
         """Returns those that fit into `most_under_way`, in their order, and counts them."""
-        for count, each in enumerate(payments):
+        fitting: list[_Payment] = []
+        for each in payments:
             amount = 0 if each.at_risk or each.destination is None else each.destination.amount
-            if amount and self._at_risk + amount > self._route.most_under_way:
-                for later in () if count else payments:  # else this round makes room
-                    self._wait(later, "too much is paid and not captured")
-                return payments[:count]
-            self._risk(each, each.at_risk + amount)
-        return payments
+            if not amount or self._at_risk + amount <= self._route.most_under_way:
+                self._risk(each, each.at_risk + amount)
+                fitting.append(each)
+            elif not fitting:  # else this round makes room
+                self._wait(each, "too much is paid and not captured")
+        return fitting
 
     async def _affordable(self, payments: list[_Payment]) -> list[_Payment]:
         """Returns those for which there are marks. The others expire, unless they are paid."""
@@ -278,10 +288,14 @@ class Carrier:
     async def _look_up(self, payments: list[_Payment], until_ns: int = 0) -> None:
         """Reads from the history what was done for these payments."""
         made_ns = min((each.row.created_at_ns for each in payments if each.row), default=0)
+        since_ns = min((each.read_until_ns for each in payments if until_ns), default=0)
         wanted = {each.hold for each in payments}
-        found = await deliveries.look_up(self._route, wanted, made_ns=made_ns, until_ns=until_ns)
+        found = await deliveries.look_up(
+            self._route, wanted, made_ns=made_ns, since_ns=since_ns, until_ns=until_ns
+        )
         for each in payments:
             each.done = found.done.get(each.hold)
+            each.read_until_ns = max(each.read_until_ns, until_ns)
             if each.done is not None and each.hold in found.refused:
                 each.reason = OF_THE_PAYEE.get(found.refused[each.hold], each.reason)
 

@@ -23,6 +23,7 @@ from tallystick import (
     Transfer,
 )
 from tallystick_bridge import limits
+from tallystick_bridge.ledgers import record_of
 from tallystick_bridge.routes import Route
 
 
@@ -93,7 +94,7 @@ async def confirm(route: Route, sequences: Mapping[HoldId, int]) -> dict[HoldId,
 
 
 async def look_up(
-    route: Route, holds: Collection[HoldId], *, made_ns: int, until_ns: int = 0
+    route: Route, holds: Collection[HoldId], *, made_ns: int, since_ns: int = 0, until_ns: int = 0
 ) -> Found:
     """Reads the history backwards until it has a transfer for each hold, or none can be older.
 
@@ -101,10 +102,11 @@ async def look_up(
         route: Of the holds.
         holds: What to look for.
         made_ns: When the oldest of them was made, by the time of the payer's ledger.
+        since_ns: Leave out transfers before that time of the payee's ledger.
         until_ns: Leave out transfers from then on; 0 for none.
     """
     there, found, sequences = route.target.ledger, Found(), dict[HoldId, int]()
-    since_ns = there.time_of(made_ns, route.source.ledger)
+    since_ns = max(since_ns, there.time_of(made_ns, route.source.ledger))
     if not holds or 0 < until_ns <= since_ns:
         return found
     wanted = HistoryFilter((Kind.TRANSFER,), since_ns=since_ns, until_ns=until_ns)
@@ -113,7 +115,7 @@ async def look_up(
     further = 0  # the refusal that led to a mark stands shortly before it
     async with aclosing(history) as entries:
         async for entry in entries:
-            record, further = entry.record, further - 1
+            record, further = record_of(entry), further - 1
             if isinstance(record, Transfer) and (hold := hold_of(route, record)) in holds and hold:
                 is_mark = record.credit_account == route.spare
                 if entry.ok:

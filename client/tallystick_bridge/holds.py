@@ -9,6 +9,7 @@ from typing import Final
 
 from tallystick import HistoryFilter, HistoryRecord, HoldId, Kind, Outcome, Reserve
 from tallystick_bridge import limits
+from tallystick_bridge.ledgers import record_of
 from tallystick_bridge.routes import Route
 
 _RESERVES: Final = HistoryFilter((Kind.RESERVE,), Outcome.EXECUTED)
@@ -33,6 +34,6 @@ async def new_holds(route: Route, sequence: int) -> AsyncIterator[HistoryRecord]
     """Iterates over the RESERVEs for a route from a sequence number on, without end."""
     account = route.source.account
     async for entry in route.source.ledger.follow(account, _RESERVES, sequence):
-        record = entry.record
-        if isinstance(record, Reserve) and record.payee_account == account:
+        record, has_id = record_of(entry), len(entry.made) == len(account)
+        if isinstance(record, Reserve) and record.payee_account == account and has_id:
             yield entry

@@ -106,6 +106,14 @@ class Ledger:
         return max(0, at_ns + behind_ns - limits.CLOCKS_DIFFER_S * limits.NS_PER_S)
 
 
+def record_of(entry: HistoryRecord) -> object:
+    """Returns an entry's record; None for a malformed one, which any key of the agent can log."""
+    try:
+        return entry.record
+    except ValueError:
+        return None
+
+
 @asynccontextmanager
 async def retrying(what: str = "") -> AsyncIterator[None]:
     """Ends a block that a ledger has failed, after a pause; the caller's loop tries again.
@@ -124,3 +132,6 @@ async def retrying(what: str = "") -> AsyncIterator[None]:
         if what:
             LOG.warning("%s waits: %s: %s", what, error.code, error.details)
         await asyncio.sleep(limits.AWAY_RETRY_S if error.retryable else limits.POSITION_EVERY_S)
+    except Exception:  # whatever a node has answered, the other routes and holds go on
+        LOG.exception("%s has failed, and is tried again.", what or "A request")
+        await asyncio.sleep(limits.POSITION_EVERY_S)

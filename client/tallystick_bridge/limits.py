@@ -48,6 +48,8 @@ POSITION_EVERY_S: Final = 5.0
 OFFER_LIFE_S: Final = 120
 # What an offer says about the arrival before the first payment is measured.
 FIRST_ARRIVAL_S: Final = 1.0
+# Beyond that the oldest connection to a port is closed: descriptors must remain for the nodes.
+MAX_CONNECTIONS: Final = 256
 # A receipt costs a request to each node; further ones wait, and get a 503 after that time.
 RECEIPTS_AT_ONCE: Final = 16
 RECEIPT_DEADLINE_S: Final = 5.0

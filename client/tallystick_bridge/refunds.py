@@ -10,9 +10,9 @@ agree. And the payer never gets more than its share of what two nodes say the pa
 
 import asyncio
 import time
-from collections import Counter
+from collections import Counter, defaultdict, deque
 from contextlib import aclosing
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from tallystick import (
@@ -30,7 +30,7 @@ from tallystick import (
     SequenceNumber,
 )
 from tallystick_bridge import deliveries, limits
-from tallystick_bridge.ledgers import LOG, Ledger, retrying
+from tallystick_bridge.ledgers import LOG, Ledger, record_of, retrying
 from tallystick_bridge.metrics import RouteMetrics
 from tallystick_bridge.routes import Route
 
@@ -55,6 +55,15 @@ class Returned:
     before: int
 
 
+@dataclass(slots=True)
+class _Queue:
+    """The refunds of one payment that wait; when the first is due, and the delay before that."""
+
+    refunds: deque[Returned] = field(default_factory=deque)
+    due_s: float = 0.0
+    delay_s: float = 0.0
+
+
 class NotYet(Exception):  # noqa: N818 - says what happened
     """The refund cannot be passed on at the moment; the text says why."""
 
@@ -76,7 +85,7 @@ class Refunds:
         passed_on = {
             record.reference
             for entry in await _recent(self._here, self._route.source.account)
-            if isinstance(record := entry.record, Refund)
+            if isinstance(record := record_of(entry), Refund)
             and any(each.debit_account == self._route.source.account for each in entry.effects)
         }
         entries = await _recent(self._there, self._route.target.account)
@@ -123,30 +132,40 @@ class Refunds:
         while found is None:
             async with retrying():
                 found = await self.unfinished()
-        # Each with the time from which it is due, and the delay before that.
-        waiting = dict.fromkeys(found, (0.0, 0.0))
-        metrics.watch("refunds_waiting", lambda: len(waiting))
+        # Payments take turns, so a payee that refunds step by step holds up only itself.
+        waiting = defaultdict[int, _Queue](_Queue)
+        for each in found:
+            waiting[each.refund.cited].refunds.append(each)
+        metrics.watch("refunds_waiting", lambda: sum(len(it.refunds) for it in waiting.values()))
         news = asyncio.Event()
 
         async def follow() -> None:
             account = self._route.target.account
             async for entry in self._there.follow(account, _REFUNDS, self._next_sequence):
                 if returned := self._note(entry):
-                    waiting[returned] = (0.0, 0.0)
+                    waiting[returned.refund.cited].refunds.append(returned)
                     news.set()
 
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(follow())
             while True:
                 news.clear()
-                for returned, (due_s, delay_s) in list(waiting.items()):
-                    if due_s <= time.monotonic():
-                        later_s = min(2 * delay_s or limits.RETRY_FIRST_S, limits.RETRY_MAX_S)
-                        waiting[returned] = (time.monotonic() + later_s, later_s)
-                        async with retrying():
-                            if await self._send(returned, metrics, is_first=not delay_s):
-                                del waiting[returned]
-                await (asyncio.sleep(limits.AWAY_RETRY_S) if waiting else news.wait())
+                due = [item for item in waiting.items() if item[1].due_s <= time.monotonic()]
+                for cited, queue in due:
+                    await self._take_turn(queue, metrics)
+                    if not queue.refunds:
+                        del waiting[cited]
+                if not due:
+                    await (asyncio.sleep(limits.AWAY_RETRY_S) if waiting else news.wait())
+
+    async def _take_turn(self, queue: _Queue, metrics: RouteMetrics) -> None:
+        async with retrying():
+            if await self._send(queue.refunds[0], metrics, is_first=not queue.delay_s):
+                queue.refunds.popleft()
+                queue.delay_s = 0.0
+                return
+        queue.delay_s = min(2 * queue.delay_s or limits.RETRY_FIRST_S, limits.RETRY_MAX_S)
+        queue.due_s = time.monotonic() + queue.delay_s
 
     async def _send(self, returned: Returned, metrics: RouteMetrics, *, is_first: bool) -> bool:
         """Passes one refund on; returns whether it needs no further attempt."""
@@ -167,7 +186,7 @@ class Refunds:
 
     def _note(self, entry: HistoryRecord) -> Returned | None:
         """Counts a refund to the agent; None for one that the agent has made itself."""
-        record, account = entry.record, self._route.target.account
+        record, account = record_of(entry), self._route.target.account
         is_received = any(each.credit_account == account for each in entry.effects)
         if not isinstance(record, Refund) or not is_received:
             return None

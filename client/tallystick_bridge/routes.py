@@ -287,11 +287,12 @@ async def open_route(settings: Settings, name: str, ledgers: dict[str, Ledger]) 
             if key is None or key.scope not in (scope, Scope.OWNER):
                 raise InvalidArgument(f"routes.{name} needs a {scope.name} or OWNER key there.")
         with _line(settings, f"routes.{name}.{role}"):
-            row = await _own_account(ledger, ledger.book.account(place.partition("@")[0]))
+            account = ledger.book.account(place.partition("@")[0])
+            row = await _own_account(ledger, account)
             (unit,) = await ledger.client.confirmed.rows(UnitRow, [row.unit])
             if unit is None or row.flags & (AccountFlags.ISSUANCE | AccountFlags.GRANT):
                 raise InvalidArgument("this is not an ordinary account.")
-        return End(ledger, row.account, unit)
+        return End(ledger, account, unit)
 
     source, target, status = await asyncio.gather(
         end("from", here, own.source, here.client.signer, Scope.METER),
@@ -303,6 +304,9 @@ async def open_route(settings: Settings, name: str, ledgers: dict[str, Ledger]) 
         spare = await _own_account(there, route.spare)
         if spare.unit != target.unit.unit or spare.account == target.account:
             raise InvalidArgument(f"must be a second account in {target.unit.symbol}.")
+        netting = await there.client.netting.get(spare.unit)
+        if netting is not None and all(each.account != route.spare for each in netting.members):
+            raise InvalidArgument("must be a member of the unit's netting, or nothing goes back.")
     if status.rules_version < _DESTINATIONS_SINCE:
         raise ConfigurationError(
             f"{here.name} follows version {status.rules_version} of the rules, in which holds name "
