@@ -214,6 +214,9 @@ ID_SPAN_BITS: Final = 13
 # Half an entry waits for nobody; up to three such are uncommitted at once (window of bulk load).
 BULK_BLOCK_BYTES: Final = 512 * _KIB
 BULK_ENTRIES_IN_FLIGHT: Final = 3
+# So much is worth a second block beside an uncommitted one: half of the callers of an SDK, which
+# would otherwise wait for two commits.
+SECOND_BLOCK_BYTES: Final = 8 * _KIB
 # After a group of more messages than that, the next one waits for company
 # (writing/group_commit.py): as many times as long as a commit takes, within these bounds.
 GROUP_WAIT_ABOVE: Final = 3
@@ -236,6 +239,8 @@ RETRY_AFTER_MS: Final = 50
 # One verification batch; a small one is verified on the loop, since a thread hop costs more.
 MAX_VERIFY_BATCH_BYTES: Final = 2 * _MIB
 SMALL_VERIFY_BYTES: Final = 1024
+# A follower has less else to do: it checks a usual append of up to 42 payments on its loop.
+USUAL_APPEND_BYTES: Final = 16 * _KIB
 # Of a message of a stranger so many signatures are checked first, each alone: half a millisecond.
 STRANGER_SAMPLE: Final = 8
 # A message of a stranger above that is verified in a batch of its own.

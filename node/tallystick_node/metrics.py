@@ -5,11 +5,17 @@ process. Durations are in seconds, as Prometheus wants them.
 """
 
 import errno
+import math
 import socket
+from bisect import bisect_left
 from collections.abc import Callable
+from itertools import accumulate
 from typing import Final
 
-from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram, start_http_server
+from prometheus_client import CollectorRegistry, Counter, Gauge, start_http_server
+from prometheus_client.core import HistogramMetricFamily
+from prometheus_client.registry import Collector
+from prometheus_client.utils import floatToGoString
 
 from tallystick_node.errors import AddressTakenError, StartRefusedError
 
@@ -19,6 +25,30 @@ BUCKETS_S: Final = (
     *(0.00005, 0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05),
     *(0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0),
 )
+
+
+class Phase(Collector):
+    """A histogram that one thread at a time adds to.
+
+    That of the library takes two locks and five calls, and a payment passes sixteen of them.
+    """
+
+    def __init__(self, name: str, text: str) -> None:
+        """Begins with nothing counted."""
+        self._name, self._text = name, text
+        self._counts = [0] * (len(BUCKETS_S) + 1)
+        self._sum_s = 0.0
+
+    def observe(self, took_s: float) -> None:
+        """Counts one duration."""
+        self._counts[bisect_left(BUCKETS_S, took_s)] += 1
+        self._sum_s += took_s
+
+    def collect(self) -> list[HistogramMetricFamily]:
+        """Returns what a scrape shows. From any thread."""
+        bounds = map(floatToGoString, (*BUCKETS_S, math.inf))
+        buckets = list(zip(bounds, accumulate(self._counts.copy()), strict=True))
+        return [HistogramMetricFamily(self._name, self._text, buckets, self._sum_s)]
 
 
 class WritePathMetrics:
@@ -38,10 +68,10 @@ class WritePathMetrics:
     """
 
     def __init__(self, registry: CollectorRegistry) -> None:
-        def phase(name: str, text: str) -> Histogram:
-            return Histogram(
-                f"tallystick_{name}_seconds", text, buckets=BUCKETS_S, registry=registry
-            )
+        def phase(name: str, text: str) -> Phase:
+            made = Phase(f"tallystick_{name}_seconds", text)
+            registry.register(made)
+            return made
 
         self.admit = phase("admit", "Arrival of a message to the end of its verification")
         self.verify = phase("verify", "One batch of signature verification on the leader")

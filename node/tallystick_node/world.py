@@ -100,9 +100,14 @@ class Worker:
 
 
 class Machine:
-    """The one that the process runs on."""
+    """The one that the process runs on.
+
+    Attributes:
+        has_short_ways: Whether usual appends skip the queue. The simulator runs with and without.
+    """
 
     worker = Worker
+    has_short_ways = True
 
     def clock_ns(self) -> int:
         """What the time is, ns since 1970; anybody may set it."""

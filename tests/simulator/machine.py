@@ -31,7 +31,8 @@ class SimMachine:
         work_s: What a worker takes for anything.
         sync_s: What a sync takes on average.
         apply_s: What the kernel takes for an entry besides.
-        has_short_ways: Whether small work is done at once, on the event loop.
+        has_short_ways: Whether small work is done at once, on the event loop; whether usual appends
+            skip the queue, and the SDK has links.
     """
 
     def __init__(self, loop: VirtualLoop, chance: Random) -> None:

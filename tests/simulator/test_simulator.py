@@ -9,11 +9,11 @@ from tests.simulator.simulation import Simulation
 from tests.simulator.trouble import PROFILES, Trouble, profile_of
 
 
-def play(seed: int, nodes: int = 3, seconds: float = 10.0) -> Simulation:
+def play(seed: int, nodes: int = 3, seconds: float = 10.0, **ways: bool) -> Simulation:
     """Plays a seed, which must end well."""
     founded = found(nodes)
     simulation = Simulation(seed, founded.ledger, founded)
-    simulation.run(Trouble(profile_of(seed), seconds))
+    simulation.run(Trouble(profile_of(seed), seconds, **ways))
     return simulation
 
 
@@ -52,7 +52,8 @@ def test_all_nodes_lose_power_200_times_while_members_change() -> None:
 @pytest.mark.parametrize("nodes", [1, 3, 5])
 def test_a_ledger_survives_much_trouble(nodes: int, first: int) -> None:
     for seed in range(first, first + len(PROFILES)):
-        play(seed, nodes, seconds=30.0)
+        for has_short_ways in (True, False):
+            play(seed, nodes, seconds=15.0, has_short_ways=has_short_ways)
 
 
 @pytest.mark.thorough

@@ -68,9 +68,12 @@ def profile_of(seed: int) -> Profile:
 
 
 class Trouble:
-    """A scene: so many seconds of a profile."""
+    """A scene: so many seconds of a profile, with the short ways, without, or as the seed says."""
 
-    def __init__(self, profile: Profile, seconds: float = 30.0) -> None:
+    def __init__(
+        self, profile: Profile, seconds: float = 30.0, *, has_short_ways: bool | None = None
+    ) -> None:
+        self._has_short_ways = has_short_ways
         self._profile = profile
         self._seconds = seconds
         self.__name__ = profile.name
@@ -81,7 +84,9 @@ class Trouble:
         simulation.trace.say("", f"trouble: {profile.name}")
         simulation.network.weather = profile.weather
         # In every other round through the profiles workers do everything.
-        has_short_ways = simulation.seed // len(PROFILES) % 2 == 1
+        has_short_ways = self._has_short_ways
+        if has_short_ways is None:
+            has_short_ways = simulation.seed // len(PROFILES) % 2 == 1
         for node in simulation.nodes.values():
             node.machine.has_short_ways = has_short_ways
             node.machine.sync_s = profile.sync_s / (1 + has_short_ways)

@@ -75,7 +75,7 @@ def apply_entry(
         ids=applied.ids,
         names=applied.names,
         leaves=Leaves(applied.first_leaf, applied.leaf_hashes, applied.subtrees),
-        steps=tuple(steps_of(index, payload, rows, applied)),
+        steps=tuple(steps_of(index, payload, rows, applied)) if applied.has_new_nodes else (),
     )
     return applied
 
@@ -125,14 +125,14 @@ class Applier:
         """Queues committed entries in log order."""
         for entry in entries:
             self._waiting.append(entry)
-            if self._is_small():
+            if len(self._waiting) == 1 and len(entry.payload) <= SMALL_WORK_BYTES:
                 # Behind what was handed to the links just now, and to the disk.
                 self._loop.call_soon(self._put_small)
             else:
                 self._worker.put(self._apply_next)
 
     def _put_small(self) -> None:
-        # Asked again: the worker may have applied that block, and a large one may be next.
+        # The worker may have applied that block meanwhile, and a large one may be next.
         self._worker.put(self._apply_next, is_small=self._is_small())
 
     def _is_small(self) -> bool:
@@ -165,7 +165,8 @@ class Applier:
         self.applied_index = index
         self.metrics.apply.observe(time.perf_counter() - started_s)
         if applied is not None:  # before anybody hears of it, so that no reader misses the block
-            self.metrics.vouchers_verified.inc(applied.vouchers_verified)
+            if applied.vouchers_verified:
+                self.metrics.vouchers_verified.inc(applied.vouchers_verified)
             if self.machine.clock_ns() - applied.timestamp_ns < _CHARGED_NS:
                 self.charge(payload)
             if applied.has_new_nodes:  # read here, as the next block may change them again

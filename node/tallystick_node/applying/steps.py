@@ -14,7 +14,7 @@ _KINDS: Final = {kind.to_bytes(2, "little") for kind in (Kind.MEMBERS, Kind.AUTH
 
 
 def steps_of(index: int, payload: bytes, row: bytes, applied: Applied) -> Iterator[Step]:
-    """Yields the steps of a block. Nothing in nearly all blocks, at no cost.
+    """Yields the steps of a block that has changed the table of nodes.
 
     Args:
         index: Log index of the block.
@@ -22,8 +22,6 @@ def steps_of(index: int, payload: bytes, row: bytes, applied: Applied) -> Iterat
         row: As `encode_applied` made it.
         applied: What the kernel said of it.
     """
-    if not applied.has_new_nodes:
-        return
     block = AppliedBlock(payload, row)
     size = applied.first_leaf + len(applied.leaf_hashes) // HASH_BYTES
     for position, (first, count, offset) in enumerate(block.envelopes()):

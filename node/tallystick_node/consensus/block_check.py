@@ -12,7 +12,7 @@ from typing import Final
 
 from tallystick_core import check_block
 
-from tallystick_node.consensus.actions import BadBlock, Check
+from tallystick_node.consensus.actions import BadBlock, BlockJob, Check
 from tallystick_node.limits import SMALL_VERIFY_BYTES
 from tallystick_node.metrics import NodeMetrics
 from tallystick_node.peers.identity import NodeIdentity
@@ -24,7 +24,7 @@ OnChecked = Callable[[int, BadBlock | None], None]
 
 
 class BlockChecker:
-    """Checks blocks. `put` and `stop` belong to the event loop.
+    """Checks blocks. `put`, `passes` and `stop` belong to the event loop.
 
     Attributes:
         signatures_verified: Signatures in the blocks that were checked.
@@ -64,13 +64,17 @@ class BlockChecker:
         size = sum(len(job.block) for job in check.jobs)
         self._worker.put(self._answer, check, is_small=size <= SMALL_VERIFY_BYTES)
 
-    def _answer(self, check: Check) -> None:
-        self._worker.tell(self._on_checked, check.ticket, self._check(check))
+    def passes(self, job: BlockJob) -> bool:
+        """Whether a block is good; checks it on the event loop."""
+        return self._check((job,)) is None
 
-    def _check(self, check: Check) -> BadBlock | None:
+    def _answer(self, check: Check) -> None:
+        self._worker.tell(self._on_checked, check.ticket, self._check(check.jobs))
+
+    def _check(self, jobs: tuple[BlockJob, ...]) -> BadBlock | None:
         """The first bad block, None if all are good."""
         started_s = time.perf_counter()
-        for job in check.jobs:
+        for job in jobs:
             found = check_block(
                 job.block,
                 ledger_id=self._ledger_id,

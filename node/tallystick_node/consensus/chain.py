@@ -37,8 +37,7 @@ class ChainTip:
     rules_version: int = 1
 
 
-@dataclass(frozen=True, slots=True)
-class BlockPlace:
+class BlockPlace(NamedTuple):
     """Where a block says it stands."""
 
     first_sequence: int
@@ -101,31 +100,19 @@ class Chain:
     """The links of the log from the applied entry to the last one.
 
     Attributes:
+        floor: lowest index whose link is known.
+        last: last index of the log.
+        tip: behind the last entry.
         next_change: the first entry above the floor that may change the members; 0 if there is
             none.
     """
 
     def __init__(self, applied_index: int, applied_term: int, applied_tip: ChainTip) -> None:
         self._links = {applied_index: Link(applied_term, applied_tip, 0)}
-        self._floor = applied_index
-        self._last = applied_index
+        self.floor = self.last = applied_index
+        self.tip = applied_tip
         self._changes: list[int] = []
         self.next_change = 0
-
-    @property
-    def floor(self) -> int:
-        """Lowest index whose link is known."""
-        return self._floor
-
-    @property
-    def last(self) -> int:
-        """Last index of the log."""
-        return self._last
-
-    @property
-    def tip(self) -> ChainTip:
-        """Behind the last entry."""
-        return self._links[self._last].tip
 
     def link(self, index: int) -> Link | None:
         """The link at `index`; None below the floor and above the last."""
@@ -142,26 +129,26 @@ class Chain:
         """
         dropped_bytes = 0
         for index, term, payload in entries:
-            if not self._floor < index <= self._last + 1:
-                raise ValueError(f"entry {index} does not follow the log's end, {self._last}")
-            for replaced in range(index, self._last + 1):
+            if not self.floor < index <= self.last + 1:
+                raise ValueError(f"entry {index} does not follow the log's end, {self.last}")
+            for replaced in range(index, self.last + 1):
                 dropped_bytes += self._links.pop(replaced).size_bytes
                 if self.next_change and replaced in self._changes:
                     self._change(remove=replaced)
             before = self._links[index - 1].tip
             place = block_place(payload)
-            self._links[index] = Link(term, place.tip if place else before, len(payload))
-            self._last = index
+            self.last, self.tip = index, place.tip if place else before
+            self._links[index] = Link(term, self.tip, len(payload))
             if place and place.record_count == 1 and is_members_record(payload):
                 self._change(add=index)
         return dropped_bytes
 
     def raise_floor(self, index: int) -> None:
         """Forget what is below `index`, which is applied."""
-        for below in range(self._floor, min(index, self._last)):
+        for below in range(self.floor, min(index, self.last)):
             del self._links[below]
-        self._floor = max(self._floor, min(index, self._last))
-        while 0 < self.next_change <= self._floor:
+        self.floor = max(self.floor, min(index, self.last))
+        while 0 < self.next_change <= self.floor:
             self._change(remove=self.next_change)
 
     def _change(self, *, add: int = 0, remove: int = 0) -> None:

@@ -21,19 +21,26 @@ comes later (heartbeats too, so that another leader gets elected) is ignored.
 A block that is dated too far ahead is dropped with its append, whatever the sender says of it: that
 a majority has committed it is a claim, too. It is not too far if it stands as closely behind its
 predecessor as it can: then log time is ahead already, and the block does not move it.
+
+The *usual* append needs no queue: it brings one block of the present leader for the very end of the
+log, and nothing waits before it. Its block is checked at once, so the log cannot change between
+check and step. Whatever is different, or fails, goes the long way as if nobody had looked at it.
 """
 
-from collections import deque
+from collections import defaultdict, deque
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final, Protocol
 
-from tallystick_core import FrameInfo
+from tallystick_core import FrameInfo, RaftCore, RaftFrameError, RaftMessageType
 
 from tallystick_node.consensus.actions import BlockJob, Check
 from tallystick_node.consensus.chain import BlockPlace, Chain, ChainTip, block_place
 
 Entry = tuple[int, int, int, bytes]
 """(index, term, entry type, payload) as `FrameInfo.entries` gives them."""
+Passes = Callable[[BlockJob], bool]
+"""Checks a block on the spot; True if it is good."""
 
 _NO_TICKET: Final = 0
 
@@ -101,7 +108,7 @@ class Inbox:
     def __init__(self, chain: Chain, terms: TermLookup) -> None:
         self._chain = chain
         self._terms = terms
-        self._queues: dict[int, _Queue] = {}
+        self._queues = defaultdict[int, _Queue](_Queue)
         self._last_ticket = _NO_TICKET
         self._tickets: dict[int, tuple[int, Append]] = {}
 
@@ -109,19 +116,19 @@ class Inbox:
 
     def size_bytes(self, peer: int) -> int:
         """Bytes of the frames of a peer that wait here."""
-        return self._queue(peer).size_bytes
+        return self._queues[peer].size_bytes
 
     def is_waiting(self, peer: int) -> bool:
         """Whether appends of this peer are queued."""
-        return bool(self._queue(peer).appends)
+        return bool(self._queues[peer].appends)
 
     def is_distrusted(self, peer: int, term: int) -> bool:
         """Whether what this peer sends as leader of `term` is ignored."""
-        return term == self._queue(peer).distrusted_term
+        return term == self._queues[peer].distrusted_term
 
     def distrust(self, peer: int, term: int) -> None:
         """Ignore this peer's words as leader of `term`, and drop its queue."""
-        queue = self._queue(peer)
+        queue = self._queues[peer]
         queue.distrusted_term = max(term, queue.distrusted_term)
         for append in queue.appends:
             self._tickets.pop(append.ticket, None)
@@ -130,12 +137,41 @@ class Inbox:
 
     # -- the way through --------------------------------------------------------------------------
 
+    def usual(
+        self, leader: int, term: int, data: bytes, latest_ns: int, passes: Passes
+    ) -> FrameInfo | None:
+        """The frame, if it is a usual append whose block is good: step it at once. Keeps nothing.
+
+        Args:
+            leader: of this node, and who sent the frame.
+            term: of this node.
+            data: the frame; anything.
+            latest_ns: a later block is unusual.
+            passes: checks a block.
+        """
+        queue, chain = self._queues[leader], self._chain
+        if queue.appends or queue.distrusted_term == term:
+            return None
+        try:
+            frame = RaftCore.peek(data)
+        except RaftFrameError:
+            return None
+        said = (frame.msg_type, frame.sender, frame.term, frame.entry_count, frame.index)
+        if said != (RaftMessageType.APPEND, leader, term, 1, chain.last):
+            return None
+        index, _, _, block = frame.entries[0]
+        place = block_place(block)
+        if place is None or place.timestamp_ns > latest_ns:
+            return None
+        follows = self._in_log(chain.last, frame.log_term)
+        return frame if follows and passes(BlockJob(index, block, chain.tip)) else None
+
     def add(self, peer: int, append: Append) -> Check | FutureBlock | None:
         """Queue an append; returns what is to be checked now, if anything is."""
         base = self._base(append) or self._promised_base(peer, append)
         found = self._prepare(peer, append, base)
         if not isinstance(found, FutureBlock):
-            queue = self._queue(peer)
+            queue = self._queues[peer]
             queue.appends.append(append)
             queue.size_bytes += append.size_bytes
         return found
@@ -158,7 +194,7 @@ class Inbox:
 
         Call again after the step, until it returns None.
         """
-        queue = self._queue(peer)
+        queue = self._queues[peer]
         if not queue.appends:
             return None
         append = queue.appends[0]
@@ -248,7 +284,7 @@ class Inbox:
 
     def _promised(self, peer: int, index: int, term: int) -> ChainTip | None:
         """The tip behind an entry that waits in this peer's queue; None if none such waits."""
-        for append in reversed(self._queue(peer).appends):
+        for append in reversed(self._queues[peer].appends):
             position = index - append.frame.index - 1
             if append.first_checked <= position < len(append.entries):
                 if append.entries[position][1] == term:
@@ -261,9 +297,6 @@ class Inbox:
             return False
         link = self._chain.link(index)
         return (link.term if link else self._terms.term_at(index)) == term
-
-    def _queue(self, peer: int) -> _Queue:
-        return self._queues.setdefault(peer, _Queue())
 
 
 def parse_append(frame: FrameInfo, size_bytes: int, arrived_ns: int, latest_ns: int) -> Append:

@@ -55,6 +55,7 @@ class Persister:
         self._on_durable = on_durable
         self._now_s = machine.monotonic_s
         self._waiting: deque[Persist] = deque()
+        self._put_bytes = self._taken_bytes = 0  # the loop adds to one, who writes to the other
         self._marks_soon = False
         self._syncs_s: deque[float] = deque([0.0], maxlen=SYNCS_REMEMBERED)
         self._synced_s = -math.inf
@@ -75,13 +76,13 @@ class Persister:
             has_sent: whether messages were handed to the links just before; these leave first.
         """
         self._waiting.append(work)
-        is_small = self._is_small()
-        if is_small and has_sent:
-            self._loop.call_soon(self._put_small)
+        self._put_bytes += sum([len(entry.payload) for entry in work.entries])
+        if has_sent and self._put_bytes - self._taken_bytes <= SMALL_WORK_BYTES:
+            self._loop.call_soon(self._hand_on)
         else:
-            self._worker.put(self._write_group, is_small=is_small)
+            self._hand_on()
 
-    def _put_small(self) -> None:
+    def _hand_on(self) -> None:
         self._worker.put(self._write_group, is_small=self._is_small())
 
     def _is_small(self) -> bool:
@@ -89,11 +90,11 @@ class Persister:
 
         All that waits counts, since it is written together: much may have waited for room.
         """
-        if max(self._syncs_s) > SHORT_SYNC_S or self._store.is_flushing():
-            return False
-        waiting = self._waiting.copy()  # the worker may be taking some
-        size = sum([len(entry.payload) for work in waiting for entry in work.entries])
-        return size <= SMALL_WORK_BYTES
+        return (
+            self._put_bytes - self._taken_bytes <= SMALL_WORK_BYTES
+            and max(self._syncs_s) <= SHORT_SYNC_S
+            and not self._store.is_flushing()
+        )
 
     async def stop(self) -> None:
         """Write what is queued, if there is room."""
@@ -106,7 +107,7 @@ class Persister:
         group, size = list[Persist](), 0
         while self._waiting and size < MAX_GROUP_BYTES:
             group.append(self._waiting.popleft())
-            size += sum(len(entry.payload) for entry in group[-1].entries)
+            size += sum([len(entry.payload) for entry in group[-1].entries])
         if not group:
             return
         # What has no payload, such as a vote, needs next to nothing and never waits for room.
@@ -116,6 +117,7 @@ class Persister:
                 self._loop.call_later, DISK_CHECK_S, self._worker.put, self._write_group
             )
             return
+        self._taken_bytes += size
         started_s = self._now_s()
         self._store.write([(work.entries, work.hard_state) for work in group])
         written_s = self._now_s()

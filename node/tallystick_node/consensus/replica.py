@@ -74,6 +74,7 @@ from tallystick_node.limits import (
     RELUCTANT_S,
     STALLED_LEADER_S,
     TRANSFER_TIMEOUT_S,
+    USUAL_APPEND_BYTES,
 )
 from tallystick_node.metrics import NodeMetrics
 from tallystick_node.pace import Pace
@@ -85,7 +86,7 @@ from tallystick_node.peers.pins import companions, lost_peers
 from tallystick_node.peers.recoveries import NO_OPERATORS, Operators
 from tallystick_node.peers.transport import LinkEvents
 from tallystick_node.storage import LogEntry, Store
-from tallystick_node.world import THIS_MACHINE, Machine
+from tallystick_node.world import THIS_MACHINE, Machine, What
 
 __all__ = [
     "ChainTip",
@@ -373,11 +374,11 @@ class Replica:
         self._roster = roster
         self._peers = roster.others(self._config.raft_id)
         self.fitness.change_members(roster)
-        self._input(lambda: self._consensus.change_members(roster.voters, roster.learners))
+        self._input(self._consensus.change_members, roster.voters, roster.learners)
 
     def applied(self, index: int) -> None:
         """The kernel has applied everything up to `index`."""
-        self._input(lambda: self._consensus.applied(index))
+        self._input(self._consensus.applied, index)
 
     @property
     def tip(self) -> ChainTip:
@@ -446,18 +447,21 @@ class Replica:
 
     def _deliver(self, peer: int, frame: bytes) -> Taken:
         """Take a frame of a peer."""
-        now_ns = taken_until_ns = 0
-        if frame[4:5] == _APPEND:
-            if not self._can_store(peer, len(frame)):
-                # Lost, and sent again: what waited for room would hold back votes.
-                return Taken.TAKEN
-            now_ns, taken_until_ns = self._machine.clock_ns(), self.fitness.taken_until_ns()
-        refused = self._input(
-            lambda: self._consensus.receive(peer, frame, now_ns, taken_until_ns), peer
-        )
+        if frame[4:5] != _APPEND:
+            refused = self._input(self._consensus.receive, peer, frame, 0, peer=peer)
+        elif self._can_store(peer, len(frame)):
+            refused = self._input(self._receive_append, peer, frame, peer=peer)
+        else:  # lost, and sent again: what waited for room would hold back votes
+            return Taken.TAKEN
         if refused:
             return Taken.REFUSED
         return Taken.TAKEN if self._has_room(peer) else Taken.FULL
+
+    def _receive_append(self, peer: int, frame: bytes) -> None:
+        consensus, now_ns = self._consensus, self._machine.clock_ns()
+        is_small = len(frame) <= USUAL_APPEND_BYTES and self._machine.has_short_ways
+        if not (is_small and consensus.receive_usual(peer, frame, now_ns, self._checker.passes)):
+            consensus.receive(peer, frame, now_ns, self.fitness.taken_until_ns())
 
     def _can_store(self, peer: int, frame_bytes: int) -> bool:
         """Whether the disk has room for an append and what came before it, in log and tables."""
@@ -476,17 +480,17 @@ class Replica:
             await self._room.wait()
 
     def _on_checked(self, ticket: int, bad: BadBlock | None) -> None:
-        self._input(lambda: self._consensus.checked(ticket, bad))
+        self._input(self._consensus.checked, ticket, bad)
         self._room.set()
 
     def _on_durable(self, number: int) -> None:
-        self._input(lambda: self._consensus.persisted(number))
+        self._input(self._consensus.persisted, number)
 
     def _on_unreachable(self, peer: int) -> None:
-        self._input(lambda: self._consensus.unreachable(peer))
+        self._input(self._consensus.unreachable, peer)
 
     def _on_fetched(self, low: int, entries: list[LogEntry]) -> None:
-        self._input(lambda: self._consensus.fetched(low, entries))
+        self._input(self._consensus.fetched, low, entries)
 
     def _ask_read_index(self, context: bytes) -> None:
         self._consensus.read_index(context)
@@ -501,12 +505,12 @@ class Replica:
         _log.error("refused by a peer", peer=peer, why=why)
         self._end_process("peers", error, ExitCode.REFUSED)
 
-    def _input(self, step: Callable[[], None], peer: int = 0) -> bool:
+    def _input(self, step: Callable[[*What], None], *what: *What, peer: int = 0) -> bool:
         """Feed the shell and carry out what follows; True if a frame of `peer` was refused."""
         if self._halted:
             return False
         try:
-            step()
+            step(*what)
             return self._carry_out(peer)
         except BaseException as error:  # noqa: BLE001 - PanicException is no Exception
             fatal("consensus", error)

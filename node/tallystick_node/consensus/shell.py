@@ -30,6 +30,7 @@ Rules that are kept here, and nowhere else:
 
 from collections.abc import Sequence
 from collections.abc import Set as AbstractSet
+from itertools import starmap
 from typing import Final
 
 from tallystick_core import (
@@ -71,7 +72,7 @@ from tallystick_node.consensus.elections import (
     successor_of,
     unsaid_in_doubt,
 )
-from tallystick_node.consensus.inbox import Append, FutureBlock, Inbox, parse_append
+from tallystick_node.consensus.inbox import Append, FutureBlock, Inbox, Passes, parse_append
 from tallystick_node.consensus.older_copy import Doubt, LogEnd
 from tallystick_node.consensus.writes import Writes
 from tallystick_node.errors import NotLeaderError
@@ -264,6 +265,16 @@ class Consensus:
             self._receive_append(peer, parse_append(parsed, len(frame), now_ns, latest_ns))
         else:
             self._step(peer, parsed)
+
+    def receive_usual(self, peer: int, frame: bytes, now_ns: int, passes: Passes) -> bool:
+        """As `receive` for a usual append (inbox.py); for any other frame False, and no effect."""
+        if peer != self._shown.leader_id or self._doubt is not None:
+            return False
+        latest_ns = now_ns + self._patience.max_clock_ahead_ns
+        parsed = self._inbox.usual(peer, self._shown.term, frame, latest_ns, passes)
+        if parsed is not None:
+            self._step(peer, parsed)
+        return parsed is not None
 
     def checked(self, ticket: int, bad: BadBlock | None) -> None:
         """The blocks of a `Check` were looked at; `bad` is the first that failed."""
@@ -468,7 +479,7 @@ class Consensus:
             if self._chain.next_change:
                 self._candidature.heed(self._core_role)
         if self._leader_id == self._raft_id:  # a range can be wanted although nothing is ready
-            self._actions += [Fetch(*wanted) for wanted in self._core.wanted()]
+            self._actions += starmap(Fetch, self._core.wanted())
 
     def _take(self, ready: Ready) -> None:
         self._note_roles(ready)
@@ -476,9 +487,8 @@ class Consensus:
         self._write(ready)
         if committed := ready.committed:
             self._commit(committed)
-        self._actions += [Fetch(*wanted) for wanted in ready.wanted]
-        for index, context in ready.read_states:
-            self._actions.append(ReadReady(index, context))
+        self._actions += starmap(Fetch, ready.wanted)
+        self._actions += starmap(ReadReady, ready.read_states)
 
     def _note_roles(self, ready: Ready) -> None:
         hard_state, soft_state = ready.hard_state, ready.soft_state
@@ -547,7 +557,7 @@ class Consensus:
             self._send(one.messages)
 
     def _commit(self, committed: Sequence[tuple[int, int, bytes]]) -> None:
-        entries = tuple([CommittedEntry(*entry) for entry in committed])
+        entries = tuple(starmap(CommittedEntry, committed))
         self._commit_index = entries[-1].index
         self._uncommitted_bytes -= sum([len(entry[2]) for entry in committed])
         self._progress_tick = self._tick_count

@@ -7,6 +7,7 @@ is written at once: then the node that is gone can be switched off soon.
 """
 
 from collections import deque
+from itertools import starmap
 from typing import NamedTuple
 
 from tallystick_core import Ready
@@ -66,7 +67,7 @@ class Writes:
         if not needs_write:
             return None
         self._state = None
-        return Persist(number, tuple([LogEntry(*entry) for entry in entries]), state)
+        return Persist(number, tuple(starmap(LogEntry, entries)), state)
 
     def finish(self, number: int) -> list[Write]:
         """Everything up to a Ready is durable; returns all that may be reported now."""

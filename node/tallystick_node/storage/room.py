@@ -56,6 +56,7 @@ class Room:
             unwritten_bytes: what the store has in memory only, apart from its write-ahead log.
         """
         self._directory = directory
+        self._name = str(directory)  # asked about for each write
         self._unwritten_bytes = unwritten_bytes
         self._margin_bytes = 0
         self.fill = Fill.AMPLE
@@ -78,7 +79,7 @@ class Room:
 
     def has_room(self, size_bytes: int) -> bool:
         """Whether so much may be written now; looks at the disk itself."""
-        return _free_bytes(self._directory) - size_bytes >= self._margin_bytes // _OUT_SHARE
+        return _free_bytes(self._name) - size_bytes >= self._margin_bytes // _OUT_SHARE
 
     def keep_reserve(self) -> None:
         """Holds room for the next start, where the disk has it to spare."""
@@ -111,6 +112,6 @@ def make_room_to_open(directory: Path, log_bytes: int) -> None:
         (directory / RESERVE_FILE).unlink(missing_ok=True)
 
 
-def _free_bytes(directory: Path) -> int:
+def _free_bytes(directory: Path | str) -> int:
     disk = os.statvfs(directory)
     return disk.f_bavail * disk.f_frsize

@@ -6,6 +6,7 @@ is their order. Nothing here touches a disk.
 
 import hashlib
 import struct
+from collections.abc import Callable
 from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final, Self
@@ -26,10 +27,8 @@ _KEY: Final = struct.Struct(">Q")
 KEY_BYTES: Final = _KEY.size
 _CHECK_BYTES: Final = 8
 
-
-def index_key(index: int) -> bytes:
-    """The key of anything that stands under one log index, sequence number or Raft id."""
-    return _KEY.pack(index)
+index_key: Final[Callable[[int], bytes]] = _KEY.pack
+"""The key of anything that stands under one log index, sequence number or Raft id."""
 
 
 def index_of_key(key: bytes) -> int:

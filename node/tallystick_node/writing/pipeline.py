@@ -11,8 +11,8 @@ Answers that are not plain are put together in answers.py.
 Group commit (findings on small traffic: without it each message becomes its own fsync):
 
 - bulk: once half an entry is ready, up to ``BULK_ENTRIES_IN_FLIGHT`` blocks may be uncommitted;
-- small: at most one uncommitted block, and after a group of some the next one waits for company
-  (group_commit.py), unverified. A lone request never waits.
+- small: one uncommitted block, and a second one of at least ``SECOND_BLOCK_BYTES``. After a group
+  of some the next one waits for company (group_commit.py), unverified. A lone request never waits.
 
 Invariants:
 
@@ -52,6 +52,7 @@ from tallystick_node.limits import (
     MAX_BLOCK_BODY_BYTES,
     MAX_SIGNER_BYTES,
     MAX_VERIFY_BATCH_BYTES,
+    SECOND_BLOCK_BYTES,
     SMALL_VERIFY_BYTES,
     STRANGER_ALONE_BYTES,
     UNVERIFIED_BYTES,
@@ -366,11 +367,12 @@ class Pipeline:
         """Proposes blocks for as long as the group-commit rule allows."""
         while self._ready and self._leading and self.proposer.may_propose:
             if self._ready.size_bytes >= BULK_BLOCK_BYTES:
-                if self._uncommitted >= BULK_ENTRIES_IN_FLIGHT:
-                    return
-            elif self._uncommitted or self._group_commit.is_awaited:
+                most = BULK_ENTRIES_IN_FLIGHT
+            elif self._group_commit.is_awaited:
                 return
-            if not self._propose_next():
+            else:
+                most = 2 if self._ready.size_bytes >= SECOND_BLOCK_BYTES else 1
+            if self._uncommitted >= most or not self._propose_next():
                 return
 
     def _complete(self) -> None:
@@ -406,7 +408,7 @@ class Pipeline:
 
     def _is_next(self, version: int) -> bool:
         """Whether a block may change the ledger over to a version of the rules."""
-        return version == self.proposer.tip.rules_version + 1
+        return version > 0 and version == self.proposer.tip.rules_version + 1
 
     def _propose_next(self) -> bool:
         """Builds one block of what is ready and proposes it; False if Raft takes none now."""
@@ -415,8 +417,10 @@ class Pipeline:
             return True
         started_s = self._loop.time()
         tip = self.proposer.tip
-        envelopes = sum(submission.ordered_envelopes for submission in group)
-        records = sum(submission.ordered_records for submission in group)
+        envelopes = records = 0
+        for submission in group:
+            envelopes += submission.ordered_envelopes
+            records += submission.ordered_records
         # Never before what admission compared with, nor before the log's own time.
         timestamp_ns = max(self.clock_ns(), tip.min_next_timestamp_ns)
         version = tip.rules_version + self._is_next(group[0].upgrades_to)

@@ -9,6 +9,7 @@ from tests.simulator.scenes import clocks, disks, elections, liars
 from tallystick_node.consensus import fitness
 from tallystick_node.consensus.actions import Check
 from tallystick_node.consensus.block_check import BlockChecker
+from tallystick_node.consensus.inbox import Inbox, Passes
 from tallystick_node.consensus.old_log import OldLog
 from tallystick_node.consensus.older_copy import Doubt
 from tallystick_node.consensus.replica import Replica
@@ -22,6 +23,23 @@ def followers_take_any_block(patch: pytest.MonkeyPatch) -> None:
         checker._on_checked(check.ticket, None)
 
     patch.setattr(BlockChecker, "put", pass_all)
+
+
+@planted(says="has got", scene=liars.a_leader_forges_a_payment)
+def followers_take_any_usual_append(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(BlockChecker, "passes", lambda *_: True)
+
+
+@planted(says="far ahead of all clocks", scene=liars.a_leader_makes_a_year_pass)
+def followers_take_a_usual_append_of_any_time(patch: pytest.MonkeyPatch) -> None:
+    usual = Inbox.usual
+
+    def at_any_time(
+        inbox: Inbox, leader: int, term: int, data: bytes, _: int, passes: Passes
+    ) -> object:
+        return usual(inbox, leader, term, data, 2**63, passes)
+
+    patch.setattr(Inbox, "usual", at_any_time)
 
 
 @planted(says="applied another entry", scene=disks.a_back_up_is_put_back)

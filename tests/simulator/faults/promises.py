@@ -1,6 +1,6 @@
 """A consensus shell that promises or hands out what it should not."""
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 import pytest
 from tallystick_core import Ready
@@ -8,7 +8,7 @@ from tests.simulator.faults.planting import planted
 from tests.simulator.scenes import elections
 
 from tallystick_node.consensus import shell
-from tallystick_node.consensus.chain import Chain, ChainTip
+from tallystick_node.consensus.chain import Chain
 from tallystick_node.consensus.shell import Consensus
 
 
@@ -36,13 +36,10 @@ def committed_entries_are_skipped(patch: pytest.MonkeyPatch) -> None:
 @planted(says="accuses", scene=elections.a_former_leader_leads_again)
 def a_replaced_suffix_is_not_forgotten(patch: pytest.MonkeyPatch) -> None:
     class Stubborn(Chain):
-        _highest = ChainTip(1, 0)
-
-        @property
-        def tip(self) -> ChainTip:
-            tip = super().tip
-            if tip.next_sequence > self._highest.next_sequence:
-                self._highest = tip
-            return self._highest
+        def extend(self, entries: Iterable[tuple[int, int, bytes]]) -> int:
+            before = self.tip
+            dropped_bytes = super().extend(entries)
+            self.tip = max(before, self.tip, key=lambda tip: tip.next_sequence)
+            return dropped_bytes
 
     patch.setattr(shell, "Chain", Stubborn)

@@ -1,0 +1,122 @@
+"""The usual append skips the queue. Anything else has no effect there, and goes the long way."""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+import pytest
+from tests.node.consensus_tools import BAD, NODES, Net, Shell, accept, block
+from tests.node.test_consensus import _frame
+
+from tallystick_node.consensus.actions import BlockJob, Check
+from tallystick_node.consensus.older_copy import Doubt
+
+
+@dataclass
+class World:
+    """Three nodes whose logs end with entry 1."""
+
+    net: Net
+    leader: Shell
+    follower: Shell
+    other: Shell
+
+    def frame(
+        self,
+        *blocks: bytes,
+        sender: Shell | None = None,
+        terms_ahead: int = 0,
+        previous: tuple[int, int] | None = None,
+    ) -> bytes:
+        """The usual append, but for what is named."""
+        term = self.leader.shell.term
+        entries = [(term, each) for each in blocks or [self.block()]]
+        sender, previous = sender or self.leader, previous or (1, term)
+        return _frame(sender, self.follower, term + terms_ahead, previous, entries)
+
+    def block(self, **options: int) -> bytes:
+        return block(self.follower.shell.tip, **options)
+
+    def offer(self, frame: bytes, peer: Shell | None = None) -> bool:
+        def passes(job: BlockJob) -> bool:
+            return accept(Check(0, (job,))) is None
+
+        raft_id = (peer or self.leader).raft_id
+        return self.follower.shell.receive_usual(raft_id, frame, self.net.now_ns, passes)
+
+    def long_way(self, frame: bytes) -> None:
+        self.follower.shell.receive(self.leader.raft_id, frame, self.net.now_ns)
+        while self.follower.carry_out():
+            pass
+
+    def refuses(self, frame: bytes, peer: Shell | None = None) -> bool:
+        shell = self.follower.shell
+        return not self.offer(frame, peer) and not shell.take_actions() and shell.last_index == 1
+
+
+def new_world() -> World:
+    net = Net()
+    leader = net.elect()
+    net.tick(5)
+    return World(net, leader, *net.others(leader))
+
+
+def test_it_asks_for_what_the_long_way_does_and_answers_only_after_the_sync() -> None:
+    short, long = new_world(), new_world()
+    short.follower.hold_syncs = long.follower.hold_syncs = True
+    assert short.offer(short.frame())
+    short.follower.carry_out()
+    long.long_way(long.frame())
+    assert len(short.follower.unsynced) == 1
+    assert short.follower.unsynced == long.follower.unsynced
+    assert not short.net.frames
+    for world in (short, long):
+        world.follower.sync()
+        world.follower.carry_out()
+    assert len(short.net.frames) == 1
+    assert short.net.frames == long.net.frames
+
+
+UNUSUAL: dict[str, Callable[[World], bytes]] = {
+    "no frame": lambda world: world.frame()[:-1],
+    "another sender": lambda world: world.frame(sender=world.other),
+    "another term": lambda world: world.frame(terms_ahead=1),
+    "behind a gap": lambda world: world.frame(previous=(2, world.leader.shell.term)),
+    "before the end": lambda world: world.frame(previous=(0, world.leader.shell.term)),
+    "behind another entry": lambda world: world.frame(previous=(1, 0)),
+    "two blocks": lambda world: world.frame(world.block(), world.block(filler=BAD)),
+    "an entry of Raft's own": lambda world: world.frame(b""),
+    "a bad signature": lambda world: world.frame(world.block(filler=BAD)),
+    "for another tip": lambda world: world.frame(world.block()[:16] + bytes(48)),
+    "from the future": lambda world: world.frame(world.block(timestamp_ns=2 * world.net.now_ns)),
+}
+
+
+@pytest.mark.parametrize("name", UNUSUAL)
+def test_an_unusual_frame_has_no_effect(name: str) -> None:
+    world = new_world()
+    assert world.refuses(UNUSUAL[name](world))
+    assert world.offer(world.frame())
+
+
+def test_only_the_leader_is_heard() -> None:
+    world = new_world()
+    assert world.refuses(world.frame(sender=world.other), world.other)
+
+
+def test_it_overtakes_nothing() -> None:
+    world = new_world()
+    world.follower.hold_checks = True
+    world.long_way(world.frame(world.block(filler=1)))
+    assert world.refuses(world.frame())
+
+
+def test_a_leader_that_sent_a_bad_block_is_not_heard() -> None:
+    world = new_world()
+    world.long_way(world.frame(world.block(filler=BAD)))
+    assert world.refuses(world.frame())
+
+
+def test_a_node_that_may_be_an_older_copy_goes_the_long_way() -> None:
+    world = new_world()
+    world.follower.shell.set_doubt(Doubt(set(NODES) - {world.follower.raft_id}))
+    assert world.refuses(world.frame())
