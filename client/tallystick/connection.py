@@ -10,7 +10,7 @@ from typing import TypeVar
 from google.protobuf.message import Message
 
 from tallystick import limits
-from tallystick.draft import Draft
+from tallystick.draft import Draft, Encodable
 from tallystick.envelopes import Stored
 from tallystick.environment import Environment
 from tallystick.errors import ConfigurationError, InvalidArgument, TooLate
@@ -39,6 +39,7 @@ from tallystick_ledger.records import Record
 from tallystick_proto.v1 import ledger_pb2
 
 _NS_PER_S = 1_000_000_000
+_NO_DEADLINE = TimeLeft(None)
 _Id = TypeVar("_Id", bound=bytes)
 _Made = TypeVar("_Made")
 
@@ -251,10 +252,11 @@ class Connection:
         return stored if whose is None else Stored.from_bytes(envelope, whose)
 
     async def send(
-        self, record: Record, signer: Signer | None, deadline_s: float | None
+        self, record: Encodable, signer: Signer | None, deadline_s: float | None
     ) -> Receipt:
         """Sends one record in an envelope of its own; like `make`, but slightly faster."""
-        draft, time = self.draft(signer), TimeLeft(deadline_s)
+        draft = self.draft(signer)
+        time = _NO_DEADLINE if deadline_s is None else TimeLeft(deadline_s)
         draft.add(record)
         try:
             return await self.send_draft(draft, deadline_s)

@@ -7,7 +7,7 @@ receipt = await client.submit(draft.seal(atomic=True))
 """
 
 from collections.abc import Callable
-from typing import Final, ParamSpec, TypeVar
+from typing import Final, ParamSpec, Protocol, TypeVar
 
 from tallystick.envelopes import Stored, Unsigned
 from tallystick.environment import Environment
@@ -19,7 +19,6 @@ from tallystick_ledger.ids import (
     EnvelopeId,
     LedgerId,
     TimestampNs,
-    id_time_ns,
     new_envelope_id,
     object_id,
 )
@@ -30,6 +29,17 @@ _NS_PER_S: Final = 1_000_000_000
 
 _P = ParamSpec("_P")
 _R = TypeVar("_R")
+
+
+class Encodable(Protocol):
+    """What a draft needs of a `Record`."""
+
+    @property
+    def nonce_bytes(self) -> int:
+        """How many random bytes `encode` takes."""
+
+    def encode(self, nonce: bytes, /) -> bytes:
+        """Returns the bytes of the record and its CONTs."""
 
 
 class Draft:
@@ -66,12 +76,11 @@ class Draft:
         self.ledger_id = ledger_id
         self.signer = signer
         self._random_bytes = surroundings.random_bytes
+        now_ms = surroundings.now_ns() // _NS_PER_MS
         self.envelope_id: EnvelopeId = new_envelope_id(
-            surroundings.now_ns() // _NS_PER_MS, self._random_bytes(limits.ID_RANDOM_BYTES)
+            now_ms, self._random_bytes(limits.ID_RANDOM_BYTES)
         )
-        self.valid_until_ns = TimestampNs(
-            id_time_ns(self.envelope_id) + int(valid_for_s * _NS_PER_S)
-        )
+        self.valid_until_ns = TimestampNs(now_ms * _NS_PER_MS + int(valid_for_s * _NS_PER_S))
         self._parts: list[bytes] = []
         self._record_count = 0
 
@@ -93,7 +102,7 @@ class Draft:
         _, _, cont_count = head_fields(records, start)
         return decode(records[start : start + (1 + cont_count) * limits.RECORD_BYTES])
 
-    def add(self, record: Record) -> int:
+    def add(self, record: Encodable) -> int:
         """Appends a record; returns its index in the envelope.
 
         Raises:

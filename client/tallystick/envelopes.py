@@ -5,7 +5,7 @@ can pass it to `AsyncClient.submit` again at any time, in any process: it takes 
 """
 
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from tallystick import limits as sdk_limits
@@ -87,27 +87,23 @@ class Unsigned:
         principal: Principal of the key.
         record_count: Records in it, CONTs included.
         signed: Its final bytes, once it is signed.
+        envelope_id: 16 bytes, as in the header.
+        valid_until_ns: When it expires, in log time: it cannot be ordered afterwards.
+        size_bytes: How long the envelope is.
     """
 
     wanted: Wanted
     principal: PrincipalId
     record_count: int
     signed: bytes = b""
+    envelope_id: EnvelopeId = field(init=False)
+    valid_until_ns: TimestampNs = field(init=False)
+    size_bytes: int = field(init=False)
 
-    @property
-    def envelope_id(self) -> EnvelopeId:
-        """16 bytes, as in the header."""
-        return self.wanted[2]
-
-    @property
-    def valid_until_ns(self) -> TimestampNs:
-        """When it expires, in log time: it cannot be ordered afterwards."""
-        return self.wanted[3]
-
-    @property
-    def size_bytes(self) -> int:
-        """How long the envelope is."""
-        return limits.ENVELOPE_PREFIX_BYTES + self.record_count * limits.RECORD_BYTES
+    def __post_init__(self) -> None:
+        """Notes what sending asks for again and again."""
+        self.envelope_id, self.valid_until_ns = self.wanted[2:4]
+        self.size_bytes = limits.ENVELOPE_PREFIX_BYTES + self.record_count * limits.RECORD_BYTES
 
     @property
     def envelope(self) -> bytes:

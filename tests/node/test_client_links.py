@@ -4,7 +4,7 @@ import asyncio
 import errno
 import ssl
 import time
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Awaitable, Iterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 from types import SimpleNamespace
@@ -14,12 +14,15 @@ import pytest
 from tests.node.access_tools import running_node
 
 from tallystick import AsyncClient, SigningKey
+from tallystick.envelopes import split
+from tallystick.limits import HALVED_FROM
 from tallystick.results import OUTCOME
 from tallystick.transport.link import Link, open_link
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.pki import make_ca
 from tallystick_ledger.codes import Code
 from tallystick_ledger.envelope import HEADER
+from tallystick_ledger.records import Tick
 from tallystick_node.app import Node
 from tallystick_node.clients import links
 from tallystick_node.limits import MAX_STRIKES
@@ -69,6 +72,29 @@ async def test_records_that_follow_one_another_go_over_a_link(tmp_path: Path) ->
         assert client._connection.pool.target._link is link
         assert not link.ended.is_set()
         assert node.connections.open_calls <= calls
+
+
+async def test_many_callers_leave_in_halves_that_keep_their_order(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with ledger(tmp_path) as (_, _, client):
+        link = await until_linked(client)
+        ask, counts = link.ask, list[int]()
+
+        def counting(message: bytes, timeout_s: float) -> Awaitable[wire.SubmitResponse]:
+            counts.append(len(list(split(message))))
+            return ask(message, timeout_s)
+
+        monkeypatch.setattr(link, "ask", counting)
+        made = await asyncio.gather(*(client.register_principal(next(KEYS)) for _ in range(49)))
+        sequences = [each.receipt.sequence for each in made]
+        assert sequences == sorted(sequences)
+        await make_principals(client, HALVED_FROM - 1)
+        drafts = [client.draft() for _ in range(HALVED_FROM)]
+        for draft in drafts:
+            draft.add(Tick())
+        await client.submit_many([draft.seal() for draft in drafts])  # it promises few messages
+        assert counts == [24, 25, HALVED_FROM - 1, HALVED_FROM]
 
 
 async def test_a_link_that_breaks_loses_nothing_and_doubles_nothing(

@@ -109,6 +109,8 @@ class Members:
 
     def look(self, finisher: Finisher) -> None:
         """Begins to ask what is new, if that may be: `finisher` sees to it."""
+        if self._path is None and not self._pool.has_news:
+            return
         try:
             now_s = asyncio.get_running_loop().time()
         except RuntimeError:  # somebody prepares a reading that begins later

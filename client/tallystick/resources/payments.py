@@ -21,6 +21,7 @@ from tallystick.errors import InvalidArgument
 from tallystick.keys.exchanges import ExchangeQuote
 from tallystick.keys.keyfile import Signer
 from tallystick.keys.quotes import Quote
+from tallystick.plain_transfer import plain_transfer
 from tallystick.resources.base import Resource
 from tallystick.results import Receipt
 from tallystick_ledger import bulk
@@ -85,12 +86,10 @@ class Payments(Resource):
             FundsHeld: The balance is sufficient, but part of it is on hold.
             ReferenceUsed: `unique`, and the reference was used.
         """
-        debit_account = self._ids.account(debit_account)
-        credit_account = self._ids.account(credit_account)
-        record = build(
+        record = plain_transfer(debit_account, credit_account, amount, reference, unique) or build(
             Transfer,
-            debit_account,
-            credit_account,
+            self._ids.account(debit_account),
+            self._ids.account(credit_account),
             require_amount(amount),
             reference,
             unique,

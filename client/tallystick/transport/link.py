@@ -46,9 +46,9 @@ class Link(asyncio.Protocol):
         self._loop = asyncio.get_running_loop()
         self._asked_s = self._heard_s = self._loop.time()
 
-    def takes(self, message: bytes) -> bool:
-        """Whether a message can go this way."""
-        return self._transport is not None and len(message) <= wire.MAX_LINK_MESSAGE_BYTES
+    def takes(self, size_bytes: int) -> bool:
+        """Whether a message of this size can go this way."""
+        return self._transport is not None and size_bytes <= wire.MAX_LINK_MESSAGE_BYTES
 
     async def ask(self, message: bytes, timeout_s: float) -> wire.SubmitResponse:
         """Sends a message of envelopes; returns the answer.

@@ -155,7 +155,7 @@ class Node:
     ) -> wire.SubmitResponse:
         """Sends a message of envelopes; returns the answer."""
         line, link = self._line, self._link
-        if link is not None and link.takes(message):
+        if link is not None and link.takes(len(message)):
             return await self._answer(link.ask(message, timeout))
         if line.is_worthwhile:
             with suppress(LineUnavailable):
@@ -167,6 +167,10 @@ class Node:
             response_deserializer=wire.decode_submit_response,
         )
         return await self._submitted(line, call(message, timeout=timeout))
+
+    def has_link_for(self, size_bytes: int) -> bool:
+        """Whether a message of this size would go over a link."""
+        return self._link is not None and self._link.takes(size_bytes)
 
     async def _submitted(
         self, line: Line, call: Awaitable[wire.SubmitResponse]
@@ -371,6 +375,11 @@ class NodePool:
     def target(self) -> Node:
         """The node to ask first."""
         return self.node(self._addresses[self._target])
+
+    def has_link_for(self, size_bytes: int) -> bool:
+        """Whether a message of this size would go to the target over a link. Opens nothing."""
+        node = self._nodes.get(self._addresses[self._target])
+        return node is not None and node.has_link_for(size_bytes)
 
     def node(self, address: str) -> Node:
         """Returns the node at `address`; its channel opens with the first call."""

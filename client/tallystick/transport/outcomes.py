@@ -210,6 +210,8 @@ def interpret(
     outcomes = response.outcomes
     if len(outcomes) % OUTCOME.size or not outcomes:
         return note_rpc_failure(batch, ConnectionFailed("A node's answer is garbled."))
+    if not response.results and _all_succeed(batch, outcomes):
+        return step
     rows = list(split_results(outcomes, response.results))
     if len(rows) == 1 and rows[0][0] in ELSEWHERE:
         rows *= len(batch)  # said once for the whole message
@@ -235,6 +237,20 @@ def interpret(
         else:
             step.in_doubt.append((waiting, outcome))
     return step
+
+
+def _all_succeed(batch: list[Waiting[Receipt]], outcomes: bytes) -> bool:
+    """Answers callers for as long as their envelopes were executed just now; True if all were."""
+    if len(outcomes) != OUTCOME.size * len(batch):
+        return False
+    for waiting, row in zip(batch, OUTCOME.iter_unpack(outcomes), strict=True):
+        code, _, record_count, sequence, timestamp_ns = row
+        stored, future = waiting.stored, waiting.future
+        if code or record_count != stored.record_count:
+            return False
+        if not future.done():
+            future.set_result(Receipt(stored.envelope_id, sequence, timestamp_ns, record_count))
+    return True
 
 
 settle = interpret  # its name in earlier versions

@@ -38,15 +38,18 @@ class TimeLeft:
     """The rest of the deadline of a call that may send several envelopes."""
 
     def __init__(self, deadline_s: float | None) -> None:
-        self._clock_s = asyncio.get_running_loop().time
-        self._ends_s = None if deadline_s is None else self._clock_s() + deadline_s
+        self._ends_s = None if deadline_s is None else _now_s() + deadline_s
 
     @property
     def left_s(self) -> float | None:
         """Seconds from now; None for a call without a deadline."""
-        return None if self._ends_s is None else self._ends_s - self._clock_s()
+        return None if self._ends_s is None else self._ends_s - _now_s()
 
     @property
     def is_over(self) -> bool:
         """Whether it has passed."""
-        return self._ends_s is not None and self._clock_s() >= self._ends_s
+        return self._ends_s is not None and _now_s() >= self._ends_s
+
+
+def _now_s() -> float:
+    return asyncio.get_running_loop().time()
