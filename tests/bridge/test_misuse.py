@@ -300,3 +300,26 @@ async def test_marks_count_against_a_limit_of_the_paying_account(scene):
         await ended(scene, await scene.send(700, 1))
     (status,) = await read_status(scene.company.settings())
     assert status.position.room == 699
+
+
+async def test_a_payee_cannot_hide_its_payment_behind_a_transfer_with_the_same_reference(scene):
+    hold, payee = await scene.send(), scene.payee
+    sequence = await scene.pay_by_hand(hold)
+    await scene.north.client.payments.transfer(
+        *(payee.account, scene.pool.account, 1),
+        reference=int.from_bytes(hold, "little"),
+        unique=True,
+        signer=payee.signer,
+    )
+    async with scene.agent():
+        assert (await ended(scene, hold)).delivered == sequence
+
+
+async def test_nothing_is_paid_on_a_ledger_that_forgets_references_too_soon(scene, monkeypatch):
+    monkeypatch.setattr(limits, "MIN_REFERENCE_WINDOW_S", 401 * 86_400)
+    paid, unpaid = await scene.send(), await scene.send()
+    await scene.pay_by_hand(paid)
+    async with scene.agent():
+        await ended(scene, paid)
+    assert (await scene.south.hold(scene.payer, unpaid)).is_open
+    assert await scene.north.balance(scene.payee) == 700
