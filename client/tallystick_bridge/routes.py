@@ -195,7 +195,7 @@ class Route:
             return ReturnReason.NOT_ALLOWED
         if not self.terms.least <= amount <= self.terms.most:
             return ReturnReason.AMOUNT
-        if hold.maximum < self.terms.price(amount):
+        if hold.captured or hold.maximum < self.terms.price(amount):
             return ReturnReason.PRICE
         is_late = hold.expires_at_ns - now_ns < self.terms.margin_s * limits.NS_PER_S
         return ReturnReason.TOO_LATE if is_late else None

@@ -6,7 +6,7 @@
         destination.account, .amount ───────────▶     credit account, amount
         hold                 ◀───────────────────     reference, UNIQUE
 
-The rules accept a capture only with the destination that the payer signed, and a hold ends once.
+A capture can name only the destination that the payer signed, and is then all that the hold pays.
 So the pair proves that the payer was charged once, and that the payee got what the payer asked
 for. The transfer names one hold, so it cannot serve as the proof of another payment.
 

@@ -36,7 +36,6 @@ def test_lists_and_envelopes_show_the_destination(run: Run, holds: list[tuple[st
 
 def test_a_payee_captures_or_gives_back(run: Run, holds: list[tuple[str, int]]) -> None:
     paid, back, plain = (hold for hold, _ in holds)
-    assert "--delivered" in run("capture", paid, "1", "USD").err
     assert "no destination" in run("capture", plain, "1", "USD", "--delivered", "7").err
     done = run("capture", paid, "1", "USD", "--delivered", "7", "--json").json
     assert done["final"]

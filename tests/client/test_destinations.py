@@ -1,5 +1,7 @@
 """Holds with a destination in the SDK and on the command line."""
 
+from dataclasses import replace
+
 import pytest
 from tests.client.conftest import Market, populate
 from tests.client.fake_node import FakeCluster, make_genesis
@@ -45,8 +47,9 @@ def test_what_is_no_destination(values: tuple) -> None:
 async def test_both_sides_read_the_destination_and_the_delivery(market: Market) -> None:
     client, payee = market.client, market.payee
     hold = await reserve(market)
+    other = {"destination": replace(NORTH, amount=89), "delivered": 7}
     with pytest.raises(HoldRefused, match="destination"):
-        await client.holds.capture(hold.id, 100, final=True, signer=payee)
+        await client.holds.capture(hold.id, 100, final=True, signer=payee, **other)
     with pytest.raises(InvalidArgument, match="final"):
         await client.holds.capture(hold.id, 100, destination=NORTH, delivered=7, signer=payee)
     done = {"final": True, "destination": NORTH, "delivered": 7}
@@ -67,13 +70,13 @@ async def test_no_block_extends_or_ends_it(market: Market) -> None:
     assert row.is_open
 
 
-async def test_nobody_serves_under_it(market: Market) -> None:
-    """No capture of what was served would pass."""
+async def test_a_payee_that_serves_under_it_is_paid(market: Market) -> None:
     hold = await reserve(market)
-    with pytest.raises(InvalidArgument, match="another ledger"):
-        await market.client.holds.serve(
-            hold.id, 100, sizing=WorstCase(), ask_payer=None, signer=market.payee
-        )
+    async with market.client.holds.serve(
+        hold.id, 100, sizing=WorstCase(), ask_payer=None, signer=market.payee
+    ) as served:
+        await served.observe(40)
+    assert await market.client.accounts.balance(market.payee_account, signer=market.payee) == 40
     with pytest.raises(InvalidArgument, match="no sizing"):
         reserve(market, sizing=WorstCase())
 

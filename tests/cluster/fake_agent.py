@@ -38,7 +38,7 @@ class Agent:
     """Sells 7.20 CNY for a dollar, with a fee of 0.10 USD and 1 %.
 
     Attributes:
-        does: With a hold: "pay", "nothing", "cheat" (pay one step too little), or a reason.
+        does: With a hold: "pay", "nothing", "cheat" (one step too little), "take a part", a reason.
         changes: Of its offer.
         answers: By the first part of a path: changes the honest answer; None keeps silent.
         asked: The paths of all requests.
@@ -80,6 +80,11 @@ class Agent:
     async def settle(self, hold: bytes, record: Reserve, does: str | int = "pay") -> None:
         if isinstance(does, int):
             await self.here.send(Release(hold, does))
+        elif does == "take a part":
+            draft = self.here.draft()
+            draft.add(Capture(hold, 1, CaptureSource.ESTIMATED))
+            draft.add(Release(hold))
+            await self.here.submit(draft.seal())
         elif does != "nothing":
             to = record.destination
             amount, reference = to.amount - (does == "cheat"), reference_of(hold)

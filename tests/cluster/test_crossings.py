@@ -84,6 +84,9 @@ async def _dishonest(story: Story) -> None:
     await (await begin("not paid")).capture(first.paid_at)
     await (await (await begin("too little")).pay(amount=AMOUNT - 1)).capture()
     await (await (await begin("somebody else")).pay(to="stranger")).capture()
+    part = await begin("a part, plainly")
+    await story.a.client.holds.capture(part.hold, 1, signer=story.a.signers["agent"])
+    await part.release()
     await (await begin("far ahead")).capture(10**9)
     await (await (await begin("twice")).pay(unique=False)).finish()
     await (await (await begin("given back")).pay()).release()
@@ -225,7 +228,8 @@ def test_each_fault_is_found(story):
     found, payments = story.audited("end", "end")
     assert {story.name(each.held.hold): each.fault for each in found.faults} == {
         **dict.fromkeys(
-            ("not paid", "too little", "somebody else", "far ahead"), Fault.NOT_DELIVERED
+            ("not paid", "too little", "somebody else", "a part, plainly", "far ahead"),
+            Fault.NOT_DELIVERED,
         ),
         "twice": Fault.PAID_TWICE,
         "given back": Fault.PAID_AND_RETURNED,
@@ -245,7 +249,7 @@ def test_the_command_audits_both_and_fails_for_faults(run):
     assert "the payee gave back 5.00 EUR; the agent owes 5.00 USD" in ran.out
     assert ran.out.endswith("Found no fault.\n")
     ran = run("audit", "b/node-1", "a-end.log", "--genesis", "a.bin")
-    assert (ran.exit_code, ran.out.endswith("Found 8 faults.\n")) == (1, True), ran
+    assert (ran.exit_code, ran.out.endswith("Found 9 faults.\n")) == (1, True), ran
     assert all(each.value in ran.out for each in Fault)
     ran = run("audit", "a/node-1", "b/node-1", "--json")
     assert (ran.exit_code, ran.json["fault_count"], ran.json["not_judged_count"]) == (1, 8, 1)

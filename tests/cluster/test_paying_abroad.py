@@ -152,6 +152,12 @@ def test_a_hold_that_expires(world: World, alice: Client) -> None:
     assert world.balances() == before
 
 
+def test_money_is_not_called_back_after_a_part_was_taken(world: World, alice: Client) -> None:
+    world.swift.does = "take a part"
+    with pytest.raises(PaymentUnproved, match="named no transfer"):
+        send(alice)
+
+
 def test_an_agent_that_takes_the_money_has_to_prove_it(world: World, alice: Client) -> None:
     earlier = send(alice)
 

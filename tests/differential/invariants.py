@@ -107,8 +107,7 @@ class Invariants:
         for row in state.destinations:
             hold, name = state.holds[row.hold], row.hold.hex()
             is_captured = hold.status is HoldStatus.CAPTURED
-            _require(is_captured == bool(row.delivered), f"{name} and its delivery differ")
-            _require(is_captured or not hold.captured, f"{name} has paid a part")
+            _require(is_captured or not row.delivered, f"{name} and its delivery differ")
             _require(row.hold not in state.shares, f"a grant pays of {name}")
 
     def _check_mandates(self, state: State) -> None:

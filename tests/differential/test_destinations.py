@@ -47,10 +47,19 @@ def test_a_capture_names_every_byte_that_the_payer_signed(book: Book, byte: int)
 
 
 def test_holds_with_and_without_a_destination_are_not_mixed_up(book: Book) -> None:
-    hold, plain = held(book), book.reserve(book.alice, book.bob, 100)
-    wrong = [raw.capture(hold, 1), raw.capture(hold, 100, flags=raw.FINAL), delivered(plain, 100)]
-    assert book.codes(book.bob.key, *wrong) == [Code.HOLD_MODE] * 3
+    plain = book.reserve(book.alice, book.bob, 100)
+    assert book.codes(book.bob.key, delivered(plain, 100)) == [Code.HOLD_MODE]
     assert book.codes(book.alice.key, delivered(plain, 100)) == [Code.NOT_PAYEE]
+
+
+def test_a_payee_that_knows_no_destinations_is_paid_and_proves_no_delivery(book: Book) -> None:
+    hold, empty = held(book), held(book)
+    steps = [raw.capture(hold, 1), delivered(hold, 100), raw.capture(hold, 60, flags=raw.FINAL)]
+    steps += [delivered(hold, 60), raw.capture(empty, 0, flags=raw.FINAL), delivered(empty, 0)]
+    wrong, ended = Code.HOLD_MODE, Code.HOLD_ENDED
+    assert book.codes(book.bob.key, *steps) == [Code.OK, wrong, Code.OK, wrong, Code.OK, ended]
+    assert book.available(book.alice) == START_AMOUNT - 60
+    assert [row.delivered for row in rows(book)] == [0, 0]
 
 
 def test_only_the_same_capture_is_a_replay(book: Book) -> None:
@@ -59,7 +68,7 @@ def test_only_the_same_capture_is_a_replay(book: Book) -> None:
     book.ok(book.bob.key, delivered(hold, 100))
     assert book.ok(book.bob.key, delivered(hold, 100)).effects == []
     others = [delivered(hold, 100, 8), delivered(hold, 99), raw.capture(hold, 100, flags=raw.FINAL)]
-    assert book.codes(book.bob.key, *others) == [Code.HOLD_ENDED, Code.HOLD_ENDED, Code.HOLD_MODE]
+    assert book.codes(book.bob.key, *others) == [Code.HOLD_ENDED, Code.HOLD_ENDED, Code.OK]
     assert [row.delivered for row in rows(book)] == [7]
 
 
@@ -100,10 +109,10 @@ def test_it_is_forgotten_with_its_hold(book: Book) -> None:
 def test_it_survives_a_restart() -> None:
     book = Book(KernelEngine, genesis_for_tests(rules_version=3))
     paid, waiting = held(book), held(book)
-    book.ok(book.bob.key, delivered(paid, 100))
+    book.ok(book.bob.key, delivered(paid, 100), raw.capture(waiting, 1))
     digest, book.engine = book.engine.digest(), book.engine.restarted()
     assert book.engine.digest() == digest
-    again = [delivered(paid, 100), delivered(paid, 100, 8), raw.capture(waiting, 1)]
+    again = [delivered(paid, 100), delivered(paid, 100, 8), delivered(waiting, 100)]
     assert book.codes(book.bob.key, *again) == [Code.OK, Code.HOLD_ENDED, Code.HOLD_MODE]
 
 

@@ -52,9 +52,9 @@ RELEASED: Final = (
     # Version 3. `test_frozen_rules.py` shows that these depend on all that it changes.
     (
         "execution.json",
-        365,
-        "de32a903c67cd0a7c20fea7d4a615ae1f44305378cb262aad4bc9f0c65b48442",
-        "3602d1e44fa55367b445e0fbb8c2aa7ef895f0a7de432dfe39fe0d4ca0c4d9f0",
+        366,
+        "d072b6edf3d42c8d22f802c0ae11ccf6d758b52be3a5b90f48f813a1edd6f5ad",
+        "db0955c026a46cc85d070935ab850c8231f23a464d9d127c46031cb79911d0f6",
     ),
     (
         "execution_third.json",

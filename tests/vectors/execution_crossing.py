@@ -43,12 +43,22 @@ def destinations(story: "Story", cast: "Cast") -> None:
 
     flat = raw.reserve(purse, till, 100, until_ns)
     wrong = [bound(flat, destination(amount=0)), bound(flat, destination(bytes(16)))]
-    paid, back, left, *_ = story.send("which pays none of these", payer, *[bound(flat)] * 3, *wrong)
+    small = bound(raw.reserve(purse, till, 10, until_ns))
+    paid, back, left, plain, *_ = story.send(
+        "which pays none of these", payer, *[bound(flat)] * 2, small, small, *wrong
+    )
+    story.send(
+        "captured like any other, a hold proves no delivery",
+        agent,
+        raw.capture(plain, 4),
+        delivered(plain, 10),
+        raw.capture(plain, 9, flags=raw.FINAL),
+        delivered(plain, 9),
+    )
     story.send("she cannot extend them", payer, raw.extend(paid, 1))
     story.send(
-        "he has to name the destination, once and for all",
+        "he names the destination as she did, once and for all",
         agent,
-        raw.capture(paid, 100, flags=raw.FINAL),
         delivered(paid, 100, to=destination(amount=89)),
         delivered(paid, 100, flags=0),
         delivered(paid, 100, 0),
@@ -60,4 +70,4 @@ def destinations(story: "Story", cast: "Cast") -> None:
     story.send("he has paid there", agent, done, done, delivered(paid, 100, 8))
     story.send("he gives one back", agent, returned(back, 65_535), delivered(back, 100))
     story.now_ns += 15 * 10**9
-    story.send("and comes too late for the last", agent, delivered(left, 100))
+    story.send("and comes too late for the last", agent, delivered(left, 10))

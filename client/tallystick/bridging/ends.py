@@ -168,5 +168,5 @@ def _wanted(payment: BegunPayment) -> HistoryFilter:
 
 
 def _ended_by(record: HistoryRecord) -> Iterator[bytes]:
-    """A hold with a destination is captured only once."""
+    """The first of these decides: after a capture without a delivery none can follow."""
     return (each.origin for each in record.effects if each.cause in _ENDS)

@@ -154,6 +154,8 @@ class Outcomes:
         return found
 
     async def _transfer(self, payment: BegunPayment, sequence: int) -> SignedReceipt:
+        if not sequence:
+            raise BadAnswerError("has named no transfer")
         agent, payee = self._parties(payment)
         return await self.agents.receipt(agent, payee, sequence, payment.hold)
 

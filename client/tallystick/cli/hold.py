@@ -305,7 +305,7 @@ def capture(
     notes: list[str] = []
     with options.session(sends=True, owner=_side_of(hold_id, of_payer=False)) as opened:
         row = _row(opened, hold_id)
-        to, final = _destination(opened, row, delivered), final or bool(delivered)
+        to, final = _destination(opened, row) if delivered else None, final or bool(delivered)
         if amount:
             billed = opened.amount(amount, row.payee_account).steps
             receipt = opened.client.holds.capture(
@@ -445,16 +445,11 @@ def _destinations(opened: Session, rows: list[HoldRow]) -> dict[HoldId, records.
     return {row.hold: row.destination for row in found if row is not None}
 
 
-def _destination(opened: Session, row: HoldRow, delivered: int) -> records.Destination | None:
-    """What a capture has to name; raises InvalidArgument unless `--delivered` fits the hold."""
+def _destination(opened: Session, row: HoldRow) -> records.Destination:
+    """What a capture with `--delivered` names; raises InvalidArgument if the hold has none."""
     destination = _destinations(opened, [row]).get(row.hold)
-    if destination is None and delivered:
+    if destination is None:
         raise InvalidArgument("This hold has no destination.", advice="Leave --delivered out.")
-    if destination is not None and not delivered:
-        raise InvalidArgument(
-            f"This hold is for paying {Names.of(opened).destination(destination)}.",
-            advice="Pay that first, and give the transfer's sequence number with --delivered.",
-        )
     return destination
 
 

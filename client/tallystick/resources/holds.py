@@ -46,7 +46,6 @@ from tallystick.reading.catalogue import Catalogue
 from tallystick.resources.accounts import Accounts
 from tallystick.resources.base import Resource
 from tallystick.resources.history import History
-from tallystick.resources.rows import Rows, has_destination
 from tallystick.results import Receipt
 from tallystick.transport.retry import TimeLeft
 from tallystick_ledger.ids import (
@@ -260,7 +259,7 @@ class Holds(Resource):
 
         Raises:
             LookupError: The payee can read no such hold.
-            InvalidArgument: The hold has ended, or has a destination, so that it pays for no usage.
+            InvalidArgument: The hold has ended.
             AccessDenied, ConnectionFailed, ProtocolError: No node answered the question.
         """
         hold = self._ids.plain(HoldId, hold)
@@ -280,8 +279,6 @@ class Holds(Resource):
         row, terms = await self._catalogue.hold_with_terms(hold, payee, deadline_s)
         if not row.is_open:
             raise InvalidArgument(f"The hold {hold.hex()} has ended.")
-        if terms is None and await has_destination(Rows(self._connection), hold, payee, deadline_s):
-            raise InvalidArgument(f"The hold {hold.hex()} is for a payment to another ledger.")
         record = build(
             Reserve, row.payer_account, row.payee_account, row.maximum, row.expires_at_ns
         )
@@ -359,7 +356,7 @@ class Holds(Resource):
             source: Who counted the usage.
             occurred_at_ns: When it was used, nanoseconds since 1970; 0 for unknown.
             usage: For a hold with `terms`: everything used so far, which must cost `amount`.
-            destination: That of the hold, if it has one. It takes `final` and `delivered`.
+            destination: That of the hold, to say that it is paid. It takes `final` and `delivered`.
             delivered: The sequence number of the transfer that paid it on the other ledger.
             signer: The payee.
             deadline_s: When to give up.

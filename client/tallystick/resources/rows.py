@@ -13,16 +13,16 @@ from collections.abc import AsyncGenerator, Sequence
 from typing import TypeVar
 
 from tallystick import limits
-from tallystick.errors import AccessDenied, InvalidArgument, ProtocolError
+from tallystick.errors import InvalidArgument, ProtocolError
 from tallystick.keys.keyfile import Signer
 from tallystick.reading.paged import Paged
 from tallystick.resources.base import Resource
 from tallystick.texts.named_ids import Party
 from tallystick.transport.nodes import GET_ROWS
 from tallystick_ledger.errors import LedgerError
-from tallystick_ledger.ids import HoldId, UnitId
+from tallystick_ledger.ids import UnitId
 from tallystick_ledger.keys import SigningKey
-from tallystick_ledger.state_rows import DestinationRow, Row, Table
+from tallystick_ledger.state_rows import Row, Table
 from tallystick_proto.v1 import ledger_pb2
 
 _Row = TypeVar("_Row", bound=Row)
@@ -114,17 +114,6 @@ class Rows(Resource):
             answer = await self._connection.ask(GET_ROWS, request, signer, deadline_s)
             found += decode_rows(kind, answer)
         return found
-
-
-async def has_destination(
-    rows: Rows, hold: HoldId, signer: Signer, deadline_s: float | None
-) -> bool:
-    """Whether a hold that the signer can read has a destination."""
-    try:
-        (row,) = await rows.get(DestinationRow, [hold], signer=signer, deadline_s=deadline_s)
-    except (AccessDenied, ProtocolError):  # nodes of earlier releases have no such table
-        return False
-    return row is not None
 
 
 def pages_of_keys(kind: type[Row], keys: Sequence[bytes | int]) -> list[bytes]:

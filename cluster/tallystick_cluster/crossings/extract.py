@@ -197,7 +197,7 @@ class Extract:
 
     def _effects(self, envelope: Envelope, effects: memoryview) -> None:
         for cause, index, amount, origin in _EFFECT.iter_unpack(effects):
-            if cause == Cause.EXPIRY and origin in self.holds:
+            if cause == Cause.EXPIRY and origin in self.holds and not self.holds[origin].charged:
                 self.holds[origin].status = HoldStatus.EXPIRED
             elif cause in _GIVING_BACK:
                 record = envelope.record(index)
@@ -207,11 +207,15 @@ class Extract:
 
 
 def _end(held: Held, record: Capture | Release, sequence: int) -> None:
+    """The first record decides: a hold that paid a part without a delivery never gets one."""
+    if isinstance(record, Capture):
+        held.charged = record.amount  # cumulative; a repeated capture has the same
     if held.status is not HoldStatus.OPEN:
-        return  # a capture that repeats the first one succeeds, and changes nothing
+        return
     held.ended_at = sequence
     if isinstance(record, Release):
         held.status, held.reason = HoldStatus.RELEASED, record.reason
+    elif record.amount or record.delivered:
+        held.status, held.delivered = HoldStatus.CAPTURED, record.delivered
     else:
-        held.status = HoldStatus.CAPTURED
-        held.charged, held.delivered = record.amount, record.delivered
+        held.status = HoldStatus.RELEASED

@@ -1,7 +1,7 @@
 """Where a hold's money is meant to go on another ledger, and why a payee gives a hold back.
 
-A ledger knows no other ledger. It keeps the destination with the hold, and lets only a CAPTURE pass
-that names the same one. So the receipt of that CAPTURE proves whom the payer wanted to pay.
+A ledger knows no other ledger. It keeps the destination with the hold, and lets a CAPTURE name no
+other one. So the receipt of that CAPTURE proves whom the payer wanted to pay.
 
 Source: docs/format.md section 6.
 """

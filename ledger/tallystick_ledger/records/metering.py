@@ -203,7 +203,7 @@ class Capture(Record):
         final: Ends the hold and frees its rest; alone may have amount 0.
         occurred_at_ns: The time of the usage; 0 for unknown.
         usage: What the amount is for, so far in all; None for a FLAT hold.
-        destination: That of the hold; zero if it has none. It needs FINAL. Since version 3 of the
+        destination: That of the hold, if paid; else zero. It needs FINAL. Since version 3 of the
             rules. With CONTs, their hash stands here.
         delivered: With a destination: the sequence number of the TRANSFER that paid it on the other
             ledger, not 0. Otherwise 0.

@@ -36,6 +36,7 @@ from tallystick_ledger.spec.signer import (
 from tallystick_ledger.spec.spending import check_limits, count, no_longer_held
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import (
+    DestinationRow,
     HoldRow,
     HoldStatus,
     MandateRow,
@@ -120,8 +121,7 @@ def capture(state: State, place: Place, record: Capture) -> list[Effect]:
     hold = _hold_of_payee(state, place, record.hold)
     terms = state.terms.get(hold.hold)
     require((terms is None) == (record.usage is None), Code.HOLD_MODE)
-    crossing = state.destinations.get(hold.hold)
-    require(record.destination == (crossing and crossing.destination), Code.HOLD_MODE)
+    crossing = _named_destination(state, hold, record)
     amount = Amount(record.amount) if terms is None else priced.billed(hold, terms, record.amount)
     charged = debts.charged(hold, terms)
     is_late = debts.may_come_late(state, hold, terms, final=record.final)
@@ -203,6 +203,22 @@ def sweep(
             return swept, effects
         effects += _end(state, Cause.EXPIRY, index, hold, HoldStatus.EXPIRED, timestamp_ns)
     return limit, effects
+
+
+def _named_destination(state: State, hold: HoldRow, record: Capture) -> DestinationRow | None:
+    """Returns the row of the destination that a CAPTURE names; None if it names none.
+
+    A payee that knows nothing of destinations can capture any FLAT hold.
+
+    Raises:
+        Refused: HOLD_MODE, it is not the hold's, or the hold has paid without it.
+    """
+    if record.destination is None:
+        return None
+    row = found(state.destinations.get(hold.hold), Code.HOLD_MODE)
+    require(row.destination == record.destination, Code.HOLD_MODE)
+    require(row.delivered != 0 or hold.captured == 0, Code.HOLD_MODE)
+    return row
 
 
 def _quote_of(state: State, hold: HoldRow) -> QuoteRow | None:

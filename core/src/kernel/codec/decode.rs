@@ -332,7 +332,7 @@ impl State {
             "a destination that no rule lets be",
         )?;
         require(
-            is_captured == (row.delivered != 0) && (is_captured || hold.captured == 0),
+            is_captured || row.delivered == 0,
             "a destination and its hold contradict each other",
         )?;
         self.holds.get_mut(slot).destination = self.destinations.insert(row);

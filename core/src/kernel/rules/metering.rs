@@ -159,11 +159,11 @@ pub fn capture(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> O
     let hold = *state.holds.get(slot);
     let terms = (hold.terms != Slot::MAX).then(|| state.terms.get(hold.terms));
     require(terms.is_some() == usage.is_some(), Code::HoldMode)?;
-    let crossing = state.destination_of(&hold);
-    require(
-        crossing.map(|row| row.destination) == destination,
-        Code::HoldMode,
-    )?;
+    // A payee that knows nothing of destinations can capture any FLAT hold.
+    let crossing = state.destination_of(&hold).filter(|row| {
+        destination == Some(row.destination) && (row.delivered != 0 || hold.captured == 0)
+    });
+    require(crossing.is_some() == is_delivered, Code::HoldMode)?;
     let expected = cumulative;
     let cumulative = terms.map_or(expected, |terms| terms.billed(hold.maximum, expected));
     let charged = hold.charged(terms);
