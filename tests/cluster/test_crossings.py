@@ -252,7 +252,7 @@ def test_the_command_audits_both_and_fails_for_faults(run):
     assert (ran.exit_code, ran.out.endswith("Found 9 faults.\n")) == (1, True), ran
     assert all(each.value in ran.out for each in Fault)
     ran = run("audit", "a/node-1", "b/node-1", "--json")
-    assert (ran.exit_code, ran.json["fault_count"], ran.json["not_judged_count"]) == (1, 8, 1)
+    assert (ran.exit_code, ran.json["fault_count"], ran.json["not_judged_count"]) == (1, 9, 1)
     assert ran.json["directions"][0]["faults"][0]["fault"] == "PAID_AND_EXPIRED"
 
 
