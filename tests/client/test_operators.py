@@ -189,7 +189,7 @@ def test_a_lost_node_is_named_by_as_many_as_change_the_rules(
     assert "1 of 2 operators has" in other.out
     assert run("rules", "upgrade", FILE, "--lost", "2", "--lost", "3").exit_code == 2
     done = run("rules", "upgrade", FILE, "--lost", "3")
-    assert done.out == "The ledger follows version 2 of the rules, on all 2 nodes.\n"
+    assert done.out.startswith("The ledger follows version 2 of the rules, on all 2 nodes. Run")
 
 
 @pytest.mark.parametrize(
