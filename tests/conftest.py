@@ -9,6 +9,9 @@ not be in each other's way, so that they have two lanes: one for `tests/cluster`
 and one for all others. Tests marked `patient` may run beside them: they kill nobody and wait most
 of the time, for a card to come into force. Everything else fills the lanes up, by module.
 
+Each worker imports all tests, and Python and pytest first have to compile them. So each begins with
+another folder, and finds the others' folders compiled when it comes to them.
+
 `--part N` leaves out two thirds of the thorough tests. Which ones depends on their names alone, so
 that parts 0, 1 and 2 together are all of them (`parts.py`).
 """
@@ -16,6 +19,7 @@ that parts 0, 1 and 2 together are all of them (`parts.py`).
 import gc
 import os
 import signal
+from collections.abc import Generator
 from functools import cache
 from pathlib import Path
 from typing import Final
@@ -41,7 +45,7 @@ settings.load_profile("repeatable")
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Adds what `make test-rest PART=N` passes on."""
+    """Adds what `make test-thorough PART=N` passes on."""
     parser.addoption("--part", type=int, choices=range(parts.COUNT), help="of the thorough tests")
 
 
@@ -51,6 +55,7 @@ def pytest_configure() -> None:
     What a shell has put into the background ignores SIGINT, and so would all that it starts. And
     one worker may take a port that another has only picked so far.
     """
+    gc.set_threshold(50_000, 20, 50)  # looking for garbage as often as usual takes seconds
     signal.signal(signal.SIGINT, signal.default_int_handler)
     worker = os.environ.get("PYTEST_XDIST_WORKER", "")
     if not worker:
@@ -93,9 +98,28 @@ def _place(module: str) -> int:
     return 2 if "pytest.mark.timeout" in text else 3
 
 
-def pytest_xdist_make_scheduler(config: pytest.Config, log: Producer) -> _ClustersInTurn:
-    """Which worker of `make test` gets which tests."""
-    return _ClustersInTurn(config, log)
+def _turn(module: str) -> tuple[int, str]:
+    return _place(module), module
+
+
+def pytest_xdist_make_scheduler(config: pytest.Config, log: Producer) -> _ClustersInTurn | None:
+    """Which worker gets which tests. The two small suites have the machine to themselves."""
+    is_small = config.option.markexpr in {"install", "faults"}
+    return None if is_small else _ClustersInTurn(config, log)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(
+    collector: pytest.Collector,
+) -> Generator[None, pytest.CollectReport, pytest.CollectReport]:
+    """Lets each worker begin with another folder."""
+    report = yield
+    worker = os.environ.get("PYTEST_XDIST_WORKER", "")
+    if worker and collector.path == ROOT / "tests":
+        share = len(report.result) // int(os.environ["PYTEST_XDIST_WORKER_COUNT"])
+        first = share * int(worker.removeprefix("gw"))
+        report.result = report.result[first:] + report.result[:first]
+    return report
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
@@ -118,11 +142,10 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         }
         config.hook.pytest_deselected(items=list(left_out))
         items[:] = [item for item in items if item not in left_out]
-    items.sort(key=lambda item: _place(item.nodeid.partition("::")[0]))
+    items.sort(key=lambda item: _turn(item.nodeid.partition("::")[0]))
 
 
 def pytest_collection_finish() -> None:
-    """Look for garbage less often, and no more in what is there by now: all of it stays."""
+    """Look for garbage no more in what is there by now: all of it stays."""
     gc.collect()
     gc.freeze()
-    gc.set_threshold(50_000, 20, 50)

@@ -1,13 +1,16 @@
 """A fake cluster with the files that commands find it by."""
 
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
+from typing import Any
 
 from tests.client.fake_node import FakeCluster
 
 from tallystick import blocking
+from tallystick.cli.book import FILE_NAME
 from tallystick.keys.keyfile import new_key_file, write_key_file
 from tallystick_ledger.genesis import Genesis
 
@@ -28,3 +31,47 @@ def cluster_in(tmp_path: Path, genesis: Genesis | None = None) -> Iterator[FakeC
     )
     yield made
     blocking.run(made.__aexit__())
+
+
+class _Snapshot:
+    """What commands have left in such a cluster and in its directory."""
+
+    def __init__(self, cluster: FakeCluster, directory: Path) -> None:
+        self._log = list(cluster.ledger.log)
+        self._files = {
+            path.relative_to(directory): (path.read_bytes(), path.stat().st_mode)
+            for path in (*directory.glob("keys/*"), directory / FILE_NAME)
+        }
+
+    def restore(self, cluster: FakeCluster, directory: Path) -> None:
+        """Gives a new cluster and its directory a copy."""
+        for entry in self._log:
+            cluster.ledger.clock = partial(int, entry.timestamp_ns)
+            assert cluster.ledger.commit([entry.envelope]) == [entry]
+        cluster.ledger.clock = cluster.clock
+        for name, (content, mode) in self._files.items():
+            (directory / name).write_bytes(content)
+            (directory / name).chmod(mode)
+
+
+_MARKETS: dict[str, _Snapshot] = {}
+
+
+def open_market(
+    cluster: FakeCluster, run: Callable[..., Any], directory: Path, module: str
+) -> None:
+    """Runs the commands for the first test of a module; its other tests get a copy."""
+    if module in _MARKETS:
+        _MARKETS[module].restore(cluster, directory)
+        return
+    for line in (
+        "principal new alice",
+        "principal new bob",
+        "unit new USD --exponent 9 --issuer alice",
+        "account open --unit USD --name till -k alice",
+        "account open --unit USD --name shop -k bob",
+        "issue till 100 USD -k alice",
+    ):
+        ran = run(*line.split())
+        assert ran.exit_code == 0, ran.err
+    _MARKETS[module] = _Snapshot(cluster, directory)

@@ -8,11 +8,12 @@ import sys
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from functools import cache
 from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.client.cluster_profile import cluster_in
+from tests.client.cluster_profile import cluster_in, open_market
 from tests.client.fake_node import FakeCluster, Manner
 from tests.ledger.receipt_samples import GENESIS, note
 
@@ -43,12 +44,14 @@ class Ran:
 
 
 Run = Callable[..., Ran]
+_load_once = cache(load)  # typer takes as long to make a command as most take to run
 
 
 @pytest.fixture
 def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> Run:
     monkeypatch.chdir(tmp_path)
     monkeypatch.delenv("TALLYSTICK_PROFILE", raising=False)
+    monkeypatch.setattr("tallystick.cli.groups.load", _load_once)
 
     def run_command(*arguments: str) -> Ran:
         monkeypatch.setattr(sys, "argv", ["tallystick", *arguments])
@@ -70,18 +73,9 @@ def cluster(tmp_path: Path) -> Iterator[FakeCluster]:
 
 
 @pytest.fixture
-def market(cluster: FakeCluster, run: Run) -> FakeCluster:
+def market(cluster: FakeCluster, run: Run, tmp_path: Path, request: Any) -> FakeCluster:
     """Alice issues USD and has 100; Bob has an account."""
-    for line in (
-        "principal new alice",
-        "principal new bob",
-        "unit new USD --exponent 9 --issuer alice",
-        "account open --unit USD --name till -k alice",
-        "account open --unit USD --name shop -k bob",
-        "issue till 100 USD -k alice",
-    ):
-        ran = run(*line.split())
-        assert ran.exit_code == 0, ran.err
+    open_market(cluster, run, tmp_path, request.module.__name__)
     return cluster
 
 

@@ -27,7 +27,13 @@ def test_a_scene_ends_well(scene: Scene) -> None:
     play(scene)
 
 
-@pytest.mark.parametrize("fault", FAULTS, ids=lambda fault: fault.name)
+@pytest.mark.parametrize(
+    "fault",
+    [  # They test the scenes. One in eight shows that the checks notice anything at all.
+        pytest.param(fault, id=fault.name, marks=[pytest.mark.thorough] if number % 8 else [])
+        for number, fault in enumerate(FAULTS)
+    ],
+)
 def test_a_planted_fault_is_found(fault: Fault, monkeypatch: pytest.MonkeyPatch) -> None:
     found(3, getattr(fault.scene, "newcomers", 0))  # by sound nodes
     fault.plant(monkeypatch)
