@@ -17,6 +17,8 @@ unexport PYTHONDONTWRITEBYTECODE
 # How cargo compiles (core/Cargo.toml): `dev` is quick to build, `release` is quick to run.
 CARGO_PROFILE ?= dev
 export SETUPTOOLS_RUST_CARGO_PROFILE = $(CARGO_PROFILE)
+# Under each other name of Python, cargo would compile pyo3 and the core again.
+export PYO3_PYTHON := $(CURDIR)/$(BIN)/python
 
 # A stamp is newer than all it depends on, or its step runs again.
 TOOLS_STAMP := $(VENV)/.stamp-tools
@@ -125,18 +127,21 @@ test: build
 
 .PHONY: test-all
 test-all: test
-	@$(MAKE) test-rest test-install test-faults fuzz-again
+	@$(MAKE) test-install test-rest test-faults fuzz-again
 
 # What `make test` leaves out.
 .PHONY: test-rest
-test-rest: build test-core
+test-rest: test-core test-thorough
+
+.PHONY: test-thorough
+test-thorough: build
 	@$(BIN)/pytest $(if $(PARALLEL),$(PARALLEL) -n 4) -m thorough $(if $(PART),--part $(PART)) \
 		$(if $(REPORTS),--junitxml=$(REPORTS)/rest.xml) $(PYTEST_FLAGS)
 
 # From a git URL, from the wheel and beside LiteLLM, into empty environments.
 .PHONY: test-install
 test-install: build
-	@$(BIN)/pytest -m install tests/project \
+	@$(BIN)/pytest $(if $(PARALLEL),$(PARALLEL) -n 2 --dist loadfile) -m install tests/project \
 		$(if $(REPORTS),--junitxml=$(REPORTS)/install.xml) $(PYTEST_FLAGS)
 
 # Disks that fail under a node: libfiu makes the calls fail.
@@ -144,7 +149,7 @@ test-install: build
 test-faults: build
 	@command -v fiu-run >/dev/null || { \
 		echo "These tests need libfiu: apt-get install fiu-utils libfiu0" >&2; exit 1; }
-	@$(BIN)/pytest -m faults tests/faults \
+	@$(BIN)/pytest $(if $(PARALLEL),$(PARALLEL) -n 2) -m faults tests/faults \
 		$(if $(REPORTS),--junitxml=$(REPORTS)/faults.xml) $(PYTEST_FLAGS)
 
 # The tests in Rust; then the specification judges what the kernel was given of the kept corpus.
@@ -153,6 +158,15 @@ test-core: build
 	@mkdir -p .build && rm -f $(REPLAYED)
 	@cd core && TALLYSTICK_BLOCKS="$(CURDIR)/$(REPLAYED)" cargo test --quiet --no-default-features
 	@$(BIN)/python -m tests.fuzz.compare $(REPLAYED)
+
+# These two only compile what `test-core` and `fuzz` run: .ci/run does so while other tests wait.
+.PHONY: compile-tests
+compile-tests:
+	@cd core && cargo test --quiet --no-default-features --no-run
+
+.PHONY: compile-fuzzers
+compile-fuzzers:
+	@$(BIN)/python -c 'from tests.fuzz import run; run.build()'
 
 .PHONY: lint
 lint: build
@@ -168,8 +182,7 @@ lint-python:
 lint-rust:
 	@cd core && cargo fmt --check
 	@cd core && $(ALONE) cargo clippy --quiet --all-targets --no-default-features -- -D warnings
-	@cd core && $(ALONE) PYO3_PYTHON="$(CURDIR)/$(BIN)/python" \
-		cargo clippy --quiet --features python -- -D warnings
+	@cd core && $(ALONE) cargo clippy --quiet --features python -- -D warnings
 
 .PHONY: check
 check: lint test

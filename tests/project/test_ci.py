@@ -57,8 +57,9 @@ def test_the_merge_check_runs_what_make_test_leaves_out(repository_root):
     script = (repository_root / ".ci/run").read_text()
     makefile = (repository_root / "Makefile").read_text()
     recipes = dict(re.findall(r"^([\w-]+):[^\n]*\n((?:\t.*\n)+)", makefile, re.MULTILINE))
-    called = [recipes[target] for target in re.findall(r"make ([\w-]+)", script)]
-    assert {"test", "test-rest", "lint", "demo"} <= set(re.findall(r"make ([\w-]+)", script))
+    targets = set(re.findall(r'" make ([\w-]+)', script))
+    assert {"test", "test-thorough", "test-core", "lint", "demo"} <= targets
+    called = [recipes[target] for target in targets]
     selected = re.findall(r"pytest.* -m (\w+)", "\n".join([script, *called]))
     assert left_out <= set(selected)
 

@@ -1,6 +1,6 @@
 """In an empty environment outside the checkout, the project installs and everything runs.
 
-Once from a git URL, which means the last commit, and once from the wheel.
+Once from the wheel, and once from a git URL, which means the last commit.
 """
 
 import json
@@ -8,6 +8,7 @@ import os
 import re
 import shlex
 import subprocess
+import sys
 import urllib.request
 import venv
 from collections.abc import Iterator
@@ -24,9 +25,9 @@ class Place:
     def __init__(self, directory: Path, repository_root: Path) -> None:
         """Makes the environment."""
         self.directory = directory
-        # Older versions of pip take no file URL behind a name.
-        venv.create(directory / "environment", with_pip=True, upgrade_deps=True)
+        venv.create(directory / "environment")
         programs = directory / "environment/bin"
+        self.pip = (sys.executable, "-m", "pip", "--python", str(programs / "python"))
         self.variables = os.environ | {
             # Where `make build` has compiled all crates but the project's own.
             "CARGO_TARGET_DIR": str(repository_root / "core/target"),
@@ -34,7 +35,8 @@ class Place:
             "PIP_CONSTRAINT": str(repository_root / "constraints.txt"),
             "PATH": f"{programs}:{os.environ['PATH']}",
         }
-        self.variables.pop("PYTHONPATH", None)
+        for name in ("PYTHONPATH", "PYTHONDONTWRITEBYTECODE"):
+            self.variables.pop(name, None)
 
     def run(self, *command: str) -> str:
         """Returns what the command prints; it has to end well."""
@@ -50,7 +52,7 @@ class Place:
         return ran.stdout
 
 
-@pytest.fixture(scope="module", params=["git", "wheel"])
+@pytest.fixture(scope="module", params=["wheel", "git"])
 def place(
     request: pytest.FixtureRequest, repository_root: Path, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Place]:
@@ -63,13 +65,16 @@ def place(
         made.run("make", "-C", str(repository_root), "wheel", *options)
         (wheel,) = made.directory.glob("tallystick-*-cp311-abi3-manylinux_*.whl")
         source = wheel.as_uri()
-    made.run("pip", "install", "--quiet", f"tallystick[cluster] @ {source}")
+    made.run(*made.pip, "install", "--quiet", "--no-compile", f"tallystick[cluster] @ {source}")
+    if request.param == "git":  # or cargo takes the commit's core for that of the working tree
+        manifest = str(repository_root / "core/Cargo.toml")
+        made.run("cargo", "clean", "--manifest-path", manifest, "--package", "tallystick_core")
     yield made
     made.run("tallystick", "cluster", "down")
 
 
 def test_all_that_is_needed_comes_with_it(place: Place) -> None:
-    place.run("pip", "check")
+    place.run(*place.pip, "check")
     home = place.run("python", "-c", "import tallystick_core; print(tallystick_core.__file__)")
     assert Path(home).is_relative_to(place.directory)
 

@@ -38,7 +38,9 @@ def programs(tmp_path_factory: pytest.TempPathFactory, repository_root: Path) ->
     directory = tmp_path_factory.mktemp("litellm")
     venv.create(directory / "environment")
     pip = [sys.executable, "-m", "pip", "--quiet", "--python", directory / "environment/bin/python"]
-    without_core = os.environ | {"TALLYSTICK_CORE": "no"}
+    apart = directory / "setup.cfg"  # test_install.py builds a wheel in the checkout meanwhile
+    apart.write_text(f"[build]\nbuild_base={directory}/build\n[egg_info]\negg_base={directory}\n")
+    without_core = os.environ | {"TALLYSTICK_CORE": "no", "DIST_EXTRA_CONFIG": str(apart)}
     wheel = [sys.executable, "-m", "pip", "--quiet", "wheel", "--no-deps", "--no-build-isolation"]
     subprocess.run([*wheel, "-w", directory, repository_root], env=without_core, check=True)
     (built,) = directory.glob("tallystick-*.whl")
@@ -155,8 +157,10 @@ async def test_two_proxies_never_spend_more_than_there_is(
     home, manual = tmp_path / "ledger", repository_root / "docs/gateway.md"
     async with selling(home, manual.read_text(encoding="utf-8")) as (model, acme, key):
         with ExitStack() as stack:
-            a, b = (stack.enter_context(Proxy(programs, home, name, key)) for name in "ab")
-            await asyncio.gather(a.ready(), b.ready())
+            a = stack.enter_context(Proxy(programs, home, "a", key))
+            await a.ready()  # it has compiled LiteLLM, for both
+            b = stack.enter_context(Proxy(programs, home, "b", key))
+            await b.ready()
 
             # Sixteen calls at once, with money for five of them.
             model.tokens = 200
