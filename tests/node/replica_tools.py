@@ -220,7 +220,8 @@ class Cluster:
         term = former.running.term
 
         def leads(node: Node) -> bool:
-            return node.running.may_propose and node.running.term > term
+            # `former` may know the new term already; its own had no other leader.
+            return node.running.may_propose and node.running.term >= term
 
         others = [node for node in self.up if node is not former]
         await self.until(lambda: any(leads(node) for node in others), "another leader")
