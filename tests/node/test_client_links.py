@@ -15,6 +15,7 @@ from tests.node.access_tools import running_node
 
 from tallystick import AsyncClient, SigningKey
 from tallystick.envelopes import split
+from tallystick.errors import ConnectionFailed, OutcomeUnknown
 from tallystick.limits import HALVED_FROM
 from tallystick.results import OUTCOME
 from tallystick.transport.link import Link, open_link
@@ -95,6 +96,24 @@ async def test_many_callers_leave_in_halves_that_keep_their_order(
             draft.add(Tick())
         await client.submit_many([draft.seal() for draft in drafts])  # it promises few messages
         assert counts == [24, 25, HALVED_FROM - 1, HALVED_FROM]
+
+
+@pytest.mark.parametrize("turns", [2, 3])  # before the first half leaves, and before the second
+async def test_closing_between_the_halves_sends_no_more_and_answers_all(
+    tmp_path: Path, turns: int
+) -> None:
+    async with ledger(tmp_path) as (_, _, client):
+        await until_linked(client)
+        made = (client.register_principal(next(KEYS)) for _ in range(HALVED_FROM))
+        calls = [asyncio.create_task(each) for each in made]
+        for _ in range(turns):
+            await asyncio.sleep(0)
+        await client.close()
+        async with asyncio.timeout(5):
+            ends = await asyncio.gather(*calls, return_exceptions=True)
+        half = HALVED_FROM // 2
+        first = ConnectionFailed if turns == 2 else OutcomeUnknown
+        assert [type(each) for each in ends] == [first] * half + [ConnectionFailed] * half
 
 
 async def test_a_link_that_breaks_loses_nothing_and_doubles_nothing(

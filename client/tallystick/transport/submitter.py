@@ -11,7 +11,7 @@ messages, and messages grow with the load.
 Callers that were answered together come back together: the nodes would wait while the SDK makes
 their envelopes, and the SDK while the nodes order them. So many callers that find nothing under
 way leave in two halves, and from then on the halves take turns. That happens only over a link,
-which keeps their order and makes a message cheap.
+which keeps their order and makes a message cheap. A half that is sent again can come second.
 
 Each message has a task that delivers it, see `delivery.py`. Before a caller gets a final refusal,
 other nodes must confirm it (`reading/witnesses.py`).
@@ -122,11 +122,15 @@ class Submitter(Delivery[Receipt]):
     async def close(self) -> None:
         """Ends all deliveries; envelopes without an answer raise `OutcomeUnknown`."""
         self._closed = True
+        while self._queue:  # first, or a pump that is due would still send them
+            self._queue.popleft().fail(connection_error("the client was closed"))
+        unanswered = list(self._open())
         for task in list(self._deliveries):
             task.cancel()
         await asyncio.gather(*self._deliveries, return_exceptions=True)
-        while self._queue:
-            self._queue.popleft().fail(connection_error("the client was closed"))
+        for waiting in unanswered:  # a task that is cancelled before it begins tells nobody
+            if not waiting.future.done():
+                waiting.give_up("the client was closed")
         self._expiry.cancel()
 
     async def _room_until(self, give_up_at: float) -> None:
