@@ -75,7 +75,7 @@ async def metric(agent: Agent, name: str, label: str = "") -> float:
     return sum(map(float, found))
 
 
-@pytest.fixture(scope="package")
+@pytest.fixture(scope="module")
 def sides(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Side]]:
     home = tmp_path_factory.mktemp("bridge")
     layouts = {"USD": make_ledger(home, "south", 1), "CNY": make_ledger(home, "north", 1)}

@@ -331,6 +331,8 @@ def refuses_other_units(world: World, name: str, case: Case, symbol: str) -> Non
 
 # These are called like amounts, and are none: a factor has no unit.
 FACTORS = {"card publish --rate"}
+# It needs a second ledger: `tests/cluster/test_paying_abroad.py` spells it.
+ABROAD = {"transfer --at-most"}
 
 
 def _amounts(command: Any, path: str) -> Iterator[str]:
@@ -348,4 +350,4 @@ def test_every_amount_is_covered() -> None:
     # These pay no one, or have their tests in tests/gateway.
     ours = entries().keys() - {"demo", "bench", "backup", "gateway"}
     there = {each for name in ours for each in _amounts(load(name), name)}
-    assert there == CASES.keys() | FACTORS
+    assert there == CASES.keys() | FACTORS | ABROAD

@@ -4,6 +4,7 @@ import asyncio
 import io
 import itertools
 import json
+import random
 import re
 import shutil
 import sys
@@ -11,6 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from tests.client.spelled_amounts import spelled
 from tests.client.test_introductions import KEY
 from tests.client.whole_command import output_of, run, tallystick
 from tests.cluster.fake_agent import MARGIN_S, World, ok, status, world_in
@@ -315,6 +317,14 @@ def test_the_command_shows_the_terms_and_writes_both_receipts(world: World) -> N
     assert verify_crossing(*receipts, (world.swift.here.genesis, world.swift.there.genesis))
     assert world.balances() == (mine - PRICE, theirs + AMOUNT)
     assert "to pay 90.00 CNY to provider@north" in tallystick("history", "alice.usd")
+
+
+@pytest.mark.usefixtures("world")
+def test_the_highest_price_counts_to_the_last_step_however_it_is_spelled() -> None:
+    chance, command = random.Random(1), ("transfer", "alice.usd", PAYEE, 90, "CNY", "--dry-run")
+    for steps in (PRICE, PRICE - 1) * 4:
+        typed = " ".join(spelled(chance, steps, "USD", 2, has_unit=True))
+        tallystick(*command, "--at-most", typed, exit_code=int(steps < PRICE))
 
 
 def test_the_command_can_be_repeated(world: World) -> None:

@@ -11,6 +11,7 @@ from typing import Final, TypeAlias
 TITLES: Final = (
     "Start here",
     "Money",
+    "Between ledgers",
     "Metering and prices",
     "Selling",
     "Limits and grants",

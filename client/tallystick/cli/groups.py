@@ -48,11 +48,13 @@ OWN: Final[Panels] = {
         "credit": _own("money:credit_app", "Set an account's credit limit."),
         "refund": _own("correction:refund_app", "Return money that you were paid."),
         "dispute": _own("correction:dispute_app", "Ask for money back, or answer such a request."),
-        "introduce": _own("introduce:app", "Add a payee on another ledger, or an agent."),
-        "outcome": _own("abroad:app", "Show what became of a payment to another ledger."),
         "exchange": _own("exchange:app", "Swap one unit for another at a quoted rate."),
         "channel": _own("channel:app", "Pay for many requests with signed vouchers."),
         "netting": _own("netting:app", "Offset what members owe each other, and settle the rest."),
+    },
+    "Between ledgers": {
+        "introduce": _own("introduce:app", "Add a payee on another ledger, or an agent."),
+        "outcome": _own("abroad:app", "Show what became of a payment to another ledger."),
         "bridge": Entry(
             "tallystick_bridge.commands:app",
             "Run an agent that carries payments between ledgers.",
