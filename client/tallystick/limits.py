@@ -14,9 +14,6 @@ MAX_GRPC_MESSAGE_BYTES: Final = 16 << 20
 # wait in its queue (measured: 1, 3, 8 in flight give 0.65, 1.1, 1.1 M transfers a second).
 MESSAGES_IN_FLIGHT: Final = 3
 STREAM_WINDOW: Final = 3
-# So many callers leave in two halves (transport/submitter.py). With fewer, the second block costs
-# the nodes more than they gain by working while the SDK does.
-HALVED_FROM: Final = 48
 # A message that follows an answer within that time goes over an open call (transport/line.py). The
 # call ends when none has come for as long. Nodes give calls a minute when a connection is to end.
 LINE_IDLE_S: Final = 1.0

@@ -214,9 +214,6 @@ ID_SPAN_BITS: Final = 13
 # Half an entry waits for nobody; up to three such are uncommitted at once (window of bulk load).
 BULK_BLOCK_BYTES: Final = 512 * _KIB
 BULK_ENTRIES_IN_FLIGHT: Final = 3
-# So much is worth a second block beside an uncommitted one: half of the callers of an SDK, which
-# would otherwise wait for two commits.
-SECOND_BLOCK_BYTES: Final = 8 * _KIB
 # After a group of more messages than that, the next one waits for company
 # (writing/group_commit.py): as many times as long as a commit takes, within these bounds.
 GROUP_WAIT_ABOVE: Final = 3

@@ -4,7 +4,7 @@ import asyncio
 import errno
 import ssl
 import time
-from collections.abc import AsyncIterator, Awaitable, Iterator
+from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 from types import SimpleNamespace
@@ -14,16 +14,13 @@ import pytest
 from tests.node.access_tools import running_node
 
 from tallystick import AsyncClient, SigningKey
-from tallystick.envelopes import split
 from tallystick.errors import ConnectionFailed, OutcomeUnknown
-from tallystick.limits import HALVED_FROM
 from tallystick.results import OUTCOME
 from tallystick.transport.link import Link, open_link
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.pki import make_ca
 from tallystick_ledger.codes import Code
 from tallystick_ledger.envelope import HEADER
-from tallystick_ledger.records import Tick
 from tallystick_node.app import Node
 from tallystick_node.clients import links
 from tallystick_node.limits import MAX_STRIKES
@@ -75,45 +72,19 @@ async def test_records_that_follow_one_another_go_over_a_link(tmp_path: Path) ->
         assert node.connections.open_calls <= calls
 
 
-async def test_many_callers_leave_in_halves_that_keep_their_order(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    async with ledger(tmp_path) as (_, _, client):
-        link = await until_linked(client)
-        ask, counts = link.ask, list[int]()
-
-        def counting(message: bytes, timeout_s: float) -> Awaitable[wire.SubmitResponse]:
-            counts.append(len(list(split(message))))
-            return ask(message, timeout_s)
-
-        monkeypatch.setattr(link, "ask", counting)
-        made = await asyncio.gather(*(client.register_principal(next(KEYS)) for _ in range(49)))
-        sequences = [each.receipt.sequence for each in made]
-        assert sequences == sorted(sequences)
-        await make_principals(client, HALVED_FROM - 1)
-        drafts = [client.draft() for _ in range(HALVED_FROM)]
-        for draft in drafts:
-            draft.add(Tick())
-        await client.submit_many([draft.seal() for draft in drafts])  # it promises few messages
-        assert counts == [24, 25, HALVED_FROM - 1, HALVED_FROM]
-
-
-@pytest.mark.parametrize("turns", [2, 3])  # before the first half leaves, and before the second
-async def test_closing_between_the_halves_sends_no_more_and_answers_all(
-    tmp_path: Path, turns: int
-) -> None:
+@pytest.mark.parametrize("turns", [1, 2, 3])  # before it is packed, before it leaves, and after
+async def test_closing_while_a_message_is_made_answers_all(tmp_path: Path, turns: int) -> None:
     async with ledger(tmp_path) as (_, _, client):
         await until_linked(client)
-        made = (client.register_principal(next(KEYS)) for _ in range(HALVED_FROM))
+        made = (client.register_principal(next(KEYS)) for _ in range(48))
         calls = [asyncio.create_task(each) for each in made]
         for _ in range(turns):
             await asyncio.sleep(0)
         await client.close()
         async with asyncio.timeout(5):
             ends = await asyncio.gather(*calls, return_exceptions=True)
-        half = HALVED_FROM // 2
-        first = ConnectionFailed if turns == 2 else OutcomeUnknown
-        assert [type(each) for each in ends] == [first] * half + [ConnectionFailed] * half
+        end = OutcomeUnknown if turns == 3 else ConnectionFailed
+        assert [type(each) for each in ends] == [end] * 48
 
 
 async def test_a_link_that_breaks_loses_nothing_and_doubles_nothing(

@@ -18,7 +18,6 @@ from tallystick_core import Admission, Kernel, cited_sequences
 from tests.node.pipeline_world import World, apply, encoded, make_world
 
 from tallystick import errors
-from tallystick.limits import HALVED_FROM
 from tallystick.results import Receipt, outcome_of
 from tallystick_cluster.population import fresh_id, sealed
 from tallystick_cluster.traffic import Party, Traffic
@@ -209,23 +208,6 @@ async def test_what_arrives_while_a_small_block_is_uncommitted_travels_together(
     assert {code for answer in answers for code in codes(answer)} == {Code.OK}
     sequences = sorted(OUTCOME.unpack(answer.outcomes)[3] for answer in answers)
     assert sequences == list(range(sequences[0], sequences[0] + 21))
-
-
-async def test_half_a_group_does_not_wait_for_the_other_half_but_a_third_one_does(rig: Rig) -> None:
-    halves = [b"".join(rig.envelope() for _ in range(HALVED_FROM // 2)) for _ in range(3)]
-    tasks = []
-    for index in (1, 2):
-        tasks.append(rig.submit(halves.pop()))
-        await rig.proposed(index)
-    tasks.append(rig.submit(halves.pop()))
-    async with asyncio.timeout(30):
-        while not rig.pipeline._ready and len(rig.log.blocks) == 2:  # noqa: ASYNC110 - as above
-            await asyncio.sleep(0.001)
-    assert len(rig.log.blocks) == 2
-    for index in (1, 2, 3):
-        await rig.proposed(index)
-        rig.commit(index)
-    assert {code for answer in await asyncio.gather(*tasks) for code in codes(answer)} == {Code.OK}
 
 
 async def test_what_waits_for_company_is_verified_together(

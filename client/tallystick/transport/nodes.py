@@ -168,10 +168,6 @@ class Node:
         )
         return await self._submitted(line, call(message, timeout=timeout))
 
-    def has_link_for(self, size_bytes: int) -> bool:
-        """Whether a message of this size would go over a link."""
-        return self._link is not None and self._link.takes(size_bytes)
-
     async def _submitted(
         self, line: Line, call: Awaitable[wire.SubmitResponse]
     ) -> wire.SubmitResponse:
@@ -375,11 +371,6 @@ class NodePool:
     def target(self) -> Node:
         """The node to ask first."""
         return self.node(self._addresses[self._target])
-
-    def has_link_for(self, size_bytes: int) -> bool:
-        """Whether a message of this size would go to the target over a link. Opens nothing."""
-        node = self._nodes.get(self._addresses[self._target])
-        return node is not None and node.has_link_for(size_bytes)
 
     def node(self, address: str) -> Node:
         """Returns the node at `address`; its channel opens with the first call."""

@@ -8,11 +8,6 @@ sent at the end of the loop's current turn, and those that arrive while all mess
 are sent together when one is answered. So the transfers of 64 concurrent callers need only a few
 messages, and messages grow with the load.
 
-Callers that were answered together come back together: the nodes would wait while the SDK makes
-their envelopes, and the SDK while the nodes order them. So many callers that find nothing under
-way leave in two halves, and from then on the halves take turns. That happens only over a link,
-which keeps their order and makes a message cheap. A half that is sent again can come second.
-
 Each message has a task that delivers it, see `delivery.py`. Before a caller gets a final refusal,
 other nodes must confirm it (`reading/witnesses.py`).
 """
@@ -65,7 +60,6 @@ class Submitter(Delivery[Receipt]):
         self._room = asyncio.Event()
         self._room.set()
         self._deliveries: dict[asyncio.Task[None], list[Waiting[Receipt]]] = {}
-        self._new_callers = 0  # of `submit`, since the last pump
         self._pump_is_due = False
         self._closed = False
 
@@ -90,7 +84,6 @@ class Submitter(Delivery[Receipt]):
         give_up_at = self.give_up_at(stored, deadline_s)
         if self._queued_bytes >= limits.MAX_QUEUED_BYTES:
             await self._room_until(give_up_at)
-        self._new_callers += 1
         return await self.enqueue(stored, give_up_at)
 
     def enqueue(self, stored: Sendable, give_up_at: float) -> asyncio.Future[Receipt]:
@@ -152,9 +145,8 @@ class Submitter(Delivery[Receipt]):
 
     def _pump(self) -> None:
         self._pump_is_due = False
-        is_halved, self._new_callers = self._is_worth_halving(), 0
         while self._queue and len(self._deliveries) < limits.MESSAGES_IN_FLIGHT:
-            batch = self._next_batch(len(self._queue) // (1 + is_halved))
+            batch = self._next_batch()
             try:
                 _sign(batch)
             except BaseException as error:
@@ -168,27 +160,17 @@ class Submitter(Delivery[Receipt]):
                 task = asyncio.get_running_loop().create_task(delivery)
                 self._deliveries[task] = batch
                 task.add_done_callback(self._delivered)
-            if is_halved:
-                self._schedule_pump()  # the first half leaves before the second is signed
-                return
-
-    def _is_worth_halving(self) -> bool:
-        return (
-            self._new_callers == len(self._queue) >= limits.HALVED_FROM
-            and not self._deliveries
-            and self._pool.has_link_for(self._queued_bytes)
-        )
 
     def _delivered(self, task: asyncio.Task[None]) -> None:
         self._deliveries.pop(task, None)
         if not self._closed and self._queue:
             self._schedule_pump()
 
-    def _next_batch(self, most: int) -> list[Waiting[Receipt]]:
+    def _next_batch(self) -> list[Waiting[Receipt]]:
         batch: list[Waiting[Receipt]] = []
         size = 0
         queue = self._queue
-        for _ in range(most):
+        while queue:
             length = queue[0].stored.size_bytes
             if size + length > limits.MAX_MESSAGE_BYTES and size:
                 break

@@ -11,8 +11,8 @@ Answers that are not plain are put together in answers.py.
 Group commit (findings on small traffic: without it each message becomes its own fsync):
 
 - bulk: once half an entry is ready, up to ``BULK_ENTRIES_IN_FLIGHT`` blocks may be uncommitted;
-- small: one uncommitted block, and a second one of at least ``SECOND_BLOCK_BYTES``. After a group
-  of some the next one waits for company (group_commit.py), unverified. A lone request never waits.
+- small: at most one uncommitted block, and after a group of some the next one waits for company
+  (group_commit.py), unverified. A lone request never waits.
 
 Invariants:
 
@@ -52,7 +52,6 @@ from tallystick_node.limits import (
     MAX_BLOCK_BODY_BYTES,
     MAX_SIGNER_BYTES,
     MAX_VERIFY_BATCH_BYTES,
-    SECOND_BLOCK_BYTES,
     SMALL_VERIFY_BYTES,
     STRANGER_ALONE_BYTES,
     UNVERIFIED_BYTES,
@@ -371,7 +370,7 @@ class Pipeline:
             elif self._group_commit.is_awaited:
                 return
             else:
-                most = 2 if self._ready.size_bytes >= SECOND_BLOCK_BYTES else 1
+                most = 1
             if self._uncommitted >= most or not self._propose_next():
                 return
 
