@@ -147,6 +147,7 @@ async def test_a_second_run_copies_only_what_is_new(world: World, backup: Backup
 
 async def test_old_log_is_copied_from_its_segments(world: World, backup: Backup) -> None:
     await pay(world, 5)
+    await world.node.applier._sealer.stop()  # it would write the same file
     store, cutter = world.node.store, Cutter(world.node.store, segment_entries=4)
     while await asyncio.to_thread(cutter.seal_some, world.node.reads.applied_index):
         pass
