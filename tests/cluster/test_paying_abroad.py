@@ -283,7 +283,8 @@ def test_a_spend_key_pays_with_a_client_that_has_no_book(world: World, alice: Cl
 def test_nodes_of_the_other_ledger_change(tmp_path: Path) -> None:
     with world_in(tmp_path) as world, Client.from_profile(world.south, key="alice") as alice:
         tallystick("cluster", "add", "--dir", world.north)
-        blocking.run(world.swift.there.proofs.members())  # while the node that it knows is there
+        while len(world.swift.there.endpoints) < 2:  # a look gives a new node half a second
+            blocking.run(world.swift.there.proofs.members())
         tallystick("cluster", "remove", "--node", 1, "--dir", world.north)
         world.swift.answers = {"members": lambda _: status(404)}
         with pytest.raises(PaymentUnproved, match="proves nothing") as raised:

@@ -472,6 +472,13 @@ MUTANTS: tuple[Mutant, ...] = (
     *REPRICE_MUTANTS,
     *RECOVERY_MUTANTS,
 )
+NEWEST_MUTANTS: tuple[Mutant, ...] = (
+    *KEY_MUTANTS,
+    *REFERENCE_MUTANTS,
+    *NODE_MUTANTS,
+    *MANDATED_HOLD_MUTANTS,
+    *CROSSING_MUTANTS,
+)
 
 
 @cache
@@ -480,7 +487,7 @@ def recorded(seed: int, rules_version: int = RULES_FIRST) -> Recording:
 
 
 def test_each_name_is_that_of_a_mutant() -> None:
-    assert FIRST.keys() <= {mutant.__name__ for mutant in (*MUTANTS, *KEY_MUTANTS)}
+    assert FIRST.keys() <= {mutant.__name__ for mutant in (*MUTANTS, *NEWEST_MUTANTS)}
 
 
 @pytest.mark.parametrize("seed", CONTROL)
@@ -510,7 +517,7 @@ def test_a_wrong_specification_is_caught(mutant: Mutant, monkeypatch: pytest.Mon
 
 @pytest.mark.parametrize(
     "mutant",
-    [*KEY_MUTANTS, *REFERENCE_MUTANTS, *NODE_MUTANTS, *MANDATED_HOLD_MUTANTS, *CROSSING_MUTANTS],
+    NEWEST_MUTANTS,
     ids=lambda mutant: mutant.__name__,
 )
 def test_a_wrong_change_of_the_newest_rules_is_caught(
