@@ -88,6 +88,7 @@ _NODE: Final = frozenset(
         "cryptography",
         "grpc_health",
         "grpc_reflection",
+        "isal",
         "prometheus_client",
         "rocksdict",
         "structlog",

@@ -36,6 +36,8 @@ from itertools import accumulate, pairwise
 from pathlib import Path
 from typing import Final, Self
 
+from isal import isal_zlib
+
 from tallystick_ledger.limits import BLOCK_HEADER_BYTES, MAX_BLOCK_BODY_BYTES
 from tallystick_node.directories import private, sync_directory
 from tallystick_node.errors import DamagedLogError
@@ -53,8 +55,8 @@ _FOOT: Final = struct.Struct("<II4s")
 _SIZE: Final = struct.Struct("<I")
 _SUFFIX: Final = ".segment"
 _UNFINISHED: Final = "unfinished"
-# Higher levels take several times as long for some hundredths of the size.
-_ZLIB_LEVEL: Final = 1
+# Of ISA-L, which writes zlib's format: as small as zlib's own level 1, in a sixth of the time.
+_LEVEL: Final = 2
 _MAX_CHUNK_BYTES: Final = SEGMENT_CHUNK_BYTES + BLOCK_HEADER_BYTES + MAX_BLOCK_BODY_BYTES
 
 Runs = tuple[tuple[int, int], ...]
@@ -353,7 +355,7 @@ class SegmentWriter:
         lengths = struct.pack(f"<{len(self._lengths)}I", *self._lengths)
         chunk = b"".join((lengths, *self._payloads))
         self._chunks.append((self.next_index - len(self._lengths), hashlib.sha256(chunk).digest()))
-        packed = zlib.compress(chunk, _ZLIB_LEVEL)
+        packed = isal_zlib.compress(chunk, _LEVEL)
         self._sizes.append(len(packed))
         self._file.write(packed)
         self._lengths, self._payloads, self._waiting_bytes = [], [], 0
