@@ -236,8 +236,9 @@ RETRY_AFTER_MS: Final = 50
 # One verification batch; a small one is verified on the loop, since a thread hop costs more.
 MAX_VERIFY_BATCH_BYTES: Final = 2 * _MIB
 SMALL_VERIFY_BYTES: Final = 1024
-# A follower has less else to do: it checks a usual append of up to 42 payments on its loop.
-USUAL_APPEND_BYTES: Final = 16 * _KIB
+# From a leader, or from connections that have shown good signatures, so much is: 84 payments.
+# That stops the loop for 1 ms, and for 20 ms if all records register keys.
+USUAL_VERIFY_BYTES: Final = 32 * _KIB
 # Of a message of a stranger so many signatures are checked first, each alone: half a millisecond.
 STRANGER_SAMPLE: Final = 8
 # A message of a stranger above that is verified in a batch of its own.

@@ -74,7 +74,7 @@ from tallystick_node.limits import (
     RELUCTANT_S,
     STALLED_LEADER_S,
     TRANSFER_TIMEOUT_S,
-    USUAL_APPEND_BYTES,
+    USUAL_VERIFY_BYTES,
 )
 from tallystick_node.metrics import NodeMetrics
 from tallystick_node.pace import Pace
@@ -459,7 +459,7 @@ class Replica:
 
     def _receive_append(self, peer: int, frame: bytes) -> None:
         consensus, now_ns = self._consensus, self._machine.clock_ns()
-        is_small = len(frame) <= USUAL_APPEND_BYTES and self._machine.has_short_ways
+        is_small = len(frame) <= USUAL_VERIFY_BYTES and self._machine.has_short_ways
         if not (is_small and consensus.receive_usual(peer, frame, now_ns, self._checker.passes)):
             consensus.receive(peer, frame, now_ns, self.fitness.taken_until_ns())
 

@@ -55,6 +55,7 @@ from tallystick_node.limits import (
     SMALL_VERIFY_BYTES,
     STRANGER_ALONE_BYTES,
     UNVERIFIED_BYTES,
+    USUAL_VERIFY_BYTES,
 )
 from tallystick_node.metrics import WritePathMetrics
 from tallystick_node.writing.answers import (
@@ -258,7 +259,9 @@ class Pipeline:
             await self._verify_stranger(batch[0], now_ns)
         else:
             messages = [submission.message for submission in batch]
-            if sum(map(len, messages)) <= SMALL_VERIFY_BYTES:
+            # While others wait, batch would follow batch without a turn of the loop between.
+            is_usual = standing is Standing.KNOWN and not self._waiting
+            if sum(map(len, messages)) <= (USUAL_VERIFY_BYTES if is_usual else SMALL_VERIFY_BYTES):
                 admission = self.verifier.check(messages, now_ns)
             else:
                 admission = await self.verifier.check_in_thread(messages, now_ns)
