@@ -84,7 +84,7 @@ _NAMES: Final = {
     "tallystick.transport.stream": "MessageOutcome SubmitStream",
     "tallystick.keys.vouchers": "Voucher",
     "tallystick.x402": "X402Offer X402Payment X402Scheme",
-    "tallystick_ledger.crossings": "Crossing verify_crossing",
+    "tallystick_ledger.crossings": "Crossing reference_of verify_crossing",
     "tallystick_ledger.codes": "Code",
     "tallystick_ledger.genesis": "Genesis",
     "tallystick_ledger.ids": """

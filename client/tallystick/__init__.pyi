@@ -167,6 +167,7 @@ from tallystick.x402 import X402Payment as X402Payment
 from tallystick.x402 import X402Scheme as X402Scheme
 from tallystick_ledger.codes import Code as Code
 from tallystick_ledger.crossings import Crossing as Crossing
+from tallystick_ledger.crossings import reference_of as reference_of
 from tallystick_ledger.crossings import verify_crossing as verify_crossing
 from tallystick_ledger.genesis import Genesis as Genesis
 from tallystick_ledger.ids import AccountId as AccountId

@@ -11,7 +11,6 @@ holds up no route between others. A stop waits for nothing: it is as safe as a c
 
 import asyncio
 import signal
-import socket
 from collections.abc import Callable
 from contextlib import AsyncExitStack, suppress
 from types import TracebackType
@@ -21,7 +20,8 @@ import uvloop
 from aiohttp import web
 from prometheus_client import CONTENT_TYPE_LATEST, generate_latest
 
-from tallystick import ConfigurationError, TallystickError
+from tallystick import TallystickError
+from tallystick.texts.settings_files import listen
 from tallystick_bridge import limits
 from tallystick_bridge.carrier import Carrier
 from tallystick_bridge.ledgers import LOG, Ledger, retrying
@@ -191,15 +191,7 @@ async def _serve(stack: AsyncExitStack, app: web.Application, address: str) -> s
     Raises:
         ConfigurationError: The address is taken, or not this machine's.
     """
-    host, _, port = address.rpartition(":")
-    family = socket.AF_INET6 if host.startswith("[") else socket.AF_INET
-    try:
-        listening = socket.create_server((host.strip("[]"), int(port)), family=family)
-    except OSError as error:
-        raise ConfigurationError(
-            f"The agent cannot listen at {address}: {error.strerror}.",
-            advice="Choose another address in its settings.",
-        ) from error
+    listening, url = listen(address, "The agent", "Choose another address in its settings.")
     runner = web.AppRunner(app, access_log=None, shutdown_timeout=1, keepalive_timeout=30)
     await runner.setup()
     stack.push_async_callback(runner.cleanup)
@@ -213,4 +205,4 @@ async def _serve(stack: AsyncExitStack, app: web.Application, address: str) -> s
 
     server = await asyncio.get_running_loop().create_server(connected, sock=listening)
     stack.callback(server.close)
-    return f"http://{host}:{listening.getsockname()[1]}"
+    return url

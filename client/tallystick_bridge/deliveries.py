@@ -21,6 +21,7 @@ from tallystick import (
     HoldId,
     Kind,
     Transfer,
+    reference_of,
 )
 from tallystick_bridge import limits
 from tallystick_bridge.ledgers import record_of
@@ -53,11 +54,6 @@ class Found:
 
     done: dict[HoldId, Done] = field(default_factory=dict)
     refused: dict[HoldId, Code] = field(default_factory=dict)
-
-
-def reference_of(hold: HoldId) -> int:
-    """Returns the reference under which a hold is paid."""
-    return int.from_bytes(hold, "little")
 
 
 def hold_of(route: Route, record: object) -> HoldId | None:

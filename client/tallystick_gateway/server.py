@@ -16,7 +16,6 @@ import logging
 import os
 import resource
 import signal
-import socket
 from collections.abc import Callable, Iterator
 from contextlib import AsyncExitStack, contextmanager, suppress
 from pathlib import Path
@@ -29,6 +28,7 @@ import uvloop
 from starlette.applications import Starlette
 
 from tallystick import AsyncClient, ConnectionFailed, UnitId, read_key_file
+from tallystick.texts.settings_files import listen
 from tallystick_gateway import limits
 from tallystick_gateway.api_keys import ApiKeys
 from tallystick_gateway.app import Completions, application
@@ -245,17 +245,10 @@ class _Server(uvicorn.Server):
         Raises:
             ConfigurationError: The address is taken, or not this machine's.
         """
-        host, _, port = self._address.rpartition(":")
-        family = socket.AF_INET6 if host.startswith("[") else socket.AF_INET
-        try:
-            listening = socket.create_server((host.strip("[]"), int(port)), family=family)
-        except OSError as error:
-            raise ConfigurationError(
-                f"The gateway cannot listen at {self._address}: {error.strerror}.",
-                advice="Choose another address: listen in gateway.toml.",
-            ) from error
+        advice = "Choose another address: listen in gateway.toml."
+        listening, url = listen(self._address, "The gateway", advice)
         self._serving = asyncio.get_running_loop().create_task(self.serve([listening]))
-        return f"http://{host}:{listening.getsockname()[1]}/v1"
+        return f"{url}/v1"
 
     async def stop(self) -> None:
         """Takes no more calls, and lets those that run finish for a while."""

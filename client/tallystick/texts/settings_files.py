@@ -1,6 +1,7 @@
 """Settings files of the services beside the SDK: sections that refuse unknown names."""
 
 import re
+import socket
 from collections.abc import Mapping
 from typing import Annotated, Final, TypeVar
 
@@ -20,6 +21,23 @@ def _address(text: str) -> str:
 
 
 Address = Annotated[str, AfterValidator(_address)]
+
+
+def listen(address: str, who: str, advice: str) -> tuple[socket.socket, str]:
+    """Opens the port at an `Address`; returns it, and its URL.
+
+    Raises:
+        ConfigurationError: The address is taken, or not this machine's.
+    """
+    host, _, port = address.rpartition(":")
+    family = socket.AF_INET6 if host.startswith("[") else socket.AF_INET
+    try:
+        listening = socket.create_server((host.strip("[]"), int(port)), family=family)
+    except OSError as error:
+        raise ConfigurationError(
+            f"{who} cannot listen at {address}: {error.strerror}.", advice=advice
+        ) from error
+    return listening, f"http://{host}:{listening.getsockname()[1]}"
 
 
 class Section(BaseModel):
