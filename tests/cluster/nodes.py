@@ -191,7 +191,9 @@ class Nodes:
     @contextmanager
     def channel(self, raft_id: int) -> Iterator[grpc.Channel]:
         credentials = grpc.ssl_channel_credentials(self.layout.ca_pem)
-        with grpc.secure_channel(self.address(raft_id), credentials) as channel:
+        # Else gRPC may hand it the connection of another channel, also of one just closed.
+        options = [("grpc.use_local_subchannel_pool", 1)]
+        with grpc.secure_channel(self.address(raft_id), credentials, options) as channel:
             yield channel
 
     def async_channel(self, raft_id: int) -> aio.Channel:
