@@ -26,6 +26,10 @@ CORE_STAMP := $(VENV)/.stamp-core-$(CARGO_PROFILE)
 BUILD_STAMP := $(VENV)/.stamp-build
 CORE_SOURCES := setup.py $(wildcard core/Cargo.*) $(shell find core/src -name '*.rs')
 
+# As setup.py chooses it.
+QUICK_SIGNING = $(shell printf 'cargo 1.89\n%s\n' "$$(cargo --version)" | \
+	sort -CV && echo ,quick-signing)
+
 PROTO_SOURCES := $(wildcard proto/tallystick/v1/*.proto)
 PROTO_OUT ?= proto
 
@@ -182,7 +186,7 @@ lint-python:
 lint-rust:
 	@cd core && cargo fmt --check
 	@cd core && $(ALONE) cargo clippy --quiet --all-targets --no-default-features -- -D warnings
-	@cd core && $(ALONE) cargo clippy --quiet --features python -- -D warnings
+	@cd core && $(ALONE) cargo clippy --quiet --features python$(QUICK_SIGNING) -- -D warnings
 
 .PHONY: check
 check: lint test

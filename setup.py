@@ -6,6 +6,7 @@ installs everything else, and its wheel is one for any platform. `TALLYSTICK_COR
 """
 
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -15,6 +16,7 @@ from setuptools import setup
 from setuptools.errors import CompileError
 from setuptools_rust import RustExtension, build_rust
 
+QUICK_SIGNING_FROM = (1, 89)
 ADVICE = """\
 The Rust part of Tallystick could not be compiled; cargo gives the reason above.
 Only nodes need it: to install the SDK without it, set TALLYSTICK_CORE=no."""
@@ -31,14 +33,25 @@ class BuildCore(build_rust):
             raise CompileError(f"{error}\n\n{ADVICE}") from error
 
 
-def can_compile() -> bool:
-    """Whether cargo runs, and finds the linker that it calls."""
+def cargo_version() -> tuple[int, ...]:
+    """Its first two numbers; none if cargo does not run."""
     cargo = os.environ.get("CARGO", "cargo")  # as setuptools-rust finds it
     try:
-        subprocess.run([cargo, "--version"], check=True, capture_output=True)
+        said = subprocess.run([cargo, "--version"], check=True, capture_output=True).stdout
     except (OSError, subprocess.CalledProcessError):
-        return False
-    return shutil.which("cc") is not None
+        return ()
+    found = re.search(rb"(\d+)\.(\d+)", said)
+    return (int(found[1]), int(found[2])) if found else (0, 0)
+
+
+def can_compile() -> bool:
+    """Whether cargo runs, and finds the linker that it calls."""
+    return bool(cargo_version()) and shutil.which("cc") is not None
+
+
+def features() -> list[str]:
+    """Those of core/Cargo.toml that this compiler can build."""
+    return ["python", "quick-signing"] if cargo_version() >= QUICK_SIGNING_FROM else ["python"]
 
 
 def with_core() -> bool:
@@ -59,7 +72,7 @@ if with_core():
             RustExtension(
                 "tallystick_core._core",
                 path="core/Cargo.toml",
-                features=["python"],
+                features=features(),
                 cargo_manifest_args=["--locked"],
                 debug=False,  # in place too
                 quiet=not sys.stderr.isatty(),

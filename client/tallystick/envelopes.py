@@ -4,14 +4,15 @@ To survive a crash between sending and the answer, save `Stored.envelope` before
 can pass it to `AsyncClient.submit` again at any time, in any process: it takes effect only once.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final
 
 from tallystick import limits as sdk_limits
 from tallystick.errors import InvalidArgument
-from tallystick_ledger import limits
-from tallystick_ledger.envelope import HEADER, Wanted, seal_all
+from tallystick_ledger import limits, native
+from tallystick_ledger.envelope import HEADER, Wanted, seal_all, with_sealers
 from tallystick_ledger.errors import FieldError, RefusedError
 from tallystick_ledger.ids import NO_ID, EnvelopeId, LedgerId, PrincipalId, PublicKey, TimestampNs
 
@@ -135,6 +136,41 @@ def sign(envelopes: Iterable[Sendable]) -> None:
     for each, envelope in zip(unsigned, signed, strict=True):
         each.signed = envelope
         each.wanted = (*each.wanted[:4], b"", each.wanted[5])  # it may have been a megabyte
+
+
+class EarlySigning:
+    """Has small envelopes signed on another processor, while their callers make the next ones.
+
+    Its thread starts when it is first needed, and ends with this object.
+    """
+
+    def __init__(self) -> None:
+        """Begins with none."""
+        self._thread: native.core.SealingThread | None = None
+        self._next: list[Unsigned] = []
+        self._begun: list[tuple[list[Unsigned], Callable[[], list[bytes]]]] = []
+
+    def add(self, envelope: Sendable) -> None:
+        """Notes an envelope that is going to be sent; begins to sign once there are some."""
+        if isinstance(envelope, Unsigned) and envelope.size_bytes <= sdk_limits.SIGNED_EARLY_BYTES:
+            self._next.append(envelope)
+            if len(self._next) >= sdk_limits.SIGNED_EARLY_AT_ONCE:
+                some, self._next = self._next, []
+                self._begin(some)
+
+    def _begin(self, some: list[Unsigned]) -> None:
+        if wanted := with_sealers([each.wanted for each in some]):
+            self._thread = self._thread or native.core.SealingThread()
+            with suppress(OverflowError, TypeError, ValueError):
+                self._begun.append((some, self._thread.begin(wanted).finish))
+
+    def finish(self) -> None:
+        """Gives the envelopes what was begun. `sign` does the others, and says what is wrong."""
+        begun, self._begun, self._next = self._begun, [], []
+        for some, finish in begun:
+            with suppress(ValueError):
+                for each, envelope in zip(some, finish(), strict=True):
+                    each.signed = envelope
 
 
 def is_broken(envelope: bytes) -> bool:

@@ -23,6 +23,9 @@ LINK_IDLE_S: Final = 60.0
 # Threads that sign what leaves together, and how many envelopes are worth one more of them.
 SIGNING_THREADS: Final = min(4, os.cpu_count() or 1)
 ENVELOPES_PER_THREAD: Final = 32
+# Envelopes up to this size are signed while the next ones are made, so many at a time.
+SIGNED_EARLY_BYTES: Final = 4096 if SIGNING_THREADS > 1 else 0
+SIGNED_EARLY_AT_ONCE: Final = 16
 # Envelopes that wait in the SDK for their turn. A caller that is faster than the ledger waits.
 MAX_QUEUED_BYTES: Final = 64 << 20
 

@@ -339,17 +339,24 @@ def seal_all(wanted: Sequence[Wanted], threads: int = 1) -> list[bytes]:
     Raises:
         FieldError: As `seal`, for any of them.
     """
-    native_wanted = [
-        (sealer, each[1], each[2], each[3], each[4], each[5])
-        for each in wanted
-        if (sealer := each[0].sealer) is not None
-    ]
-    if native.is_installed and len(native_wanted) == len(wanted):
+    if for_core := with_sealers(wanted):
         try:
-            return native.core.seal_all(native_wanted, threads)
+            return native.core.seal_all(for_core, threads)
         except (OverflowError, TypeError, ValueError):
             pass  # what follows says which value it is
     return [
         seal(key, ledger_id, envelope_id, valid_until_ns, records, atomic=atomic)
         for key, ledger_id, envelope_id, valid_until_ns, records, atomic in wanted
     ]
+
+
+def with_sealers(
+    wanted: Sequence[Wanted],
+) -> "list[tuple[native.core.Sealer, bytes, bytes, int, bytes, bool]]":
+    """Returns the same with the keys of the core; nothing unless it has them all."""
+    found: list[tuple[native.core.Sealer, bytes, bytes, int, bytes, bool]] = [
+        (sealer, each[1], each[2], each[3], each[4], each[5])
+        for each in wanted
+        if (sealer := each[0].sealer) is not None
+    ]
+    return found if native.is_installed and len(found) == len(wanted) else []

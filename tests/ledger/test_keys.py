@@ -35,7 +35,7 @@ def test_the_example_of_the_rfc() -> None:
     assert keys.is_valid_signature(key.public_key, message, key.sign(message))
 
 
-@given(st.binary(min_size=32, max_size=32), st.binary(max_size=40))
+@given(st.binary(min_size=32, max_size=32), st.binary(max_size=400))
 def test_the_core_signs_as_libsodium_does(seed: bytes, message: bytes) -> None:
     key, other = keys.SigningKey(seed), keys.SigningKey(seed)
     assert key.sealer is not None

@@ -13,11 +13,12 @@ _CARGO = f"""\
 #!{sys.executable}
 import json, pathlib, sys
 if "--version" in sys.argv:
-    sys.exit(print("cargo 1.95.0"))
+    sys.exit(print("cargo VERSION"))
 manifest = str(pathlib.Path(sys.argv[sys.argv.index("--manifest-path") + 1]).resolve())
 if "metadata" in sys.argv:
     sys.exit(print(json.dumps({{"packages": [{{"id": "core", "manifest_path": manifest}}]}})))
 FAILURE
+pathlib.Path(sys.argv[0]).with_name("arguments").write_text(" ".join(sys.argv))
 library = pathlib.Path("target/libtallystick_core.so")
 library.parent.mkdir(exist_ok=True)
 library.write_bytes({LIBRARY!r})
@@ -32,12 +33,12 @@ print('target_os="linux"' if "cfg" in sys.argv else "rustc 1.95.0 (0)\\nhost: li
 """
 
 
-def install(directory: Path, *, failure: str = "") -> Path:
+def install(directory: Path, *, failure: str = "", version: str = "1.95.0") -> Path:
     """Writes the programs and returns the directory; with a failure, compiling ends by it."""
     directory.mkdir()
     failing = f"sys.exit({failure!r})" if failure else ""
     for name, text in {
-        "cargo": _CARGO.replace("FAILURE", failing),
+        "cargo": _CARGO.replace("FAILURE", failing).replace("VERSION", version),
         "rustc": _RUSTC,
         "cc": "#!/bin/sh\n",
     }.items():

@@ -120,6 +120,15 @@ def test_python_without_the_gil_gets_a_wheel_of_its_own(build: Build, tmp_path: 
     assert "abi3" not in built.stdout.splitlines()[-1]
 
 
+@pytest.mark.parametrize(("version", "is_quick"), [("1.85.1", False), ("1.100.0", True)])
+def test_quick_signing_is_built_only_by_compilers_that_can(
+    build: Build, tmp_path: Path, version: str, is_quick: bool
+) -> None:
+    programs = fake_cargo.install(tmp_path / "bin", version=version)
+    assert build("build_wheel", programs).returncode == 0
+    assert ("quick-signing" in (programs / "arguments").read_text()) is is_quick
+
+
 def test_the_core_can_be_demanded(build: Build, tmp_path: Path) -> None:
     built = build("build_wheel", tmp_path, core="yes")
     assert built.returncode != 0

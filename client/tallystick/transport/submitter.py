@@ -6,7 +6,7 @@ Envelopes wait in one queue. While fewer than `MESSAGES_IN_FLIGHT` messages are 
 envelopes as fit into 1 MiB are signed and sent together. There is no timer: a single envelope is
 sent at the end of the loop's current turn, and those that arrive while all messages are unanswered
 are sent together when one is answered. So the transfers of 64 concurrent callers need only a few
-messages, and messages grow with the load.
+messages, and messages grow with the load. Signing begins while the queue fills (`EarlySigning`).
 
 Each message has a task that delivers it, see `delivery.py`. Before a caller gets a final refusal,
 other nodes must confirm it (`reading/witnesses.py`).
@@ -14,11 +14,11 @@ other nodes must confirm it (`reading/witnesses.py`).
 
 import asyncio
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Awaitable, Iterable
 from itertools import chain
 
 from tallystick import limits
-from tallystick.envelopes import Sendable, sign
+from tallystick.envelopes import EarlySigning, Sendable, sign
 from tallystick.environment import Environment
 from tallystick.errors import InvalidArgument
 from tallystick.results import Receipt
@@ -57,6 +57,7 @@ class Submitter(Delivery[Receipt]):
         self._lookup = lookup
         self._queue: deque[Waiting[Receipt]] = deque()
         self._queued_bytes = 0
+        self._signing = EarlySigning()
         self._room = asyncio.Event()
         self._room.set()
         self._deliveries: dict[asyncio.Task[None], list[Waiting[Receipt]]] = {}
@@ -68,7 +69,7 @@ class Submitter(Delivery[Receipt]):
         """Whether it accepts no more envelopes."""
         return self._closed
 
-    async def submit(self, stored: Sendable, deadline_s: float | None = None) -> Receipt:
+    def submit(self, stored: Sendable, deadline_s: float | None = None) -> Awaitable[Receipt]:
         """Returns once the envelope is ordered, with its results.
 
         Args:
@@ -83,8 +84,8 @@ class Submitter(Delivery[Receipt]):
         """
         give_up_at = self.give_up_at(stored, deadline_s)
         if self._queued_bytes >= limits.MAX_QUEUED_BYTES:
-            await self._room_until(give_up_at)
-        return await self.enqueue(stored, give_up_at)
+            return self._enqueue_later(stored, give_up_at)
+        return self.enqueue(stored, give_up_at)
 
     def enqueue(self, stored: Sendable, give_up_at: float) -> asyncio.Future[Receipt]:
         """Queues the envelope; returns a future with the result or error of `submit`.
@@ -100,6 +101,7 @@ class Submitter(Delivery[Receipt]):
             waiting.fail(connection_error("the client is closed"))
             return waiting.future
         self._queue.append(waiting)
+        self._signing.add(stored)
         self._queued_bytes += stored.size_bytes
         if self._queued_bytes >= limits.MAX_QUEUED_BYTES:
             self._room.clear()
@@ -115,6 +117,7 @@ class Submitter(Delivery[Receipt]):
     async def close(self) -> None:
         """Ends all deliveries; envelopes without an answer raise `OutcomeUnknown`."""
         self._closed = True
+        self._signing = EarlySigning()  # ends the thread of the last one
         while self._queue:  # first, or a pump that is due would still send them
             self._queue.popleft().fail(connection_error("the client was closed"))
         unanswered = list(self._open())
@@ -126,12 +129,13 @@ class Submitter(Delivery[Receipt]):
                 waiting.give_up("the client was closed")
         self._expiry.cancel()
 
-    async def _room_until(self, give_up_at: float) -> None:
+    async def _enqueue_later(self, stored: Sendable, give_up_at: float) -> Receipt:
         try:
             async with asyncio.timeout_at(give_up_at):
                 await self._room.wait()
         except TimeoutError:
             raise connection_error("the queue stayed full until the deadline") from None
+        return await self.enqueue(stored, give_up_at)
 
     def _open(self) -> Iterable[Waiting[Receipt]]:
         return chain(self._queue, *self._deliveries.values())
@@ -148,6 +152,7 @@ class Submitter(Delivery[Receipt]):
         while self._queue and len(self._deliveries) < limits.MESSAGES_IN_FLIGHT:
             batch = self._next_batch()
             try:
+                self._signing.finish()
                 _sign(batch)
             except BaseException as error:
                 # Nobody awaits this callback: after a defect, callers would wait for ever.

@@ -28,6 +28,8 @@ from tallystick_core._kernel import checkpoint_info as checkpoint_info
 from tallystick_core._kernel import cited_sequences as cited_sequences
 from tallystick_core._kernel import is_light as is_light
 from tallystick_core._sealing import Sealer as Sealer
+from tallystick_core._sealing import Sealing as Sealing
+from tallystick_core._sealing import SealingThread as SealingThread
 from tallystick_core._sealing import seal_all as seal_all
 from tallystick_core._tree import tree_inclusion_paths as tree_inclusion_paths
 from tallystick_core._tree import tree_lanes as tree_lanes

@@ -46,3 +46,26 @@ def seal_all(
     Raises:
         ValueError, OverflowError: As `Sealer.seal`, for any of them.
     """
+
+@final
+class SealingThread:
+    """A thread that seals envelopes without the GIL. It ends with this object."""
+
+    def __new__(cls) -> SealingThread: ...
+    def begin(self, wanted: Sequence[tuple[Sealer, bytes, bytes, int, bytes, bool]], /) -> Sealing:
+        """Has it begin what `seal_all` does, with a copy of the records.
+
+        Raises:
+            ValueError, OverflowError: As `Sealer.seal`; of records, `finish` tells.
+        """
+
+@final
+class Sealing:
+    """Envelopes that a `SealingThread` was given."""
+
+    def finish(self) -> list[bytes]:
+        """Returns the envelopes. Never waits for that thread: it seals what is missing itself.
+
+        Raises:
+            ValueError: One of them has not 1 to 8,190 records.
+        """

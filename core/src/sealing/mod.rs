@@ -3,11 +3,12 @@
 //! Clients seal thousands of envelopes of one record a second. Each costs its signature here, and
 //! in Python twice as much again for putting the bytes together.
 
+pub mod ahead;
+mod key;
 #[cfg(feature = "python")]
 mod python;
 
-use ed25519_zebra::{SigningKey, VerificationKeyBytes};
-
+pub use key::Key;
 #[cfg(feature = "python")]
 pub use python::register;
 
@@ -30,13 +31,11 @@ pub struct Terms<'a> {
     pub atomic: bool,
 }
 
-/// What stands before the records: header and signature. `None` unless these are 1 to 8,190 whole
-/// records.
-pub fn seal(
-    key: &SigningKey,
-    terms: Terms<'_>,
-    records: &[u8],
-) -> Option<[u8; HEADER_BYTES + SIGNATURE_BYTES]> {
+/// What stands before the records of an envelope: header and signature.
+pub type Sealed = [u8; HEADER_BYTES + SIGNATURE_BYTES];
+
+/// Signs records. `None` unless these are 1 to 8,190 whole ones.
+pub fn seal(key: &Key, terms: Terms<'_>, records: &[u8]) -> Option<Sealed> {
     let count = records.len() / RECORD_BYTES;
     if records.len() % RECORD_BYTES != 0 || !(1..=MAX_RECORDS).contains(&count) {
         return None;
@@ -45,7 +44,7 @@ pub fn seal(
         atomic: terms.atomic,
         record_count: u32::try_from(count).ok()?,
         ledger_id: terms.ledger_id,
-        signer: &VerificationKeyBytes::from(key).into(),
+        signer: &key.public(),
         envelope_id: terms.envelope_id,
         valid_until_ns: terms.valid_until_ns,
         records_root: &tree::root(records, RECORD_BYTES),
@@ -53,15 +52,13 @@ pub fn seal(
     let signature = key.sign(&[ENVELOPE_PREFIX, &header].concat());
     let mut out = [0; HEADER_BYTES + SIGNATURE_BYTES];
     out[..HEADER_BYTES].copy_from_slice(&header);
-    out[HEADER_BYTES..].copy_from_slice(&<[u8; SIGNATURE_BYTES]>::from(signature));
+    out[HEADER_BYTES..].copy_from_slice(&signature);
     Some(out)
 }
 
 #[cfg(test)]
 mod tests {
-    use ed25519_zebra::SigningKey;
-
-    use super::{seal, Terms};
+    use super::{seal, Key, Terms};
     use crate::format::EnvelopeView;
     use crate::verify::{verify_strict, Item};
 
@@ -74,7 +71,7 @@ mod tests {
 
     #[test]
     fn what_is_sealed_parses_and_its_signature_holds() {
-        let key = SigningKey::from([7; 32]);
+        let key = Key::new([7; 32]);
         let records = [9; 256];
         let sealed = seal(&key, TERMS, &records).expect("two records");
         let whole = [&sealed[..], &records].concat();
@@ -96,7 +93,7 @@ mod tests {
 
     #[test]
     fn no_records_and_half_ones_are_not_sealed() {
-        let key = SigningKey::from([7; 32]);
+        let key = Key::new([7; 32]);
         for length in [0, 127, 129, 128 * 8_191] {
             assert!(seal(&key, TERMS, &vec![0; length]).is_none(), "{length}");
         }

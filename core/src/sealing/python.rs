@@ -1,13 +1,14 @@
 //! Python face of sealing; documented in `_sealing.pyi`.
 
-use ed25519_zebra::SigningKey;
+use std::sync::Arc;
+
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
 use pyo3::types::PyBytes;
 
-use super::Terms;
-use crate::format::limits::{HEADER_BYTES, SIGNATURE_BYTES};
+use super::ahead::{Batch, Helper, Order};
+use super::{Key, Sealed, Terms};
 use crate::threads::run_tasks;
 use crate::verify::exactly;
 
@@ -24,20 +25,19 @@ type Wanted = (
 /// A key with what each signature needs of it.
 #[pyclass(frozen, module = "tallystick_core")]
 struct Sealer {
-    key: SigningKey,
+    key: Arc<Key>,
 }
 
 #[pymethods]
 impl Sealer {
     #[new]
     fn new(seed: &[u8]) -> PyResult<Self> {
-        let key = SigningKey::from(exactly(seed, "a seed")?);
+        let key = Arc::new(Key::new(exactly(seed, "a seed")?));
         Ok(Self { key })
     }
 
     fn sign<'py>(&self, py: Python<'py>, message: &[u8]) -> Bound<'py, PyBytes> {
-        let signature: [u8; SIGNATURE_BYTES] = self.key.sign(message).into();
-        PyBytes::new(py, &signature)
+        PyBytes::new(py, &self.key.sign(message))
     }
 
     fn seal<'py>(
@@ -61,7 +61,7 @@ impl Sealer {
 
 fn whole<'py>(
     py: Python<'py>,
-    before: Option<[u8; HEADER_BYTES + SIGNATURE_BYTES]>,
+    before: Option<Sealed>,
     records: &[u8],
 ) -> PyResult<Bound<'py, PyBytes>> {
     let before =
@@ -104,8 +104,57 @@ fn seal_all(
         .collect()
 }
 
-/// Adds this module's class and function to the extension module.
+/// A thread that seals beside its owner.
+#[pyclass(frozen, module = "tallystick_core")]
+struct SealingThread {
+    helper: Helper,
+}
+
+#[pymethods]
+impl SealingThread {
+    #[new]
+    fn new() -> Self {
+        let helper = Helper::start();
+        Self { helper }
+    }
+
+    fn begin(&self, wanted: Vec<Wanted>) -> PyResult<Sealing> {
+        let order = |(sealer, ledger_id, envelope_id, valid_until_ns, records, atomic): Wanted| {
+            Ok(Order {
+                key: Arc::clone(&sealer.get().key),
+                ledger_id: exactly(&ledger_id, "a ledger id")?,
+                envelope_id: exactly(&envelope_id, "an envelope id")?,
+                valid_until_ns,
+                atomic,
+                records: records.to_vec(),
+            })
+        };
+        let orders = wanted.into_iter().map(order).collect::<PyResult<_>>()?;
+        let batch = self.helper.begin(orders);
+        Ok(Sealing { batch })
+    }
+}
+
+/// Envelopes that are being sealed beside the caller.
+#[pyclass(frozen, module = "tallystick_core")]
+struct Sealing {
+    batch: Arc<Batch>,
+}
+
+#[pymethods]
+impl Sealing {
+    fn finish<'py>(&self, py: Python<'py>) -> PyResult<Vec<Bound<'py, PyBytes>>> {
+        let sealed = py.detach(|| self.batch.finish()).into_iter();
+        sealed
+            .map(|(before, records)| whole(py, before, records))
+            .collect()
+    }
+}
+
+/// Adds this module's classes and function to the extension module.
 pub fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
     m.add_class::<Sealer>()?;
+    m.add_class::<Sealing>()?;
+    m.add_class::<SealingThread>()?;
     m.add_function(wrap_pyfunction!(seal_all, m)?)
 }

@@ -1,0 +1,209 @@
+//! Sealing on another processor, while the caller makes the next envelopes.
+//!
+//! The helper is a thread that stays between batches, because a waiting thread is woken in a tenth
+//! of a millisecond, and a new one may wait for its maker's processor instead.
+//!
+//! Nobody ever waits for the helper, nor for a lock that it takes: whoever wants the results seals
+//! what is missing. So it does no harm if it is slow, cannot be started, or was lost in a fork.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::thread::{self, Thread};
+
+use super::{seal, Key, Sealed, Terms};
+use crate::format::Id16;
+
+/// The arguments of [`seal`], owned.
+pub struct Order {
+    /// Who signs.
+    pub key: Arc<Key>,
+    /// As in [`Terms`].
+    pub ledger_id: [u8; 32],
+    /// As in [`Terms`].
+    pub envelope_id: Id16,
+    /// As in [`Terms`].
+    pub valid_until_ns: u64,
+    /// As in [`Terms`].
+    pub atomic: bool,
+    /// What is signed.
+    pub records: Vec<u8>,
+}
+
+impl Order {
+    fn seal(&self) -> Option<Sealed> {
+        let terms = Terms {
+            ledger_id: &self.ledger_id,
+            envelope_id: &self.envelope_id,
+            valid_until_ns: self.valid_until_ns,
+            atomic: self.atomic,
+        };
+        seal(&self.key, terms, &self.records)
+    }
+}
+
+/// Orders that the helper and the caller share.
+pub struct Batch {
+    orders: Vec<(Order, OnceLock<Option<Sealed>>)>,
+    taken: AtomicUsize,
+}
+
+impl Batch {
+    /// What [`seal`] returns for each order, and its records.
+    pub fn finish(&self) -> Vec<(Option<Sealed>, &[u8])> {
+        self.work();
+        let orders = self.orders.iter();
+        orders
+            .map(|(order, done)| {
+                let sealed = done.get().copied().unwrap_or_else(|| order.seal());
+                (sealed, &order.records[..])
+            })
+            .collect()
+    }
+
+    fn new(orders: Vec<Order>) -> Self {
+        Self {
+            orders: orders.into_iter().map(|it| (it, OnceLock::new())).collect(),
+            taken: AtomicUsize::new(0),
+        }
+    }
+
+    /// Seals those that nobody has taken yet.
+    fn work(&self) {
+        while let Some((order, done)) = self.orders.get(self.taken.fetch_add(1, Ordering::Relaxed))
+        {
+            let _ = done.set(order.seal()); // each is taken once
+        }
+    }
+}
+
+/// A thread that seals, for as long as this lives.
+pub struct Helper {
+    shared: Arc<Shared>,
+    thread: Option<Thread>,
+}
+
+#[derive(Default)]
+struct Shared {
+    batches: Mutex<VecDeque<Weak<Batch>>>,
+    is_over: AtomicBool,
+}
+
+impl Helper {
+    /// Starts it, if the system allows one more thread.
+    pub fn start() -> Self {
+        let shared = Arc::<Shared>::default();
+        let same = Arc::clone(&shared);
+        let builder = thread::Builder::new().name("signing".into());
+        let started = builder.spawn(move || same.help());
+        let thread = started.ok().map(|it| it.thread().clone());
+        Self { shared, thread }
+    }
+
+    /// Has it begin with these orders.
+    pub fn begin(&self, orders: Vec<Order>) -> Arc<Batch> {
+        let batch = Arc::new(Batch::new(orders));
+        if let Ok(mut batches) = self.shared.batches.try_lock() {
+            // Without the thread, nobody else takes them out.
+            while batches.front().is_some_and(|it| it.strong_count() == 0) {
+                batches.pop_front();
+            }
+            batches.push_back(Arc::downgrade(&batch));
+        }
+        self.wake();
+        batch
+    }
+
+    fn wake(&self) {
+        if let Some(thread) = &self.thread {
+            thread.unpark();
+        }
+    }
+}
+
+impl Drop for Helper {
+    fn drop(&mut self) {
+        self.shared.is_over.store(true, Ordering::Release);
+        self.wake();
+    }
+}
+
+impl Shared {
+    fn help(&self) {
+        while !self.is_over.load(Ordering::Acquire) {
+            let next = self.batches.lock().ok().and_then(|mut it| it.pop_front());
+            match next.map(|it| it.upgrade()) {
+                Some(Some(batch)) => batch.work(),
+                Some(None) => {}
+                None => thread::park(),
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn orders() -> Vec<Order> {
+        let key = Arc::new(Key::new([7; 32]));
+        let order = |number: u8| Order {
+            key: Arc::clone(&key),
+            ledger_id: [1; 32],
+            envelope_id: [number; 16],
+            valid_until_ns: 3,
+            atomic: number % 2 == 0,
+            records: vec![number; 128 * usize::from(number % 3)],
+        };
+        (0..20).map(order).collect()
+    }
+
+    fn is_as_sealed_alone(batch: &Batch) -> bool {
+        let alone = orders();
+        let alone = alone.iter().map(|it| (it.seal(), &it.records[..]));
+        batch.finish().into_iter().eq(alone)
+    }
+
+    #[test]
+    fn results_are_the_same_whoever_seals() {
+        let helper = Helper::start();
+        for _ in 0..10 {
+            assert!(is_as_sealed_alone(&helper.begin(orders())));
+        }
+    }
+
+    #[test]
+    fn the_helper_seals_and_ends_with_its_owner() {
+        let helper = Helper::start();
+        // One that comes while the helper looks for work is not handed over.
+        let is_sealed = |batch: &Arc<Batch>| batch.orders.iter().all(|it| it.1.get().is_some());
+        let batches = [(); 20].map(|()| helper.begin(orders()));
+        while !batches.iter().any(is_sealed) {
+            thread::yield_now();
+        }
+        let shared = Arc::downgrade(&helper.shared);
+        drop(helper);
+        while shared.strong_count() > 0 {
+            thread::yield_now();
+        }
+    }
+
+    #[test]
+    fn nothing_piles_up_without_the_thread() {
+        let helper = Helper {
+            shared: Arc::default(),
+            thread: None,
+        };
+        for _ in 0..3 {
+            assert!(is_as_sealed_alone(&helper.begin(orders())));
+        }
+        assert_eq!(helper.shared.batches.lock().expect("unused").len(), 1);
+    }
+
+    #[test]
+    fn what_a_lost_helper_had_taken_is_sealed_again() {
+        let batch = Batch::new(orders());
+        batch.taken.store(5, Ordering::Relaxed);
+        assert!(is_as_sealed_alone(&batch));
+    }
+}

@@ -1,0 +1,61 @@
+"""Envelopes that are signed while the next ones are made are those that are signed at the end."""
+
+import asyncio
+import random
+
+import pytest
+from tests.client.conftest import Market
+
+from tallystick import Draft, Environment, InvalidArgument, Signer, SigningKey, limits
+from tallystick.draft import unsigned_alone
+from tallystick.envelopes import EarlySigning
+from tallystick.plain_transfer import plain_transfer
+from tallystick_ledger import native
+from tallystick_ledger.envelope import seal
+
+SIGNER, LEDGER = Signer(SigningKey(bytes(32)), b"p" * 16), b"l" * 32
+RECORD = plain_transfer(b"a" * 16, b"b" * 16, 1, 0, False)
+SOME = limits.SIGNED_EARLY_AT_ONCE
+
+
+@pytest.fixture(autouse=True)
+def _as_with_several_processors(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "SIGNED_EARLY_BYTES", 4096)
+
+
+def test_they_have_the_same_bytes() -> None:
+    made = [unsigned_alone(RECORD, LEDGER, SIGNER, 60, Environment()) for _ in range(2 * SOME + 1)]
+    expected = [seal(*each.wanted[:5]) for each in made]
+    signing = EarlySigning()
+    for each in made:
+        signing.add(each)
+    signing.finish()
+    assert [bool(each.signed) for each in made] == [native.is_installed] * 2 * SOME + [False]
+    assert [each.envelope for each in made] == expected
+
+
+def test_a_record_alone_is_what_a_draft_makes_of_it() -> None:
+    def environment() -> Environment:
+        chance = random.Random(1)
+        return Environment(lambda: 10**18 + 7, lambda n: bytes(chance.choices(range(256), k=n)))
+
+    draft = Draft(LEDGER, SIGNER, 1.5, environment())
+    draft.add(RECORD)
+    alone, drafted = unsigned_alone(RECORD, LEDGER, SIGNER, 1.5, environment()), draft.unsigned()
+    for name in alone.__slots__:
+        assert getattr(alone, name) == getattr(drafted, name), name
+
+
+@pytest.mark.parametrize("valid_for_s", [60.0, 1e12], ids=["no record", "no such time"])
+async def test_one_that_cannot_be_signed_fails_alone(market: Market, valid_for_s: float) -> None:
+    connection, accounts = market.client._connection, (market.payer_account, market.payee_account)
+    draft = connection.draft(valid_for_s=valid_for_s)
+    if valid_for_s > 60:
+        draft.add(RECORD)
+    bad, *good = await asyncio.gather(
+        connection.send_draft(draft, 30),
+        *(market.client.payments.transfer(*accounts, 1) for _ in range(2 * SOME)),
+        return_exceptions=True,
+    )
+    assert isinstance(bad, InvalidArgument)
+    assert all(each.ok for each in good)
