@@ -260,7 +260,7 @@ class Connection:
         )
         time = _NO_DEADLINE if deadline_s is None else TimeLeft(deadline_s)
         try:
-            receipt = await self.submitter.submit(unsigned, deadline_s)
+            receipt = await self.submitter.begin(unsigned, deadline_s)
         except TooLate:
             if time.is_over or not self._is_behind(unsigned.valid_until_ns):
                 raise

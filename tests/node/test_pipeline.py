@@ -16,7 +16,6 @@ import pytest
 from prometheus_client import CollectorRegistry
 from tallystick_core import Admission, Kernel, cited_sequences
 from tests.node.pipeline_world import World, apply, encoded, make_world
-from tests.node.test_small_work import noting
 
 from tallystick import errors
 from tallystick.results import Receipt, outcome_of
@@ -43,7 +42,6 @@ from tallystick_node.limits import (
     MAX_BLOCK_BODY_BYTES,
     MAX_CONNECTION_BYTES,
     MAX_STRIKES,
-    USUAL_VERIFY_BYTES,
 )
 from tallystick_node.metrics import WritePathMetrics
 from tallystick_node.writing import group_commit as company_module
@@ -555,27 +553,6 @@ async def test_bad_signatures_bar_the_connection_and_no_other(rig: Rig) -> None:
         assert codes(await rig.submit(bytes(bad), "bad")) == [Code.BAD_SIGNATURE]
     assert rig.pipeline.is_barred("bad")
     assert not rig.pipeline.is_barred("c1")
-
-
-async def test_a_group_is_verified_on_the_loop_only_if_known_and_nobody_waits(
-    rig: Rig, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    on_loop: list[bool] = []
-    monkeypatch.setattr(rig.verifier, "check", noting(on_loop, rig.verifier.check))
-
-    async def verified(*connections: str, count: int = 8) -> list[bool]:
-        """Where the batches were verified. The ids are far ahead, so nothing is ordered."""
-        messages = [b"".join(rig.envelope() for _ in range(count)) for _ in connections]
-        await asyncio.gather(*map(rig.submit, messages, connections))
-        return [on_loop.pop(0) for _ in tuple(on_loop)]
-
-    rig.now_ns -= 3_600_000_000_000
-    for name in ("known", "also known"):
-        rig.pipeline.connections.praise(name)
-    assert await verified("known", "also known") == [True]
-    assert await verified("known", count=USUAL_VERIFY_BYTES // 384 + 1) == [False]
-    assert await verified("new") == [False]
-    assert await verified("known", "new", "also known") == [False, False, True]
 
 
 def test_traffic_is_what_the_world_says() -> None:

@@ -69,7 +69,7 @@ class Submitter(Delivery[Receipt]):
         """Whether it accepts no more envelopes."""
         return self._closed
 
-    def submit(self, stored: Sendable, deadline_s: float | None = None) -> Awaitable[Receipt]:
+    async def submit(self, stored: Sendable, deadline_s: float | None = None) -> Receipt:
         """Returns once the envelope is ordered, with its results.
 
         Args:
@@ -82,6 +82,10 @@ class Submitter(Delivery[Receipt]):
             ConnectionFailed: The deadline passed, and no node was reached.
             AccessDenied, ProtocolError: A node refused the call itself.
         """
+        return await self.begin(stored, deadline_s)
+
+    def begin(self, stored: Sendable, deadline_s: float | None) -> Awaitable[Receipt]:
+        """Like `submit`, but slightly faster: for who awaits it at once."""
         give_up_at = self.give_up_at(stored, deadline_s)
         if self._queued_bytes >= limits.MAX_QUEUED_BYTES:
             return self._enqueue_later(stored, give_up_at)

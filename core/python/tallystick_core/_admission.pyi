@@ -39,6 +39,9 @@ class Admission:
     def __len__(self) -> int:
         """Returns the number of messages."""
 
+    def registers_keys(self) -> bool:
+        """Returns whether an envelope that is still OK registers a key, which is dear to verify."""
+
     def verify(self, seed: bytes, threads: int = 1) -> int:
         """Verifies the envelopes that are still OK and sets the codes of those that fail.
 

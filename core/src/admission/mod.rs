@@ -25,7 +25,8 @@ use hashbrown::HashMap;
 
 use crate::format::limits::{MAX_ENVELOPE_BYTES, RESULT_BYTES};
 use crate::format::{
-    kind, Code, EnvelopeView, Genesis, Hash32, Heads, Id16, Key32, Refusal, Rules, ZERO_ID,
+    kind, Code, EnvelopeView, Genesis, Hash32, Heads, Id16, Key32, Possession, Refusal, Rules,
+    ZERO_ID,
 };
 use crate::kernel::extra_work;
 use crate::verify::{verify_envelopes, InForce};
@@ -123,6 +124,15 @@ impl<M: AsRef<[u8]>> Admission<M> {
         }
         self.signatures += verdicts.signatures;
         verdicts.signatures
+    }
+
+    /// Whether an envelope that is still OK registers a key, which is dear to verify.
+    pub fn registers_keys(&self) -> bool {
+        self.messages.iter().enumerate().any(|(m, message)| {
+            let envelopes = self.ok_entries(m).flat_map(|entry| message.envelope(entry));
+            let mut heads = envelopes.flat_map(Heads::new);
+            heads.any(|(_, head, _)| Possession::of(head).is_some())
+        })
     }
 
     /// Whether one envelope is left of message `m`, and changes the ledger over to the next rules.

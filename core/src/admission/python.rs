@@ -64,6 +64,10 @@ impl PyAdmission {
         Ok(py.detach(|| inner.verify(&seed, threads)))
     }
 
+    fn registers_keys(&self) -> bool {
+        self.inner.registers_keys()
+    }
+
     #[getter]
     fn signatures(&self) -> u64 {
         self.inner.signatures()

@@ -17,7 +17,7 @@ before: one name vouches for the whole log up to there.
 | places | u32 compressed size of each chunk |
 | foot | u32 bytes of the table, u32 chunks, `TSG1` |
 
-A name does not cover how the chunks were compressed: another version of zlib may give other bytes
+A name does not cover how the chunks were compressed: another library may give other bytes
 for the same content, and the segment is the same.
 
 A file is written as `unfinished`, synced and renamed, so under its own name it is whole. Nothing
@@ -36,13 +36,16 @@ from itertools import accumulate, pairwise
 from pathlib import Path
 from typing import Final, Self
 
-from isal import isal_zlib
-
 from tallystick_ledger.limits import BLOCK_HEADER_BYTES, MAX_BLOCK_BODY_BYTES
 from tallystick_node.directories import private, sync_directory
 from tallystick_node.errors import DamagedLogError
 from tallystick_node.limits import CHECKPOINT_SYNC_BYTES, READ_CHUNK_BYTES, SEGMENT_CHUNK_BYTES
 from tallystick_node.storage.rows import LogEntry
+
+try:  # writes zlib's format in a sixth of the time, but has no wheels for rare processors
+    from isal.isal_zlib import compress
+except ImportError:
+    from zlib import compress
 
 NO_SEGMENT: Final = bytes(32)
 """Stands for the name of the segment before the first one."""
@@ -55,8 +58,8 @@ _FOOT: Final = struct.Struct("<II4s")
 _SIZE: Final = struct.Struct("<I")
 _SUFFIX: Final = ".segment"
 _UNFINISHED: Final = "unfinished"
-# Of ISA-L, which writes zlib's format: as small as zlib's own level 1, in a sixth of the time.
-_LEVEL: Final = 2
+# Higher levels take several times as long for some hundredths of the size.
+_ZLIB_LEVEL: Final = 1
 _MAX_CHUNK_BYTES: Final = SEGMENT_CHUNK_BYTES + BLOCK_HEADER_BYTES + MAX_BLOCK_BODY_BYTES
 
 Runs = tuple[tuple[int, int], ...]
@@ -355,7 +358,7 @@ class SegmentWriter:
         lengths = struct.pack(f"<{len(self._lengths)}I", *self._lengths)
         chunk = b"".join((lengths, *self._payloads))
         self._chunks.append((self.next_index - len(self._lengths), hashlib.sha256(chunk).digest()))
-        packed = isal_zlib.compress(chunk, _LEVEL)
+        packed = compress(chunk, _ZLIB_LEVEL)
         self._sizes.append(len(packed))
         self._file.write(packed)
         self._lengths, self._payloads, self._waiting_bytes = [], [], 0

@@ -259,10 +259,12 @@ class Pipeline:
             await self._verify_stranger(batch[0], now_ns)
         else:
             messages = [submission.message for submission in batch]
-            # While others wait, batch would follow batch without a turn of the loop between.
-            is_usual = standing is Standing.KNOWN and not self._waiting
-            if sum(map(len, messages)) <= (USUAL_VERIFY_BYTES if is_usual else SMALL_VERIFY_BYTES):
+            size = sum(map(len, messages))
+            if size <= SMALL_VERIFY_BYTES:
                 admission = self.verifier.check(messages, now_ns)
+            # While others wait, batch would follow batch without a turn of the loop between.
+            elif size <= USUAL_VERIFY_BYTES and standing is Standing.KNOWN and not self._waiting:
+                admission = await self.verifier.check_usual(messages, now_ns)
             else:
                 admission = await self.verifier.check_in_thread(messages, now_ns)
             for position, submission in enumerate(batch):

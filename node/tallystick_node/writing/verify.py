@@ -77,6 +77,17 @@ class Verifier:
         loop = asyncio.get_running_loop()
         return await loop.run_in_executor(self._executor, self.check, messages, now_ns)
 
+    async def check_usual(self, messages: list[bytes], now_ns: int) -> Admission:
+        """The same on the loop; but on the verify thread if they register keys.
+
+        These take twenty times as long as payments, and their sender may repeat them for nothing.
+        """
+        admission = self._kernel.admit(messages, now_ns)
+        if admission.registers_keys():
+            return await self.check_in_thread(messages, now_ns)
+        self._verify(admission)
+        return admission
+
     def check_stranger(self, message: bytes, now_ns: int) -> Stranger:
         """As `check` for one message of a stranger, which is sampled first if it is large."""
         admission = self._kernel.admit([message], now_ns)

@@ -1,0 +1,58 @@
+"""What the leader verifies on its event loop, which stands still meanwhile."""
+
+import asyncio
+import os
+
+import pytest
+from tests.node.test_pipeline import Rig, codes, rig
+from tests.node.test_small_work import noting
+
+from tallystick_cluster.population import fresh_id, sealed
+from tallystick_ledger.codes import Code
+from tallystick_ledger.ids import TimestampNs
+from tallystick_ledger.keys import SigningKey
+from tallystick_ledger.records import Key, KeyOperation, Scope
+from tallystick_node.limits import USUAL_VERIFY_BYTES
+
+__all__ = ["rig"]
+
+
+async def test_a_group_is_verified_on_the_loop_only_if_known_and_nobody_waits(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    on_loop: list[bool] = []
+    monkeypatch.setattr(rig.verifier, "_verify", noting(on_loop, rig.verifier._verify))
+
+    async def verified(*connections: str, count: int = 8) -> list[bool]:
+        """Where the batches were verified. The ids are far ahead, so nothing is ordered."""
+        messages = [b"".join(rig.envelope() for _ in range(count)) for _ in connections]
+        await asyncio.gather(*map(rig.submit, messages, connections))
+        return [on_loop.pop(0) for _ in tuple(on_loop)]
+
+    rig.now_ns -= 3_600_000_000_000
+    for name in ("known", "also known"):
+        rig.pipeline.connections.praise(name)
+    assert await verified("known", "also known") == [True]
+    assert await verified("known", count=USUAL_VERIFY_BYTES // 384 + 1) == [False]
+    assert await verified("new") == [False]
+    assert await verified("known", "new", "also known") == [False, False, True]
+
+
+async def test_new_keys_do_not_stop_the_loop_although_their_connection_stays_known(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    on_loop: list[bool] = []
+    monkeypatch.setattr(rig.verifier, "_verify", noting(on_loop, rig.verifier._verify))
+    party, key = rig.world.traffic.parties[0], SigningKey(os.urandom(32))
+    unproved = Key(
+        operation=KeyOperation.ADD,
+        scope=Scope.SPEND,
+        key=key.public_key,
+        principal=party.principal,
+        until_ns=TimestampNs(0),
+        possession=key.sign(b"something else"),
+    )
+    message = sealed(rig.world.genesis.ledger_id, party.key, fresh_id(), unproved.encode(b"") * 250)
+    rig.pipeline.connections.praise("known")
+    assert codes(await rig.submit(message, "known")) == [Code.BAD_POSSESSION]
+    assert on_loop == [False]
