@@ -255,6 +255,8 @@ class Connection:
         self, record: Encodable, signer: Signer | None, deadline_s: float | None
     ) -> Receipt:
         """Sends one record in an envelope of its own; like `make`, but slightly faster."""
+        if "draft" in vars(self):  # a subclass of the client has its own
+            return (await self.make(lambda draft: draft.add(record), signer, deadline_s))[1]
         unsigned = unsigned_alone(
             record, self.ledger_id, self.signers.get(signer), self.valid_for_s, self.ledger_time
         )
