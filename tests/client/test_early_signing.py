@@ -36,8 +36,7 @@ def test_they_have_the_same_bytes() -> None:
 
 def test_a_record_alone_is_what_a_draft_makes_of_it() -> None:
     def environment() -> Environment:
-        chance = random.Random(1)
-        return Environment(lambda: 10**18 + 7, lambda n: bytes(chance.choices(range(256), k=n)))
+        return Environment(lambda: 10**18 + 7, random.Random(1).randbytes)
 
     draft = Draft(LEDGER, SIGNER, 1.5, environment())
     draft.add(RECORD)
