@@ -10,7 +10,7 @@ from typing import TypeVar
 from google.protobuf.message import Message
 
 from tallystick import limits
-from tallystick.draft import Draft, Encodable, unsigned_alone
+from tallystick.draft import Draft, Encodable
 from tallystick.envelopes import Stored
 from tallystick.environment import Environment
 from tallystick.errors import ConfigurationError, InvalidArgument, TooLate
@@ -255,23 +255,14 @@ class Connection:
         self, record: Encodable, signer: Signer | None, deadline_s: float | None
     ) -> Receipt:
         """Sends one record in an envelope of its own; like `make`, but slightly faster."""
-        if "draft" in vars(self):  # a subclass of the client has its own
-            return (await self.make(lambda draft: draft.add(record), signer, deadline_s))[1]
-        unsigned = unsigned_alone(
-            record, self.ledger_id, self.signers.get(signer), self.valid_for_s, self.ledger_time
-        )
+        draft = self.draft(signer)
         time = _NO_DEADLINE if deadline_s is None else TimeLeft(deadline_s)
+        draft.add(record)
         try:
-            receipt = await self.submitter.begin(unsigned, deadline_s)
+            return await self.send_draft(draft, deadline_s)
         except TooLate:
-            if time.is_over or not self._is_behind(unsigned.valid_until_ns):
+            if time.is_over or not self._is_behind(draft.valid_until_ns):
                 raise
-        else:
-            if not receipt.result_bytes and not self._witnesses.is_news(receipt.timestamp_ns):
-                return receipt
-            draft = self.draft(signer)
-            draft.add(record)
-            return await self._checked(receipt, draft)
         _, receipt = await self.make(lambda draft: draft.add(record), signer, time.left_s)
         return receipt
 
@@ -332,10 +323,6 @@ class Connection:
     ) -> Receipt:
         """Sends an envelope, and raises an error if any record in it was refused."""
         receipt = await self.submitter.submit(draft.unsigned(atomic=atomic), deadline_s)
-        return await self._checked(receipt, draft)
-
-    async def _checked(self, receipt: Receipt, draft: Draft) -> Receipt:
-        """Learns the ledger's time from a receipt, and raises an error for a refused record."""
         if self._witnesses.is_news(receipt.timestamp_ns):
             await self._witnesses.note_time(receipt.timestamp_ns)
         error = receipt.error() if receipt.result_bytes else None
