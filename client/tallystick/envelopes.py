@@ -165,7 +165,7 @@ class EarlySigning:
                 self._begun.append((some, self._thread.begin(wanted).finish))
 
     def finish(self) -> None:
-        """Gives the envelopes what was begun. `sign` does the others, and says what is wrong."""
+        """Stores the signed bytes in each envelope. `sign` signs the rest and reports errors."""
         begun, self._begun, self._next = self._begun, [], []
         for some, finish in begun:
             with suppress(ValueError):

@@ -236,7 +236,7 @@ RETRY_AFTER_MS: Final = 50
 # One verification batch; a small one is verified on the loop, since a thread hop costs more.
 MAX_VERIFY_BATCH_BYTES: Final = 2 * _MIB
 SMALL_VERIFY_BYTES: Final = 1024
-# From a leader, or from connections that have shown good signatures, so much is: 84 payments.
+# Up to 84 payments are verified on the loop if they come from the leader or a known connection.
 # That stops the loop for 1 ms; a follower's for 20 ms if all records register keys.
 USUAL_VERIFY_BYTES: Final = 32 * _KIB
 # Of a message of a stranger so many signatures are checked first, each alone: half a millisecond.

@@ -1,11 +1,10 @@
 """A node that runs gets new keys, and the old ones are worth nothing afterwards."""
 
 import asyncio
-import time
 from pathlib import Path
 
 import pytest
-from tests.cluster.nodes import Nodes
+from tests.cluster.nodes import Nodes, until
 from tests.cluster.test_joining import pay, run
 from typer.testing import CliRunner
 
@@ -52,10 +51,8 @@ def test_a_node_finds_out_at_its_start_that_its_old_keys_have_ended(changeable: 
     pay(nodes)
     former = identity_of(nodes.directory(lost)).member
     nodes.start(lost)
-    until_s = time.monotonic() + 60  # it looks once a second, and may have caught up before
-    while (nodes.directory(lost) / NEXT_DIRECTORY).exists():
-        assert time.monotonic() < until_s
-        time.sleep(0.1)
+    # It looks once a second, and may have caught up before.
+    until(lambda: not (nodes.directory(lost) / NEXT_DIRECTORY).exists(), "it takes its new keys")
     nodes.settled()
     assert identity_of(nodes.directory(lost)).member != former
 

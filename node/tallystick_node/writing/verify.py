@@ -84,8 +84,10 @@ class Verifier:
         """
         admission = self._kernel.admit(messages, now_ns)
         if admission.registers_keys():
-            return await self.check_in_thread(messages, now_ns)
-        self._verify(admission)
+            loop = asyncio.get_running_loop()
+            await loop.run_in_executor(self._executor, self._verify, admission)
+        else:
+            self._verify(admission)
         return admission
 
     def check_stranger(self, message: bytes, now_ns: int) -> Stranger:
