@@ -103,6 +103,8 @@ VITALS_VALID_NS: Final = 10_000_000_000
 ALONE_NS: Final = 30_000_000_000
 # How long a node that was removed stays connected: others may need its vote, and it asks them.
 DEPARTURE_S: Final = 30.0
+# How long open links last whose keys have ended: the node hears of that by them, and signs it.
+OLD_KEYS_S: Final = 10.0
 # How often the leader looks whether the nodes of the ledger may take their next step, and each node
 # whether it lacks the proof of one.
 MEMBERS_CHECK_S: Final = 1.0

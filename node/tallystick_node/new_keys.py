@@ -6,8 +6,9 @@ Theory of operation
 (joining.py). They sign the order that gives the node these keys, and a certificate. The node looks
 each second whether the file is back. It takes the keys into use
 
-1. when the ledger has given them to it, and a majority of the nodes before has signed that: nobody
-   else can sign with the old cosigner key. Until then the others talk to it by its open links;
+1. when the ledger has given them to it, and a majority of the nodes before has signed that. Until
+   then the others talk to it by its open links, for `OLD_KEYS_S`. It does not wait for the
+   signatures once one of them refuses it, and gives its own later (former_keys.py);
 2. or when most of the others do not know its old certificate any more: then the ledger has given it
    the keys while it was away.
 
@@ -29,6 +30,7 @@ from tallystick_ledger.roster import Roster
 from tallystick_ledger.state_rows import NodeRow
 from tallystick_node.directories import replace_file, sync_directory
 from tallystick_node.errors import JoiningError
+from tallystick_node.former_keys import put_aside
 from tallystick_node.joining import JOINING_FILE, Joining
 from tallystick_node.keep import keep, replace_kept
 from tallystick_node.peers.certificates import is_good_certificate
@@ -55,12 +57,14 @@ class Known:
         roster: Who the nodes are now.
         is_proved: Whether all changes of the nodes are proved.
         is_unknown: Whether most of the others do not know its certificate.
+        is_refused: Whether one of them does not.
     """
 
     raft_id: int
     roster: Roster
     is_proved: bool
     is_unknown: bool
+    is_refused: bool
 
 
 def new_table(directory: Path, known: Known) -> bytes:
@@ -75,7 +79,7 @@ def new_table(directory: Path, known: Known) -> bytes:
         return b""
     own = next((row for row in rows if row.raft_id == known.raft_id), None)
     if own is not None and own.keys == keys:
-        return known.roster.table if known.is_proved else b""
+        return known.roster.table if known.is_proved or known.is_refused else b""
     if own is None or not known.is_unknown:
         return b""
     changed = replace(own, keys=keys, next_keys=keys)
@@ -96,6 +100,7 @@ def adopt(directory: Path, table: bytes) -> None:
     joining = Joining.parse((taken / JOINING_FILE).read_text(encoding="utf-8"))
     replace_file(taken / IDENTITY_DIRECTORY / CERTIFICATE_FILE, joining.certificate)
     replace_file(taken / NODES_FILE, table)
+    put_aside(directory)
     replace_file(taken / _TAKEN_FILE, b"")
     settle(directory)
 

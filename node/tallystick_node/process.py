@@ -53,8 +53,8 @@ async def serve(directory: Path) -> bool:
 
 def _known(node: Node) -> Known:
     is_proved = len(node.store.proved_steps) == len(node.store.steps)
-    is_unknown = node.replica.fitness.is_unknown
-    return Known(node.config.raft_id, node.roster, is_proved, is_unknown)
+    others = node.replica.fitness
+    return Known(node.config.raft_id, node.roster, is_proved, others.is_unknown, others.is_refused)
 
 
 def run_node(directory: Path) -> None:

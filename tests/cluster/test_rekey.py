@@ -9,8 +9,11 @@ from tests.cluster.test_joining import pay, run
 from typer.testing import CliRunner
 
 from tallystick.cli import app
+from tallystick.cli.session import Options
+from tallystick_cluster.commands import rekey as rekeying
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import RecoveryRefusedError
+from tallystick_node.joining import JOINING_FILE
 from tallystick_node.new_keys import NEXT_DIRECTORY
 from tallystick_node.peers.identity import NodeIdentity
 from tallystick_node.recovery import ask_by_tls
@@ -55,6 +58,30 @@ def test_a_node_finds_out_at_its_start_that_its_old_keys_have_ended(changeable: 
     until(lambda: not (nodes.directory(lost) / NEXT_DIRECTORY).exists(), "it takes its new keys")
     nodes.settled()
     assert identity_of(nodes.directory(lost)).member != former
+
+
+def test_who_is_connected_with_the_old_keys_does_not_stay(changeable: Nodes) -> None:
+    """A node that does not get its file back is what a thief of its directory would run."""
+    nodes = changeable
+    leader = nodes.leader()
+    robbed = next(each for each in nodes.raft_ids if each != leader)
+    waiting = nodes.directory(robbed) / NEXT_DIRECTORY
+    file = rekeying._make(nodes.directory(robbed))
+    aside = waiting.rename(nodes.layout.directory / "aside")
+    operator = Options(profile=nodes.layout.directory)
+    rekeying.sign(operator, aside / JOINING_FILE, file.fingerprint, rekey=robbed)
+
+    def refusing() -> set[int]:
+        return {each["peer"] for each in nodes.events(robbed, "peer refuses this node")}
+
+    until(lambda: refusing() == set(nodes.raft_ids) - {robbed}, "both others refuse it")
+    had = nodes.must_say(robbed).last_index
+    pay(nodes)
+    assert nodes.must_say(robbed).last_index == had < nodes.must_say(leader).last_index
+
+    aside.rename(waiting)
+    until(lambda: not waiting.exists(), "it takes its new keys")
+    nodes.settled()
 
 
 def test_a_newcomer_finds_nodes_that_all_have_new_keys(changeable: Nodes) -> None:

@@ -11,7 +11,7 @@ from tallystick_cluster import pki
 from tallystick_cluster.commands.join import _certify, _make, make_keys
 from tallystick_ledger.records import Members, NodeOperation, NodeRole
 from tallystick_ledger.roster import Roster
-from tallystick_node import keep
+from tallystick_node import former_keys, keep
 from tallystick_node.joining import JOINING_FILE, Joining, complete
 from tallystick_node.new_keys import NEXT_DIRECTORY, Known, adopt, new_table, settle
 from tallystick_node.peers.identity import NodeIdentity
@@ -43,13 +43,13 @@ def next_keys(node: Path) -> Joining:
     return Joining.parse((node / NEXT_DIRECTORY / JOINING_FILE).read_text())
 
 
-def known(node: Path, *, has_keys: bool, is_proved: bool = True, is_unknown: bool = False) -> Known:
-    """A ledger that has given the node these keys, or not yet."""
+def known(node: Path, *, has_keys: bool, is_proved: bool = True, refusals: int = 0) -> Known:
+    """A ledger that has given the node these keys, or not yet; up to three others refuse it."""
     keys = next_keys(node).details.keys
     if not has_keys:
         keys = replace(keys, transport_identity=b"o" * 32)
     joined = ROSTER.after(Members(NodeRole.VOTER, 4, 1, keys))
-    return Known(4, joined, is_proved, is_unknown)
+    return Known(4, joined, is_proved, is_unknown=refusals > 1, is_refused=refusals > 0)
 
 
 def keys_of(node: Path) -> bytes:
@@ -60,10 +60,27 @@ def test_a_node_waits_for_the_ledger(node: Path) -> None:
     """With keys that the others do not know it would be alone."""
     assert not new_table(node, known(node, has_keys=False))
     assert not new_table(node, known(node, has_keys=True, is_proved=False))
-    for now in (known(node, has_keys=True), known(node, has_keys=False, is_unknown=True)):
+    assert not new_table(node, known(node, has_keys=False, refusals=1))
+    for now in (
+        known(node, has_keys=True),
+        known(node, has_keys=False, refusals=2),
+        known(node, has_keys=True, is_proved=False, refusals=1),  # it would wait for ever
+    ):
         table = new_table(node, now)
         found = Roster.from_rows(GENESIS, table).members[4]
         assert found.transport_identity == next_keys(node).details.keys.transport_identity
+
+
+def test_former_keys_stay_until_the_new_ones_are_proved(node: Path) -> None:
+    former, now = NodeIdentity.load(node, 4).member, known(node, has_keys=True)
+    before = Roster({4: former})
+    adopt(node, new_table(node, now))
+    assert (node / former_keys.FORMER_FILE).stat().st_mode & 0o077 == 0
+    former_keys.forget(node, before)
+    assert [each for each, *_ in former_keys.as_before(node, before)] == [former]
+    assert not former_keys.as_before(node, now.roster)
+    former_keys.forget(node, now.roster)
+    assert not (node / former_keys.FORMER_FILE).exists()
 
 
 def test_a_node_takes_only_what_an_operator_has_certified(node: Path) -> None:

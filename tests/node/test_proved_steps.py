@@ -34,6 +34,7 @@ from tallystick_ledger.records import (
     NodeOperation,
     NodeRole,
 )
+from tallystick_node.former_keys import FORMER_FILE
 from tallystick_node.reading import proved_steps
 from tallystick_node.reading.proved_steps import ProvedSteps
 from tallystick_node.storage import Store
@@ -119,6 +120,19 @@ async def test_a_majority_of_the_former_voters_proves_a_step(tmp_path: Path) -> 
     MembersFile(world.ledger.genesis, (receipt,)).verify(world.ledger.genesis)
     assert world.steps.page(1) == []
     store.close()
+
+
+async def test_a_node_with_new_keys_signs_with_its_former_ones(tmp_path: Path) -> None:
+    world = World(tmp_path, own=(4,))  # keys that no node had before the step
+    world.answers[2] = world.signed(2)
+    assert not await world.steps.prove_next()
+    before, path = world.ledger.nodes[1], tmp_path / FORMER_FILE
+    path.parent.mkdir()
+    path.write_bytes(before.ledger.seed + before.cosigner.seed)
+    assert await world.steps.prove_next()
+    (receipt,) = map(SignedReceipt.parse, world.steps.page(0))
+    MembersFile(world.ledger.genesis, (receipt,)).verify(world.ledger.genesis)
+    world.store.close()
 
 
 async def test_a_peer_that_lies_changes_nothing(tmp_path: Path) -> None:

@@ -243,6 +243,11 @@ class Fitness:
         """Whether most of the others do not know this node's certificate any more."""
         return 2 * len(self._unknown_to & self._other_voters) > len(self._other_voters)
 
+    @property
+    def is_refused(self) -> bool:
+        """Whether one of the others does not know this node's certificate."""
+        return bool(self._unknown_to)
+
     def answers(self, peer: int) -> bool:
         """Whether a peer has answered lately."""
         return self.now().monotonic_ns - self._clocks.heard_ns(peer) <= VITALS_VALID_NS

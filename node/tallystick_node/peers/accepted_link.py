@@ -82,7 +82,7 @@ class AcceptedLink:
             self._refuse(error.refusal, error.detail)
             return
         self.admitted.set()
-        self._open_lanes.open(peer, lane, self.link.close)
+        self._open_lanes.open(peer, lane, certificate, self.link.close)
         self.link.send(HELLO + self._open_lanes.hello.encode())
         self._peer = peer
 

@@ -1,7 +1,7 @@
 """What connects a node with the others: the port that they dial, and the lanes that it dials."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from contextlib import suppress
 from dataclasses import replace
 
@@ -11,7 +11,7 @@ from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.roster import Member, Roster
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import ConfigError
-from tallystick_node.limits import DEPARTURE_S
+from tallystick_node.limits import DEPARTURE_S, OLD_KEYS_S
 from tallystick_node.peers.certificates import LinkCertificates
 from tallystick_node.peers.clocks import Vitals
 from tallystick_node.peers.identity import NodeIdentity
@@ -68,6 +68,7 @@ class Connections(Transport):
         self._told = config.roster(identity.genesis, identity.nodes) if identity.nodes else roster
         self._given = self._told  # with the node's directory, by an operator
         self._teller = 0
+        self._is_closed = False
         self._lineage = lineage = Lineage(identity, vitals(), roster, operators)
         pins, certificates = Pins(store), LinkCertificates(identity)
         self._proofs = LinkProofs(identity, roster)
@@ -164,8 +165,22 @@ class Connections(Transport):
         if self._given.number > roster.number:  # nodes that it knows may have other keys by now
             others |= self._given.peers(own)
         self._proofs.accept((*others.values(), *roster.gone.values()))
+        former = self._open_lanes.raft_ids
         self._open_lanes.change_members(others.values(), roster.gone)
         self.change_peers(others.values())
+        if ended := dict(former.items() - self._open_lanes.raft_ids.items()):
+            asyncio.get_running_loop().call_later(OLD_KEYS_S, self._end_keys, ended)
+
+    def _end_keys(self, raft_ids: Mapping[bytes, int]) -> None:
+        """Ends what is left of these transport identities: lanes, and accomplices' places."""
+        if self._is_closed:
+            return
+        self._open_lanes.end_keys(raft_ids)
+        self.end_keys(raft_ids.values())
+        if self._teller in raft_ids.values():
+            self._told = self._roster
+        self._connect()
+        self.start()
 
     def _await_departure(self, leaving: Collection[int], index: int) -> None:
         loop = asyncio.get_running_loop()
@@ -183,5 +198,6 @@ class Connections(Transport):
 
     async def close(self) -> None:
         """Closes the port and all lanes."""
+        self._is_closed = True
         self.stop_dialling()
         await self._server.stop()

@@ -6,6 +6,7 @@ them.
 
 import asyncio
 import socket
+import ssl
 from collections import deque
 from collections.abc import Callable
 from typing import Final, NoReturn, cast
@@ -20,7 +21,7 @@ from tallystick_node.limits import (
     SILENT_LINK_S,
 )
 from tallystick_node.peers.certificates import LinkCertificates
-from tallystick_node.peers.identity import node_name
+from tallystick_node.peers.identity import node_name, transport_identity
 from tallystick_node.peers.tls import SecureTransport, secure
 from tallystick_node.peers.wire import (
     HELLO,
@@ -158,6 +159,15 @@ class DialledLink:
         if answer is None:
             await self.until_ended()
         return Hello.decode(answer)
+
+    @property
+    def identity(self) -> bytes:
+        """The transport identity of who answers; nothing if its certificate makes no sense."""
+        certificate = ssl.DER_cert_to_PEM_cert(self._link.certificate).encode("ascii")
+        try:
+            return transport_identity(certificate)
+        except ValueError:
+            return b""
 
     @property
     def waiting_bytes(self) -> int:

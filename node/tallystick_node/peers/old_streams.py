@@ -41,6 +41,8 @@ def channel_to(identity: NodeIdentity, raft_id: int, address: str) -> aio.Channe
 class DialledStream:
     """The dialling end of a stream; as `DialledLink`."""
 
+    identity: Final = b""  # gRPC does not tell a client whose key answers
+
     def __init__(self, channel: aio.Channel, lane: str, hello: Hello) -> None:
         """Open it.
 

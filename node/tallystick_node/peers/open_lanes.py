@@ -8,6 +8,8 @@ frame can speak for another node (the core compares it with the frame's own `fro
 
 A peer that dials again has given its former lane up. Unless it was somebody else with its key, or a
 call of its own that arrived late: so the former sender hears that its lane is over, and dials anew.
+
+A lane does not outlast the key that it was opened with (`end_keys`).
 """
 
 from collections.abc import Awaitable, Callable, Collection, Mapping
@@ -48,6 +50,12 @@ class Inlet:
     room: Callable[[int], Awaitable[None]]
 
 
+@dataclass(frozen=True, slots=True)
+class _Open:
+    identity: bytes
+    end: Callable[[], object]
+
+
 class OpenLanes:
     """Belongs to the event loop."""
 
@@ -74,7 +82,12 @@ class OpenLanes:
         self._gone: Mapping[int, Member] = {}
         self.change_members(others, {})
         self._warned: set[int] = set()
-        self._lanes: dict[tuple[int, str], Callable[[], object]] = {}
+        self._lanes: dict[tuple[int, str], _Open] = {}
+
+    @property
+    def raft_ids(self) -> Mapping[bytes, int]:
+        """Who is accepted, by transport identity."""
+        return self._raft_ids
 
     def change_members(self, others: Collection[Member], gone: Mapping[int, Member]) -> None:
         """Others are accepted from now on.
@@ -118,33 +131,41 @@ class OpenLanes:
             )
         return peer
 
-    def open(self, peer: int, lane: str, end: Callable[[], object]) -> None:
+    def open(self, peer: int, lane: str, certificate_pem: bytes, end: Callable[[], object]) -> None:
         """Note that a peer has opened a lane, which ends its former one.
 
         Args:
             peer: who.
             lane: which.
+            certificate_pem: that it was admitted with.
             end: ends it.
         """
         former = self._lanes.get((peer, lane))
-        self._lanes[peer, lane] = end
+        self._lanes[peer, lane] = _Open(transport_identity(certificate_pem), end)
         if former is not None:
-            former()
+            former.end()
         self._opened(peer)
 
     def is_open(self, peer: int, lane: str, end: Callable[[], object]) -> bool:
         """Whether no other has taken the place of a lane."""
-        return self._lanes.get((peer, lane)) == end
+        found = self._lanes.get((peer, lane))
+        return found is not None and found.end == end
 
     def end(self, peer: int) -> None:
         """End the lanes of a peer."""
         for lane in [each for each in self._lanes if each[0] == peer]:
-            self._lanes.pop(lane)()
+            self._lanes.pop(lane).end()
+
+    def end_keys(self, identities: Collection[bytes]) -> None:
+        """End the lanes that were opened with these keys, unless they count again."""
+        for (peer, lane), found in list(self._lanes.items()):
+            if found.identity in identities and self._raft_ids.get(found.identity) != peer:
+                self._lanes.pop((peer, lane)).end()
 
     def end_all(self) -> None:
         """End every lane."""
-        for end in self._lanes.values():
-            end()
+        for found in self._lanes.values():
+            found.end()
 
     def identify(self, certificate_pem: bytes) -> int:
         """The Raft id of whoever has a certificate.

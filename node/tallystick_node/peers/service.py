@@ -171,10 +171,10 @@ class PeerServer:
 
     async def _read(self, lane: str, context: Context) -> bytes:
         peer = await self._greet(context)
-        await context.send_initial_metadata(self._open_lanes.hello.metadata())
         end = cast("asyncio.Task[object]", asyncio.current_task()).cancel
-        self._open_lanes.open(peer, lane, end)
+        self._open_lanes.open(peer, lane, _certificate(context), end)
         try:
+            await context.send_initial_metadata(self._open_lanes.hello.metadata())
             # The requests are read here and not iterated: measured, that is a fifth faster.
             while (frame := await _next_frame(context)) is not None:
                 taken = self._inlet.take(peer, frame)

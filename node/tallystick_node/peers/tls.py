@@ -27,7 +27,11 @@ _OF_PEERS: Final = ThreadPoolExecutor(max_workers=1, thread_name_prefix="handsha
 
 
 class SecureTransport(asyncio.Protocol):
-    """Belongs to the event loop."""
+    """Belongs to the event loop.
+
+    Attributes:
+        certificate: The other end's, DER; also when TLS has failed since.
+    """
 
     def __init__(
         self,
@@ -44,6 +48,7 @@ class SecureTransport(asyncio.Protocol):
             server_hostname: whom the dialling end expects; None for the other.
             handshakes: where they are made.
         """
+        self.certificate = b""
         self._above = above
         self._handshakes = handshakes
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
@@ -84,14 +89,10 @@ class SecureTransport(asyncio.Protocol):
                 self._flush()  # says why
                 raise
         self._flush()
+        self.certificate = self._tls.getpeercert(binary_form=True) or b""
         self._above.connection_made(cast("asyncio.BaseTransport", self))
         self.resume_reading()
         self._read()
-
-    @property
-    def certificate(self) -> bytes:
-        """The other end's certificate, DER."""
-        return self._tls.getpeercert(binary_form=True) or b""
 
     # What the protocol above calls.
 

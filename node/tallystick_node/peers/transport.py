@@ -13,6 +13,11 @@ others.
 
 A peer may refuse this node because it knows its id with another incarnation. That ends the node
 (`on_refused`): it is the one that forgot.
+
+A certificate outlives its key's place in the ledger. So a peer that has other keys than the genesis
+gives it has to answer by a link, with a key that the ledger lists. Of anybody else only one word
+counts: that it does not know this node, since both may have got new keys. Peers with the keys of
+the genesis have no former ones, and may be of a release that knows only streams.
 """
 
 import asyncio
@@ -21,7 +26,7 @@ import re
 import socket
 import ssl
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
@@ -29,7 +34,7 @@ from typing import Final
 import structlog
 from grpc import aio
 
-from tallystick_ledger.roster import Member
+from tallystick_ledger.roster import Member, Roster
 from tallystick_node.failure import fatal_if_died
 from tallystick_node.limits import (
     MAX_BULK_QUEUE_BYTES,
@@ -53,6 +58,7 @@ _log = structlog.get_logger(__name__)
 
 _CERTIFICATE_REFUSED: Final = re.compile(r"CERTIFICATE_VERIFY_FAILED: (?P<why>[^:]+)")
 """Why gRPC refuses a certificate, such as `certificate has expired`, in the words of BoringSSL."""
+_OTHER_KEY: Final = "it does not show the key that this node knows for it"
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,12 +126,19 @@ class Transport:
     def change_peers(self, peers: Collection[Member]) -> None:
         """Others are to be dialled, or elsewhere; `start` begins."""
         addresses = {peer.raft_id: peer.peer_address for peer in peers}
+        self._drop(lambda lane: addresses.get(lane.peer) != lane.address)
+        self._add(peers)
+
+    def end_keys(self, raft_ids: Collection[int]) -> None:
+        """End lanes to these that are open to keys which have ended; `change_peers` adds them."""
+        self._drop(lambda lane: lane.peer in raft_ids and lane.is_outdated)
+
+    def _drop(self, is_meant: Callable[["Lane"], bool]) -> None:
         for place, lane in list(self._lanes.items()):
-            if addresses.get(lane.peer) != lane.address:
+            if is_meant(lane):
                 del self._lanes[place]
                 if lane in self._tasks:
                     self._tasks.pop(lane).cancel()
-        self._add(peers)
 
     def _add(self, peers: Collection[Member]) -> None:
         # Two connections: a megabyte on a common one would hold a heartbeat up.
@@ -136,6 +149,8 @@ class Transport:
                     self._lanes[place] = Lane(
                         peer.raft_id, lane, peer.peer_address, limit, *self._shared
                     )
+                if place in self._lanes:
+                    self._lanes[place].expect(peer)
 
     def send(self, to: int, frame: bytes, *, bulk: bool) -> None:
         """Send a frame, or drop it."""
@@ -201,6 +216,7 @@ class Lane:
         self._pins = pins
         self._events = events
         self._way: DialledLink | DialledStream | None = None
+        self._listed: frozenset[bytes] | None = None  # None: any key
         self._warned = ""
         self._closed_s = time.monotonic()
         self._pause_s = RECONNECT_FIRST_S
@@ -210,6 +226,18 @@ class Lane:
     def is_open(self) -> bool:
         """Whether frames leave."""
         return self._way is not None
+
+    @property
+    def is_outdated(self) -> bool:
+        """Whether it is open to somebody who could not open it again."""
+        return self._way is not None and not self._may_answer(self._way)
+
+    def expect(self, peer: Member) -> None:
+        """This is who has to answer from the next dialling on."""
+        first = Roster.from_genesis(self._identity.genesis).members.get(self.peer)
+        is_first = first is not None and first.transport_identity == peer.transport_identity
+        listed = frozenset({peer.transport_identity, peer.next_identity} - {b""})
+        self._listed = None if is_first else listed
 
     def send(self, frame: bytes) -> None:
         """Send a frame; drop it while the lane is closed, or above the bound."""
@@ -253,8 +281,7 @@ class Lane:
             await self._serve_by_stream()
             return
         try:
-            async with asyncio.timeout(STREAM_OPEN_TIMEOUT_S):
-                await self._check(await link.greet(self._lane, self._hello))
+            await self._greet(link, link.greet(self._lane, self._hello))
             await self._use(link)
         finally:
             link.close()
@@ -264,11 +291,28 @@ class Lane:
         channel = channel_to(self._identity, self.peer, self.address)
         stream = DialledStream(channel, self.name, self._hello)
         try:
-            async with asyncio.timeout(STREAM_OPEN_TIMEOUT_S):
-                await self._check(await stream.greet())
+            await self._greet(stream, stream.greet())
             await self._use(stream)
         finally:
             await stream.close()
+
+    def _may_answer(self, way: DialledLink | DialledStream) -> bool:
+        return self._listed is None or way.identity in self._listed
+
+    async def _greet(
+        self, way: DialledLink | DialledStream, greeting: Awaitable[Hello | None]
+    ) -> None:
+        """Wait for the answer to a hello, and check whose it is."""
+        async with asyncio.timeout(STREAM_OPEN_TIMEOUT_S):
+            try:
+                hello = await greeting
+            except PeerRefusalError as error:
+                if error.refusal == Refusal.UNKNOWN_PEER or self._may_answer(way):
+                    raise
+                raise _PeerMismatchError(_OTHER_KEY) from error
+            if not self._may_answer(way):
+                raise _PeerMismatchError(_OTHER_KEY)
+            await self._check(hello)
 
     async def _check(self, hello: Hello | None) -> None:
         """Check who answered."""

@@ -19,7 +19,7 @@ Nothing here trusts a peer: a signature counts if the key of a voter of that tim
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field, replace
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path
 from typing import Final
 
@@ -37,6 +37,7 @@ from tallystick_ledger.notes import Note
 from tallystick_ledger.receipts import SignedReceipt
 from tallystick_ledger.records import decode
 from tallystick_ledger.roster import Roster
+from tallystick_node import former_keys
 from tallystick_node.directories import replace_file
 from tallystick_node.errors import DamagedLogError
 from tallystick_node.limits import MEMBERS_CHECK_S, STEP_PAGE_BYTES
@@ -92,6 +93,9 @@ class ProvedSteps:
             if is_new:
                 text = self.file.encode().encode()
                 await self.proofs.run(None, lambda: replace_file(self._path, text))  # noqa: B023
+                await self.proofs.run(
+                    None, partial(former_keys.forget, self.directory, self.history.newest)
+                )
             await asyncio.sleep(MEMBERS_CHECK_S)
 
     async def prove_next(self) -> bool:
@@ -108,6 +112,7 @@ class ProvedSteps:
         answers = await asyncio.gather(*(self.ask(peer, step.size) for peer in peers))
         answers.append(self._kept.get(step.size))
         notes = [own, *filter(None, (self._read(each, own, roster) for each in answers))]
+        notes += await self.proofs.run(None, lambda: self._by_former_keys(receipt, roster))
         merged = checkpoints.merged(notes)
         signers = self._signers(merged, roster)
         if len(signers) < roster.majority:
@@ -212,6 +217,15 @@ class ProvedSteps:
             count += 1
         self._known = count, history
         return history
+
+    def _by_former_keys(self, receipt: SignedReceipt, roster: Roster) -> list[Note]:
+        """The receipt's tree, signed with keys that this node had when these were the nodes."""
+        tree = Checkpoint.parse(receipt.checkpoint.text)
+        time_ns = self.store.tree_time_ns(tree.size) or receipt.timestamp_ns
+        return [
+            checkpoints.sign(self.genesis, node, (own, cosigner), (tree.size, tree.root), time_ns)
+            for node, own, cosigner in former_keys.as_before(self.directory, roster)
+        ]
 
     def _proof_of(self, step: Step) -> SignedReceipt:
         return SignedReceipt.parse(self.store.proof_of(step) or "")
