@@ -13,6 +13,7 @@ from tallystick.cli.session import Options
 from tallystick_cluster.commands import rekey as rekeying
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import RecoveryRefusedError
+from tallystick_node.former_keys import FORMER_FILE
 from tallystick_node.joining import JOINING_FILE
 from tallystick_node.new_keys import NEXT_DIRECTORY
 from tallystick_node.peers.identity import NodeIdentity
@@ -39,6 +40,7 @@ def test_the_leader_gets_new_keys_while_another_node_is_away(changeable: Nodes) 
     nodes.start(away)  # it has never seen these keys, and may need another leader for that
     pay(nodes, "LATER")
     nodes.settled()
+    until(lambda: not (directory / FORMER_FILE).exists(), "its former keys are removed")
 
     peers = NodeConfig.load(directory).roster(stolen.genesis).others(leader)
     with pytest.raises(RecoveryRefusedError, match="the certificate is not in the genesis"):

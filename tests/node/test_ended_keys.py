@@ -1,5 +1,6 @@
 """Keys that the ledger has ended are worth nothing, whoever dials, and however long ago."""
 
+import shutil
 import time
 from dataclasses import replace
 
@@ -16,6 +17,7 @@ from tallystick_ledger.roster import Roster
 from tallystick_ledger.state_rows import NodeRow
 from tallystick_node.peers import connections
 from tallystick_node.peers.clocks import Vitals
+from tallystick_node.peers.identity import IDENTITY_DIRECTORY, NODES_FILE, create_seeds
 from tallystick_node.peers.link_proofs import LinkProofs
 from tallystick_node.peers.wire import Hello
 
@@ -85,6 +87,51 @@ async def test_lanes_stay_while_new_keys_are_only_announced(cluster):
     with capture_logs() as said:
         await cluster.until(lambda: time.monotonic() > since_s + 0.5)
     assert not [each for each in said if each["event"] == "connection lost"]
+
+
+def new_keys(cluster, node):
+    """Gives them to a node that does not run."""
+    shutil.rmtree(node.directory / IDENTITY_DIRECTORY)
+    credentials = pki.issue_node_certificate(cluster.ca, node.raft_id, now_ns=time.time_ns())
+    pki.write_node_credentials(node.directory / IDENTITY_DIRECTORY, credentials)
+    return NodeKeys(credentials.transport_identity, *create_seeds(node.directory))
+
+
+def table(keys, next_keys):
+    rows = (NodeRow.new(each, NodeRole.VOTER, keys[each]) for each in sorted(keys))
+    return b"".join(
+        replace(row, next_keys=next_keys[row.raft_id], number=1).encode() for row in rows
+    )
+
+
+@pytest.mark.parametrize("heard", ["only the order", "from a peer, then from its log"])
+async def test_a_node_that_lags_gets_links_with_new_keys(cluster, heard):
+    """Neither has the keys of the genesis, so streams are no way out."""
+    lagging, changed, _ = cluster.nodes.values()
+    before = {node.raft_id: new_keys(cluster, node) for node in cluster.nodes.values()}
+    after = before | {changed.raft_id: new_keys(cluster, changed)}
+    old, ordered, new = table(before, before), table(before, after), table(after, after)
+    known = [ordered] if heard == "only the order" else [new, old, new]
+    for node, tables in ((lagging, known), (changed, [new])):
+        (node.directory / NODES_FILE).write_bytes(tables[0])
+        await node.start()
+        for rows in tables:
+            node.running.links.change_members(node.config.roster(cluster.genesis, rows))
+    await cluster.until(lambda: lagging.running.links.is_connected(changed.raft_id), "one way")
+    await cluster.until(lambda: changed.running.links.is_connected(lagging.raft_id), "and back")
+
+
+async def test_an_answer_in_the_last_moment_of_a_lane_does_not_count(cluster, monkeypatch):
+    """It could name accomplices after the others have lost their places."""
+    thief = await start(cluster)
+    links = (await cluster.leader()).running.links
+
+    async def ends_meanwhile():
+        links.change_peers(())
+        return Vitals(0, 0, 0).encode()
+
+    monkeypatch.setattr(links._lanes[thief.raft_id, False], "ask_vitals", ends_meanwhile)
+    assert await links.ask_vitals(thief.raft_id) is None
 
 
 @pytest.mark.usefixtures("_either_way")

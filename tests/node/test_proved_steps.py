@@ -1,5 +1,6 @@
 """Nodes collect the proof of who they were, take no liar's word for it, and hand it out."""
 
+import asyncio
 import hashlib
 import time
 from collections.abc import Callable
@@ -35,6 +36,7 @@ from tallystick_ledger.records import (
     NodeRole,
 )
 from tallystick_node.former_keys import FORMER_FILE
+from tallystick_node.peers.identity import COSIGNER_SEED_FILE
 from tallystick_node.reading import proved_steps
 from tallystick_node.reading.proved_steps import ProvedSteps
 from tallystick_node.storage import Store
@@ -132,6 +134,33 @@ async def test_a_node_with_new_keys_signs_with_its_former_ones(tmp_path: Path) -
     assert await world.steps.prove_next()
     (receipt,) = map(SignedReceipt.parse, world.steps.page(0))
     MembersFile(world.ledger.genesis, (receipt,)).verify(world.ledger.genesis)
+    world.store.close()
+
+
+async def test_two_nodes_with_new_keys_prove_a_step_together(tmp_path: Path) -> None:
+    first, second = worlds = [World(tmp_path / name, own=(4,)) for name in "ab"]
+    for raft_id, world in enumerate(worlds, 1):
+        before, path = world.ledger.nodes[raft_id], world.directory / FORMER_FILE
+        path.parent.mkdir()
+        path.write_bytes(before.ledger.seed + before.cosigner.seed)
+    first.answers[2] = await second.steps.signed(second.size)
+    assert await first.steps.prove_next()
+    for world in worlds:
+        world.store.close()
+
+
+async def test_former_keys_go_if_the_change_was_proved_before_the_start(tmp_path: Path) -> None:
+    """That is the rule: a node waits for the proof before it takes its new keys."""
+    world, path = World(tmp_path), tmp_path / FORMER_FILE
+    world.answers[2] = world.signed(2)
+    assert await world.steps.prove_next()
+    path.parent.mkdir()
+    path.write_bytes(bytes(64))
+    path.with_name(COSIGNER_SEED_FILE).write_bytes(world.ledger.nodes[1].cosigner.seed)
+    running = asyncio.create_task(world.steps.run())
+    await asyncio.sleep(0)  # nothing here has to wait
+    running.cancel()
+    assert not path.exists()
     world.store.close()
 
 

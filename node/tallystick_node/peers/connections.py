@@ -164,7 +164,8 @@ class Connections(Transport):
             }
         if self._given.number > roster.number:  # nodes that it knows may have other keys by now
             others |= self._given.peers(own)
-        self._proofs.accept((*others.values(), *roster.gone.values()))
+        tables = (self._told.rows, self._given.rows, roster.rows)  # the last word counts
+        self._proofs.accept((*others.values(), *roster.gone.values()), tables)
         former = self._open_lanes.raft_ids
         self._open_lanes.change_members(others.values(), roster.gone)
         self.change_peers(others.values())

@@ -161,7 +161,9 @@ class Transport:
     async def ask_vitals(self, peer: int) -> bytes | None:
         """What a peer says of its clock and disk; None if it does not."""
         lane = self._lanes.get((peer, False))
-        return None if lane is None else await lane.ask_vitals()
+        answer = None if lane is None else await lane.ask_vitals()
+        # Its keys may have ended meanwhile.
+        return answer if self._lanes.get((peer, False)) is lane else None
 
     async def ask_note(self, peer: int, size: int) -> bytes | None:
         """A checkpoint of the log with this size that a peer has signed; None if it does not."""
@@ -275,8 +277,7 @@ class Lane:
         """Open the lane, and keep it until something breaks."""
         try:
             async with asyncio.timeout(STREAM_OPEN_TIMEOUT_S):
-                proof = self._proofs.make(self.peer)
-                link = await dial(self._certificates, self.peer, self.address, proof)
+                link = await self._dial()
         except NoLinksError:
             await self._serve_by_stream()
             return
@@ -285,6 +286,16 @@ class Lane:
             await self._use(link)
         finally:
             link.close()
+
+    async def _dial(self) -> DialledLink:
+        """Begin a link with the peer's present keys, or else with its next ones."""
+        to = self._certificates, self.peer, self.address
+        try:
+            return await dial(*to, self._proofs.make(self.peer))
+        except NoLinksError:
+            if not self._proofs.has_next(self.peer):
+                raise
+        return await dial(*to, self._proofs.make(self.peer, is_next=True))
 
     async def _serve_by_stream(self) -> None:
         """The same with a node of release 0.1."""

@@ -86,6 +86,7 @@ class ProvedSteps:
 
     async def run(self) -> None:
         """Looks about once a second whether a step lacks its proof."""
+        await self._forget_former_keys()
         while True:
             is_new = False
             while len(self.store.proved_steps) < len(self.store.steps) and await self.prove_next():
@@ -93,10 +94,12 @@ class ProvedSteps:
             if is_new:
                 text = self.file.encode().encode()
                 await self.proofs.run(None, lambda: replace_file(self._path, text))  # noqa: B023
-                await self.proofs.run(
-                    None, partial(former_keys.forget, self.directory, self.history.newest)
-                )
+                await self._forget_former_keys()
             await asyncio.sleep(MEMBERS_CHECK_S)
+
+    async def _forget_former_keys(self) -> None:
+        proved = self.history.newest
+        await self.proofs.run(None, lambda: former_keys.forget(self.directory, proved))
 
     async def prove_next(self) -> bool:
         """Proves the first step that has no proof; returns whether there are signatures enough."""
@@ -128,6 +131,12 @@ class ProvedSteps:
             for step in self.store.proved_steps:
                 if step.size == size:
                     return self._proof_of(step).checkpoint.encode().encode()
+            for step in self.store.steps[len(self.store.proved_steps) :][:1]:
+                if step.size == size:  # the peer may have taken new keys early, too
+                    before, receipt = self.history.newest, await self._receipt(step)
+                    sign = partial(self._by_former_keys, receipt, before)
+                    if notes := await self.proofs.run(None, sign):
+                        return checkpoints.merged(notes).encode().encode()
             return (await self.proofs.checkpoint(size)).encode().encode()
         except (NotReachedError, NoSuchTreeError, DamagedLogError):
             return b""
