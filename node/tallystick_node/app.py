@@ -42,7 +42,7 @@ from tallystick_node.clients.reflection import offer_reflection
 from tallystick_node.clients.rows_service import RowService
 from tallystick_node.config import NodeConfig
 from tallystick_node.consensus.chain import newest_rules
-from tallystick_node.consensus.replica import ChainTip, Replica
+from tallystick_node.consensus.replica import ChainTip, Replica, Role
 from tallystick_node.errors import AddressTakenError
 from tallystick_node.failure import fatal
 from tallystick_node.fairness import ConnectionBook
@@ -268,6 +268,7 @@ class Node:
             ),
         )
         self.applier = self._make_applier(applied, threads)
+        self.reads.on_wait = self.applier.hurry
         self.replica.listen(
             committed=(self.pipeline.committed, self.applier.put),
             leading=(self.pipeline.leadership_changed, self.ticker.leadership_changed),
@@ -325,6 +326,7 @@ class Node:
             machine=self._machine,
             charge=self.budget.charge,
             on_new_nodes=self._on_new_nodes,
+            is_awaited=lambda: self.reads.is_waiting or self.replica.role is not Role.FOLLOWER,
         )
 
     def _make_pipeline(self) -> None:

@@ -137,6 +137,10 @@ SYNCS_REMEMBERED: Final = 5
 # So little is written and applied on the event loop: two hand-overs between threads cost more.
 # It is written there only while all of the last syncs were short.
 SMALL_WORK_BYTES: Final = 64 * 1024
+# Committed blocks that nobody waits for gather so long, up to so many and so much.
+GATHER_S: Final = 0.02
+GATHERED_BLOCKS: Final = 16
+GATHERED_BYTES: Final = 16 * 1024
 SHORT_SYNC_S: Final = 0.002
 # For so long without a leader a node that should rather not lead leaves it to the others.
 RELUCTANT_S: Final = 5.0
@@ -163,6 +167,8 @@ HISTORY_WAIT_S: Final = 30.0
 MAX_STORE_FILES: Final = 512
 # Old WAL files are released once all families are flushed; this forces the small ones along.
 MAX_WAL_BYTES: Final = 512 * _MIB
+# The system is told to forget the synced log once a second, if so much has been added.
+CACHED_WAL_BYTES: Final = 4 * _MIB
 # One piece of log read at a time.
 READ_CHUNK_BYTES: Final = 4 * _MIB
 # A segment ends with the entry that brings it to one of these. All nodes have to cut alike, so both

@@ -103,7 +103,8 @@ class Machine:
     """The one that the process runs on.
 
     Attributes:
-        has_short_ways: Whether usual appends skip the queue. The simulator runs with and without.
+        has_short_ways: Whether usual appends skip the queue, and followers gather small blocks. The
+            simulator runs with and without.
     """
 
     worker = Worker

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from tallystick_node.limits import MAX_QUICK_ROWS
-from tallystick_node.reading.reads import Reads
+from tallystick_node.reading.reads import Reads, ReadTimeoutError
 
 
 class Kernel:
@@ -36,6 +36,22 @@ async def test_a_read_that_a_block_came_into_is_made_again(row_count: int) -> No
     )
     reads.close()
     assert rows == (before, before) == (10, 10)
+
+
+async def test_a_read_that_waits_is_known_and_leaves_nothing_behind():
+    reads = Reads(kernel=Kernel(blocks=0), store=None, source=None, applied_index=0)
+    hurried = []
+    reads.on_wait = lambda: hurried.append(reads.is_waiting)
+    patient = asyncio.create_task(reads.wait_for_sequence(2**40, 10))
+    for _ in range(20):
+        with pytest.raises(ReadTimeoutError):
+            await reads.wait_for_sequence(2**63, 0.001)
+    assert hurried == [True] * 21
+    assert len(reads._by_sequence) <= 2
+    reads.applied(1, 2**40 + 1, 0)
+    await patient
+    assert not reads.is_waiting
+    reads.close()
 
 
 async def test_a_read_ends_while_blocks_never_do():

@@ -1,6 +1,7 @@
 """Small blocks are written and applied on the event loop; all others, and all in doubt, are not."""
 
 import asyncio
+import os
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -17,9 +18,10 @@ from tallystick_ledger.records import Kind
 from tallystick_node.applying import apply
 from tallystick_node.applying.apply import Applier
 from tallystick_node.applying.history_index import History
+from tallystick_node.consensus import persist
 from tallystick_node.consensus.actions import CommittedEntry, Persist
 from tallystick_node.consensus.persist import Persister
-from tallystick_node.limits import SHORT_SYNC_S, SMALL_WORK_BYTES
+from tallystick_node.limits import CACHED_WAL_BYTES, GATHERED_BLOCKS, SHORT_SYNC_S, SMALL_WORK_BYTES
 from tallystick_node.metrics import NodeMetrics
 from tallystick_node.storage import Store
 from tallystick_node.world import THIS_MACHINE, Worker
@@ -190,6 +192,66 @@ async def test_a_heavy_block_does_not_take_the_place_of_a_small_one_on_the_loop(
     await applying.hear(1, 2)
     await applying.applier.stop()
     assert applying.on_loop == [False, False]
+
+
+async def test_blocks_that_nobody_waits_for_gather(
+    store: Store, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(apply, "GATHER_S", 60.0)
+    applying = Applying(store, monkeypatch, GATHERED_BLOCKS + 7)
+    applier, entries = applying.applier, iter(applying.entries)
+    applier.is_awaited = lambda: False
+
+    async def gather(count: int) -> None:
+        before = applier.applied_index
+        for _ in range(count):
+            applier.put([next(entries)])
+            await asyncio.sleep(0.001)
+        assert applier.applied_index == before
+
+    await gather(GATHERED_BLOCKS - 1)
+    applier.put([next(entries)])  # no more than so many
+    await applying.hear(1, GATHERED_BLOCKS)
+    assert all(applying.on_loop)
+    await gather(2)
+    applier.hurry()
+    await applying.hear(GATHERED_BLOCKS + 1, GATHERED_BLOCKS + 2)
+    await gather(1)
+    with monkeypatch.context() as leading:
+        leading.setattr(applier, "is_awaited", lambda: True)
+        applier.put([next(entries)])
+    await applying.hear(GATHERED_BLOCKS + 3, GATHERED_BLOCKS + 4)
+    with monkeypatch.context() as soon:
+        soon.setattr(apply, "GATHER_S", 0.01)
+        applier.put([next(entries)])
+    await applying.hear(GATHERED_BLOCKS + 5, GATHERED_BLOCKS + 5)
+    await gather(2)
+    await applier.stop()
+    assert applier.applied_index == len(applying.entries)
+
+
+async def test_the_synced_log_leaves_the_memory(
+    store: Store, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    told: asyncio.Queue[tuple[str, int]] = asyncio.Queue()
+    advise, loop = os.posix_fadvise, asyncio.get_running_loop()
+
+    def note(descriptor: int, start: int, size: int, advice: int) -> None:
+        advise(descriptor, start, size, advice)
+        name = Path(f"/proc/self/fd/{descriptor}").readlink().name
+        loop.call_soon_threadsafe(told.put_nowait, (name, size))
+
+    monkeypatch.setattr(os, "posix_fadvise", note)
+    monkeypatch.setattr(persist, "MARK_SYNC_S", 0.01)
+    writer = Writer(store, monkeypatch)
+    await writer.write(1, CACHED_WAL_BYTES)
+    name, size = await asyncio.wait_for(told.get(), 10)
+    assert CACHED_WAL_BYTES // 2 < size < (tmp_path / "rocks" / name).stat().st_size - 4096
+    await writer.write(2, SMALL_WORK_BYTES + 1)
+    await asyncio.sleep(0.05)
+    await writer.persist.stop()
+    assert told.empty(), "little is not worth looking for the files"
+    assert store.payload(1) == entry(1, size=CACHED_WAL_BYTES).payload
 
 
 @pytest.mark.parametrize(

@@ -1,8 +1,14 @@
 """RFC 6962 section 2.1 Merkle trees over SHA-256 (format.md section 1).
 
 A leaf hashes as `H(0x00 ‖ leaf)`, an inner node as `H(0x01 ‖ left ‖ right)`; the tree over nothing
-is `H("")`. Everything runs without the GIL.
+is `H("")`. Trees are hashed without the GIL.
 """
+
+def short_sha256(data: bytes) -> bytes:
+    """Returns the SHA-256 of a few bytes, with the GIL.
+
+    OpenSSL takes several times as long for that in a process that has just woken.
+    """
 
 def tree_lanes() -> int:
     """Returns how many leaves this processor hashes side by side.

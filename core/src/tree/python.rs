@@ -5,7 +5,7 @@ use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
 use pyo3::types::PyBytes;
 
-use crate::format::Hash32;
+use crate::format::{Hash32, sha256};
 
 fn check_leaves(data: &[u8], leaf_bytes: usize) -> PyResult<()> {
     if leaf_bytes == 0 || data.len() % leaf_bytes != 0 {
@@ -97,12 +97,18 @@ fn tree_root_of_cut<'py>(
 }
 
 #[pyfunction]
+fn short_sha256<'py>(py: Python<'py>, data: &[u8]) -> Bound<'py, PyBytes> {
+    PyBytes::new(py, &sha256(data))
+}
+
+#[pyfunction]
 fn tree_lanes() -> usize {
     super::lanes()
 }
 
 /// Adds this module's functions to the extension module.
 pub fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
+    m.add_function(wrap_pyfunction!(short_sha256, m)?)?;
     m.add_function(wrap_pyfunction!(tree_lanes, m)?)?;
     m.add_function(wrap_pyfunction!(tree_root, m)?)?;
     m.add_function(wrap_pyfunction!(tree_root_of_cut, m)?)?;

@@ -6,6 +6,9 @@ and tells the loop of the result. Small blocks take less than the way to the wor
 are applied on the loop, while the worker has nothing to do. State is checkpointed after so many
 bytes of log; a restart loads the newest checkpoint and replays the tail.
 
+On a follower mostly nobody waits for a block. Then very small ones gather for some milliseconds and
+are applied in a row, which takes far less than each by itself. A read that waits ends that at once.
+
 Invariants:
 
 1. Entries are applied once each, in order, without gaps; a gap ends the process.
@@ -33,7 +36,7 @@ from tallystick_node.applying.history_index import History
 from tallystick_node.applying.sealer import Sealer
 from tallystick_node.applying.steps import steps_of
 from tallystick_node.consensus.replica import CommittedEntry
-from tallystick_node.limits import SMALL_WORK_BYTES
+from tallystick_node.limits import GATHER_S, GATHERED_BLOCKS, GATHERED_BYTES, SMALL_WORK_BYTES
 from tallystick_node.metrics import WritePathMetrics
 from tallystick_node.storage import Store
 from tallystick_node.storage.tree import Leaves
@@ -97,6 +100,7 @@ class Applier:
         charge: Told of each block of the last day that was applied.
         on_new_nodes: Called on the event loop with the state's table of nodes when a block has
             changed that, before `on_applied`.
+        is_awaited: Whether somebody waits for what is committed. Who begins to wait calls `hurry`.
     """
 
     kernel: Kernel
@@ -110,6 +114,7 @@ class Applier:
     machine: Machine
     charge: Callable[[bytes], None] = lambda _: None
     on_new_nodes: Callable[[bytes], None] = lambda _: None
+    is_awaited: Callable[[], bool] = lambda: True
 
     def __post_init__(self) -> None:
         """Begins its workers."""
@@ -119,37 +124,54 @@ class Applier:
         )
         self._worker = self.machine.worker("apply")
         self._waiting: deque[CommittedEntry] = deque()
+        self._gathered: list[CommittedEntry] = []
+        self._gathered_bytes = 0
+        self._timer: asyncio.TimerHandle | None = None
         self._loop = asyncio.get_running_loop()
 
     def put(self, entries: Sequence[CommittedEntry]) -> None:
         """Queues committed entries in log order."""
-        for entry in entries:
-            self._waiting.append(entry)
-            if len(self._waiting) == 1 and len(entry.payload) <= SMALL_WORK_BYTES:
-                # Behind what was handed to the links just now, and to the disk.
-                self._loop.call_soon(self._put_small)
-            else:
+        self._gathered += entries
+        self._gathered_bytes += sum([len(entry.payload) for entry in entries])
+        is_little = len(self._gathered) < GATHERED_BLOCKS and self._gathered_bytes < GATHERED_BYTES
+        if not (is_little and self.machine.has_short_ways) or self.is_awaited():
+            self.hurry()
+        elif self._timer is None:
+            self._timer = self._loop.call_later(GATHER_S, self.hurry)
+
+    def hurry(self) -> None:
+        """Lets nothing that was put wait for company any longer."""
+        if self._timer is not None:
+            self._timer.cancel()
+        entries, size_bytes = self._gathered, self._gathered_bytes
+        self._gathered, self._gathered_bytes, self._timer = [], 0, None
+        is_first = not self._waiting
+        self._waiting += entries
+        # Many small ones, as after an absence, would keep the loop from everything else.
+        if is_first and 0 < len(entries) <= GATHERED_BLOCKS and size_bytes <= SMALL_WORK_BYTES:
+            # Behind what was handed to the links just now, and to the disk.
+            self._loop.call_soon(self._put_small, entries)
+        else:
+            for _ in entries:
                 self._worker.put(self._apply_next)
 
-    def _put_small(self) -> None:
-        # The worker may have applied that block meanwhile, and a large one may be next.
-        self._worker.put(self._apply_next, is_small=self._is_small())
-
-    def _is_small(self) -> bool:
-        """Whether all that waits is one block that takes less than the way to the worker and back.
-
-        Many small ones, as after an absence, would keep the loop from everything else.
-        """
-        return (
-            len(self._waiting) == 1
-            and len(self._waiting[0].payload) <= SMALL_WORK_BYTES
-            and is_light(self._waiting[0].payload)
+    def _put_small(self, entries: Sequence[CommittedEntry]) -> None:
+        """Applies these here if that takes less than the way to the worker and back."""
+        is_small = (
+            # The worker may have applied some of them meanwhile, and a large block may be next.
+            len(self._waiting) == len(entries)
+            and self._waiting[0] is entries[0]
+            and all(is_light(entry.payload) for entry in entries)
             and not self.history.is_behind
             and not self.store.is_flushing()
         )
+        for _ in entries:
+            self._worker.put(self._apply_next, is_small=is_small)
 
     async def stop(self) -> None:
         """Applies what is queued, and has state saved."""
+        self.hurry()
+        await asyncio.sleep(0)  # small ones are handed on in the loop's next turn
         await self._worker.stop()
         await self._saver.stop(self.applied_index)
         await self._sealer.stop()

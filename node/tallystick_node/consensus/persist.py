@@ -19,6 +19,7 @@ from statistics import median
 
 from tallystick_node.consensus.actions import Persist
 from tallystick_node.limits import (
+    CACHED_WAL_BYTES,
     DISK_CHECK_S,
     MARK_SYNC_S,
     MAX_GROUP_BYTES,
@@ -56,6 +57,7 @@ class Persister:
         self._now_s = machine.monotonic_s
         self._waiting: deque[Persist] = deque()
         self._put_bytes = self._taken_bytes = 0  # the loop adds to one, who writes to the other
+        self._uncached_bytes = 0
         self._marks_soon = False
         self._syncs_s: deque[float] = deque([0.0], maxlen=SYNCS_REMEMBERED)
         self._synced_s = -math.inf
@@ -135,3 +137,6 @@ class Persister:
     def _sync_mark(self) -> None:
         self._marks_soon = False
         self._store.sync_mark()
+        if self._taken_bytes - self._uncached_bytes >= CACHED_WAL_BYTES:
+            self._uncached_bytes = self._taken_bytes
+            self._store.uncache_wal()

@@ -73,11 +73,16 @@ class FoundEnvelope:
 
 
 class Reads:
-    """Waits for state and looks up what the log and its derived rows hold."""
+    """Waits for state and looks up what the log and its derived rows hold.
+
+    Attributes:
+        on_wait: Called whenever a read begins to wait for a block.
+    """
 
     def __init__(
         self, *, kernel: Kernel, store: Store, source: ReadIndexSource, applied_index: int
     ) -> None:
+        self.on_wait: Callable[[], None] = lambda: None
         self._kernel = kernel
         self._store = store
         self._source = source
@@ -87,6 +92,7 @@ class Reads:
         self._log_time_ns = status.min_next_timestamp_ns
         self._turns = SharedThreads(STATE_READERS, "reads")
         self._order = itertools.count()
+        self._waiting_count = 0
         self._by_index: list[tuple[int, int, asyncio.Future[None]]] = []
         self._by_sequence: list[tuple[int, int, asyncio.Future[None]]] = []
 
@@ -106,6 +112,11 @@ class Reads:
     def log_time_ns(self) -> int:
         """Smallest timestamp that the next block may have, as far as is applied and stored."""
         return self._log_time_ns
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether a read waits for a block."""
+        return self._waiting_count > 0
 
     def applied(self, index: int, next_sequence: int, log_time_ns: int) -> None:
         """Wakes the reads that waited for this index or sequence number (event loop)."""
@@ -144,10 +155,16 @@ class Reads:
     ) -> None:
         future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         heapq.heappush(heap, (until, next(self._order), future))
+        self._waiting_count += 1
+        self.on_wait()
         try:
             await asyncio.wait_for(future, timeout_s)
         except TimeoutError as error:
             raise ReadTimeoutError(f"{until} is not applied here within {timeout_s} s") from error
+        finally:
+            self._waiting_count -= 1
+            if len(heap) > 2 * self._waiting_count:  # what some have waited for may never come
+                heap[:] = sorted(each for each in heap if not each[2].done())
 
     async def wait_for_state(
         self, *, stale: bool, at_least_sequence: int, timeout_s: float

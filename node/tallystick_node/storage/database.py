@@ -37,9 +37,10 @@ and only then has the rest dropped.
 rocksdict's `get`, `put` and `write` hold the GIL; `flush_wal` does not.
 """
 
+import os
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final, Self
 
@@ -81,6 +82,7 @@ FAMILIES: Final = ("log", "meta", *INDEXES)
 # Made where they are missing: their indexes are built at the next start.
 _ADDED: Final = frozenset({"history", "names", "tree", "operators"})
 _FREED: Final = "freed.sst"
+_CACHED_END_BYTES: Final = 64 * 1024
 # Without compaction, level 0 only grows: no number of files may slow a write down.
 _NO_TRIGGER: Final = 1 << 30
 
@@ -193,6 +195,18 @@ class Database:
     def sync(self) -> None:
         """One fsync of the write-ahead log: all that was written before is durable."""
         self.rows.flush_wal(True)
+
+    def uncache_wal(self) -> None:
+        """Has the system reuse the memory in which it keeps what is synced of the write-ahead log.
+
+        Only a start reads that. Left alone, it displaces what is read, and memory that was never
+        used is dear on a virtual machine. The end stays: the next write would have to read it.
+        """
+        for path in Path(self.rows.path()).glob("*.log"):
+            with suppress(OSError), path.open("rb", buffering=0) as file:  # RocksDB removes them
+                size = os.fstat(file.fileno()).st_size - _CACHED_END_BYTES
+                if size > 0:
+                    os.posix_fadvise(file.fileno(), 0, size, os.POSIX_FADV_DONTNEED)
 
     def is_flushing(self) -> bool:
         """Whether RocksDB is writing tables, so that a sync may have to wait for the disk."""

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final, Self
 
-from tallystick_core import tree_lanes, tree_root_of_cut
+from tallystick_core import short_sha256, tree_lanes, tree_root_of_cut
 
 _STATE: Final = struct.Struct("<4sQQQQQ")
 _STATE_MAGIC: Final = b"TSH1"
@@ -20,6 +20,7 @@ _META: Final = struct.Struct("<QI32s")
 _TREE_LEAF_BYTES: Final = 2_048
 # A payload with fewer leaves leaves lanes empty; its SHA-256 costs no more.
 _MIN_TREE_BYTES: Final = 16 * _TREE_LEAF_BYTES
+_SHORT_BYTES: Final = 2_048
 _HAS_LANES: Final = tree_lanes() > 1
 _OWNER: Final = struct.Struct("<4s32sQ16s")
 _OWNER_MAGIC: Final = b"TSO1"
@@ -128,10 +129,11 @@ class DigestKind(IntEnum):
     without SHA instructions hash the leaves side by side, several times as fast."""
 
     def digest(self, payload: bytes) -> bytes:
-        """The digest of a payload. Hashing releases the GIL."""
-        if self is DigestKind.SHA_256:
-            return hashlib.sha256(payload).digest()
-        return tree_root_of_cut(payload, _TREE_LEAF_BYTES)
+        """The digest of a payload. Hashing much releases the GIL."""
+        if self is DigestKind.TREE:
+            return tree_root_of_cut(payload, _TREE_LEAF_BYTES)
+        is_short = len(payload) <= _SHORT_BYTES
+        return short_sha256(payload) if is_short else hashlib.sha256(payload).digest()
 
 
 @dataclass(frozen=True, slots=True)
@@ -208,7 +210,7 @@ class OwnerRow:
 
 def checksum(row: bytes) -> bytes:
     """The 8 bytes that end a row that must not be misread."""
-    return hashlib.sha256(row).digest()[:_CHECK_BYTES]
+    return short_sha256(row)[:_CHECK_BYTES]
 
 
 def checked(row: bytes, size: int) -> bytes:

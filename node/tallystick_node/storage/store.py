@@ -200,6 +200,10 @@ class Store(LogRows, DerivedRows, HistoryRows):
             raise
         return store
 
+    def uncache_wal(self) -> None:
+        """Gives back the memory that holds what was synced."""
+        self._database.uncache_wal()
+
     def is_flushing(self) -> bool:
         """Whether tables are being written, so that a sync may have to wait for the disk."""
         return self._database.is_flushing()
