@@ -5,7 +5,7 @@ use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
 use pyo3::types::PyBytes;
 
-use crate::format::{Hash32, sha256};
+use crate::format::{sha256, Hash32};
 
 fn check_leaves(data: &[u8], leaf_bytes: usize) -> PyResult<()> {
     if leaf_bytes == 0 || data.len() % leaf_bytes != 0 {
