@@ -268,7 +268,6 @@ class Node:
             ),
         )
         self.applier = self._make_applier(applied, threads)
-        self.reads.on_wait = self.applier.hurry
         self.replica.listen(
             committed=(self.pipeline.committed, self.applier.put),
             leading=(self.pipeline.leadership_changed, self.ticker.leadership_changed),
@@ -314,7 +313,7 @@ class Node:
 
     def _make_applier(self, applied_index: int, threads: int) -> Applier:
         """Makes what applies committed entries, from the one behind this index on."""
-        return Applier(
+        applier = Applier(
             kernel=self.kernel,
             store=self.store,
             history=self.history,
@@ -328,6 +327,8 @@ class Node:
             on_new_nodes=self._on_new_nodes,
             is_awaited=lambda: self.reads.is_waiting or self.replica.role is not Role.FOLLOWER,
         )
+        self.reads.on_wait = applier.hurry
+        return applier
 
     def _make_pipeline(self) -> None:
         """Makes the path of new envelopes."""
