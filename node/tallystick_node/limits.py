@@ -135,13 +135,15 @@ SLOW_SYNC_FACTOR: Final = 5
 # That is the median of so many: one slow sync says nothing.
 SYNCS_REMEMBERED: Final = 5
 # So little is written and applied on the event loop: two hand-overs between threads cost more.
-# It is written there only while all of the last syncs were short.
 SMALL_WORK_BYTES: Final = 64 * 1024
+# It is written there only while most of the last syncs were short, and none was long. Single ones
+# are in between wherever the node has to wait for a processor; a thread would wait for it, too.
+SHORT_SYNC_S: Final = 0.002
+LONG_SYNC_S: Final = 0.02
 # Committed blocks that nobody waits for gather so long, up to so many and so much.
 GATHER_S: Final = 0.02
 GATHERED_BLOCKS: Final = 16
 GATHERED_BYTES: Final = 16 * 1024
-SHORT_SYNC_S: Final = 0.002
 # For so long without a leader a node that should rather not lead leaves it to the others.
 RELUCTANT_S: Final = 5.0
 # Log time further ahead than that of the clocks is worth an alarm.

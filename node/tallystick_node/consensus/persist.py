@@ -21,6 +21,7 @@ from tallystick_node.consensus.actions import Persist
 from tallystick_node.limits import (
     CACHED_WAL_BYTES,
     DISK_CHECK_S,
+    LONG_SYNC_S,
     MARK_SYNC_S,
     MAX_GROUP_BYTES,
     SHORT_SYNC_S,
@@ -92,9 +93,11 @@ class Persister:
 
         All that waits counts, since it is written together: much may have waited for room.
         """
+        syncs_s = sorted(self._syncs_s)
         return (
             self._put_bytes - self._taken_bytes <= SMALL_WORK_BYTES
-            and max(self._syncs_s) <= SHORT_SYNC_S
+            and syncs_s[len(syncs_s) // 2] <= SHORT_SYNC_S
+            and syncs_s[-1] < LONG_SYNC_S
             and not self._store.is_flushing()
         )
 
