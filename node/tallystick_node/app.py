@@ -219,7 +219,6 @@ class Node:
         """Recovers, joins its group and opens its ports."""
         loop = asyncio.get_running_loop()
         identity, machine = self.identity, self._machine
-        threads = self.config.work.threads(processor_count())
         self.store = Store.open(
             self.config.directory / DATABASE_DIRECTORY, identity, database=self._rows
         )
@@ -236,7 +235,7 @@ class Node:
         recovered, operators = self.kernel.status(), _who_decides(self.kernel)
         check_decided(identity, self.roster, operators, recovered.next_sequence)
         log.info("recovered", applied_index=applied, next_sequence=recovered.next_sequence)
-        self.verifier = Verifier(self.kernel, threads=threads, entropy=machine.random)
+        self.verifier = self._make_verifier()
         self.replica = Replica(
             self.config,
             identity,
@@ -267,7 +266,7 @@ class Node:
                 self.originals.undecided_until_ns, self.replica.links.given_up_ns
             ),
         )
-        self.applier = self._make_applier(applied, threads)
+        self.applier = self._make_applier(applied)
         self.replica.listen(
             committed=(self.pipeline.committed, self.applier.put),
             leading=(self.pipeline.leadership_changed, self.ticker.leadership_changed),
@@ -311,7 +310,16 @@ class Node:
             ),
         )
 
-    def _make_applier(self, applied_index: int, threads: int) -> Applier:
+    def _make_verifier(self) -> Verifier:
+        work, cores = self.config.work, processor_count()
+        return Verifier(
+            self.kernel,
+            threads=work.threads(cores),
+            usual_threads=work.usual_threads(cores),
+            entropy=self._machine.random,
+        )
+
+    def _make_applier(self, applied_index: int) -> Applier:
         """Makes what applies committed entries, from the one behind this index on."""
         applier = Applier(
             kernel=self.kernel,
@@ -321,7 +329,7 @@ class Node:
             on_applied=self._on_applied,
             metrics=self.metrics.write_path,
             checkpoint_every_bytes=self.config.work.checkpoint_every_bytes,
-            threads=threads,
+            threads=self.config.work.threads(processor_count()),
             machine=self._machine,
             charge=self.budget.charge,
             on_new_nodes=self._on_new_nodes,

@@ -149,7 +149,8 @@ class WorkSettings(_Section):
     """How much the node works at once.
 
     Attributes:
-        verify_threads: threads of one batch verification; 0: cores divided by `nodes_per_machine`.
+        verify_threads: threads of one batch verification; 0: cores divided by `nodes_per_machine`,
+            but all cores for a small batch of the leader, for which the other nodes wait.
         nodes_per_machine: nodes that share this machine's cores.
         checkpoint_every_bytes: log applied between two checkpoints of state, at least.
         daily_log_bytes: what each principal may write to the log in a day; the same on all nodes.
@@ -165,6 +166,10 @@ class WorkSettings(_Section):
     def threads(self, core_count: int) -> int:
         """Threads of one batch verification on a machine with so many cores."""
         return self.verify_threads or max(1, core_count // self.nodes_per_machine)
+
+    def usual_threads(self, core_count: int) -> int:
+        """The same for a small batch of the leader."""
+        return self.verify_threads or core_count
 
 
 class LogSettings(_Section):

@@ -6,6 +6,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from tallystick_core import Kernel, is_light
@@ -21,10 +22,17 @@ from tallystick_node.applying.history_index import History
 from tallystick_node.consensus import persist
 from tallystick_node.consensus.actions import CommittedEntry, Persist
 from tallystick_node.consensus.persist import Persister
-from tallystick_node.limits import CACHED_WAL_BYTES, GATHERED_BLOCKS, SHORT_SYNC_S, SMALL_WORK_BYTES
+from tallystick_node.limits import (
+    CACHED_WAL_BYTES,
+    GATHERED_BLOCKS,
+    LONG_SYNC_S,
+    SHORT_SYNC_S,
+    SMALL_WORK_BYTES,
+)
 from tallystick_node.metrics import NodeMetrics
 from tallystick_node.storage import Store
 from tallystick_node.world import THIS_MACHINE, Worker
+from tallystick_node.writing.verify import Verifier
 
 
 @pytest.fixture
@@ -88,12 +96,17 @@ async def test_a_small_write_is_done_on_the_loop_if_nothing_speaks_against_it(
     await writer.persist.stop()
 
 
-async def test_one_long_sync_sends_the_next_ones_to_the_worker(
-    store: Store, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize(
+    ("syncs_s", "on_loop"),
+    [([SHORT_SYNC_S * 2] * 2, True), ([SHORT_SYNC_S * 2] * 3, False), ([LONG_SYNC_S], False)],
+    ids=["few are slower", "most are slower", "one is long"],
+)
+async def test_slow_syncs_send_the_next_ones_to_the_worker(
+    store: Store, monkeypatch: pytest.MonkeyPatch, syncs_s: list[float], on_loop: bool
 ) -> None:
     writer = Writer(store, monkeypatch)
-    writer.persist._syncs_s.append(SHORT_SYNC_S * 2)
-    assert not await writer.write(1)
+    writer.persist._syncs_s.extend(syncs_s)
+    assert await writer.write(1) == on_loop
     monkeypatch.undo()
     await writer.persist.stop()
 
@@ -267,3 +280,15 @@ def test_only_what_its_size_bounds_is_light(kind: Kind, light: bool) -> None:
     ident = world.envelope_id("mixed", world.NOW_NS)
     signed = envelope.seal(world.NODE, world.LEDGER_ID, ident, until, b"".join(records))
     assert is_light(world.build(signed)) is light
+
+
+@pytest.mark.parametrize(("registers_keys", "threads"), [(False, 4), (True, 2)])
+async def test_the_leader_verifies_usual_batches_with_more_threads(
+    registers_keys: bool, threads: int
+) -> None:
+    admission = Mock(**{"registers_keys.return_value": registers_keys, "verify.return_value": 1})
+    kernel = Mock(**{"admit.return_value": admission})
+    verifier = Verifier(kernel, threads=2, entropy=bytes, usual_threads=4)
+    await verifier.check_usual([b"message"], 0)
+    verifier.close()
+    admission.verify.assert_called_once_with(bytes(32), threads)

@@ -43,7 +43,14 @@ class Stranger:
 class Verifier:
     """Runs ``Kernel.admit`` and ``Admission.verify`` for lists of messages."""
 
-    def __init__(self, kernel: Kernel, *, threads: int, entropy: Callable[[int], bytes]) -> None:
+    def __init__(
+        self,
+        kernel: Kernel,
+        *,
+        threads: int,
+        entropy: Callable[[int], bytes],
+        usual_threads: int = 1,
+    ) -> None:
         """Makes a verifier.
 
         Args:
@@ -51,9 +58,11 @@ class Verifier:
             threads: Threads that one batch may use inside the core.
             entropy: Gives that many unpredictable bytes: an attacker who could predict the batch
                 coefficients could make bad signatures cancel out.
+            usual_threads: Those of a batch that `check_usual` verifies on the loop.
         """
         self._kernel = kernel
         self._threads = threads
+        self._usual_threads = usual_threads
         self._entropy = entropy
         self._executor = ThreadPoolExecutor(max_workers=1, thread_name_prefix="verify")
         self.signatures_verified = 0
@@ -87,7 +96,7 @@ class Verifier:
             loop = asyncio.get_running_loop()
             await loop.run_in_executor(self._executor, self._verify, admission)
         else:
-            self._verify(admission)
+            self._verify(admission, self._usual_threads)
         return admission
 
     def check_stranger(self, message: bytes, now_ns: int) -> Stranger:
@@ -112,8 +121,9 @@ class Verifier:
         """One of them that nobody can foresee."""
         return candidates[int.from_bytes(self._entropy(8), "little") % len(candidates)]
 
-    def _verify(self, admission: Admission) -> None:
-        self.signatures_verified += admission.verify(self._entropy(SEED_BYTES), self._threads)
+    def _verify(self, admission: Admission, threads: int = 0) -> None:
+        seed = self._entropy(SEED_BYTES)
+        self.signatures_verified += admission.verify(seed, threads or self._threads)
 
     def close(self) -> None:
         """Ends the thread once its work is done."""
