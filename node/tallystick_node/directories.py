@@ -9,14 +9,20 @@ def private(path: str, flags: int) -> int:
     return os.open(path, flags, 0o600)
 
 
-def replace_file(path: Path, content: bytes) -> None:
+def replace_file(path: Path, content: bytes, *, is_private: bool = False) -> None:
     """Gives a file new content, all of it or none, also if the power fails.
+
+    Args:
+        path: Of the file.
+        content: What it is to have.
+        is_private: Whether only its owner may read it.
 
     Raises:
         OSError: It has the content that it had.
     """
     unfinished = path.with_suffix(".new")
-    with unfinished.open("wb") as file:
+    unfinished.unlink(missing_ok=True)  # a file that was left would keep its mode
+    with open(unfinished, "xb", opener=private if is_private else None) as file:
         file.write(content)
         file.flush()
         os.fsync(file.fileno())

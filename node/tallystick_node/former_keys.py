@@ -4,13 +4,12 @@ A majority of the nodes *before* a change signs it, with the keys of before. A n
 its new keys earlier than that (new_keys.py), and the majority may need it.
 """
 
-import os
 from pathlib import Path
 from typing import Final
 
 from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.roster import Member, Roster
-from tallystick_node.directories import private, sync_directory
+from tallystick_node.directories import replace_file
 from tallystick_node.peers.identity import (
     COSIGNER_SEED_FILE,
     IDENTITY_DIRECTORY,
@@ -30,13 +29,7 @@ def put_aside(directory: Path) -> None:
     """
     path, keys = directory / FORMER_FILE, directory / IDENTITY_DIRECTORY
     seeds = b"".join((keys / name).read_bytes() for name in (LEDGER_SEED_FILE, COSIGNER_SEED_FILE))
-    unfinished = path.with_suffix(".new")
-    with open(unfinished, "wb", opener=private) as file:
-        file.write(_read(path) + seeds)
-        file.flush()
-        os.fsync(file.fileno())
-    unfinished.rename(path)
-    sync_directory(keys)
+    replace_file(path, _read(path) + seeds, is_private=True)
 
 
 def as_before(directory: Path, roster: Roster) -> list[tuple[Member, SigningKey, SigningKey]]:

@@ -13,12 +13,11 @@ The copy lies beside the node's directory, in `keep/`, and only its owner can re
 to take it to another disk.
 """
 
-import os
 from pathlib import Path
 from typing import Final
 
 from tallystick_node.config import CONFIG_FILE
-from tallystick_node.directories import private, sync_directory
+from tallystick_node.directories import replace_file
 from tallystick_node.peers.identity import (
     CA_CERTIFICATE_FILE,
     CERTIFICATE_FILE,
@@ -97,11 +96,4 @@ def _copy(source: Path, target: Path, *, replace: bool) -> None:
         if not (source / name).exists() or (path.exists() and not replace):
             continue
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        unfinished = path.with_name(f".{path.name}.new")
-        unfinished.unlink(missing_ok=True)
-        with open(unfinished, "xb", opener=private) as file:
-            file.write((source / name).read_bytes())
-            file.flush()
-            os.fsync(file.fileno())
-        unfinished.rename(path)
-        sync_directory(path.parent)
+        replace_file(path, (source / name).read_bytes(), is_private=True)
