@@ -260,6 +260,16 @@ async def test_without_doubt_too_late_is_final(market: Market) -> None:
     assert len(market.cluster.nodes[0].messages) == 1
 
 
+@pytest.mark.parametrize("waited", [True, False])
+async def test_too_late_says_if_it_has_waited_for_room(market: Market, waited: bool) -> None:
+    stored = stored_payment(market)
+    market.cluster.clock.advance_s(61)
+    market.cluster.nodes[0].manners.extend([Manner.OVERLOADED] * waited)
+    with pytest.raises(errors.TooLate) as caught:
+        await market.client.submit(stored)
+    assert ("no room for it in time" in str(caught.value)) == waited
+
+
 async def test_an_expired_envelope_is_told_the_same_way_each_time(market: Market) -> None:
     """Ordered when it had just expired: EXPIRED, and every resend is a DUPLICATE of that."""
     stored = stored_payment(market)

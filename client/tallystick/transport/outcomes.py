@@ -40,6 +40,7 @@ from tallystick.errors import (
     Refused,
     StorageFull,
     TallystickError,
+    TooLate,
 )
 from tallystick.errors.refusals import refused
 from tallystick.limits import MAX_FULL_ANSWERS
@@ -78,6 +79,10 @@ OF_THE_MOMENT: Final = frozenset({Code.ID_IN_FUTURE, Code.UNKNOWN_SIGNER, Code.T
 
 # A node that is only busy names a fraction of a second.
 _LONG_WAIT_S: Final = 5.0
+_NO_ROOM: Final = (
+    "The nodes had no room for it in time: they are too busy, or its principal has sent as many "
+    "envelopes of late as the ledger allows."
+)
 _UNKNOWN_ADVICE: Final = (
     "Read with a key that is registered and active; check this machine's clock."
 )
@@ -139,6 +144,12 @@ class Waiting(Generic[Outcome]):
     def refuse(self, error: TallystickError) -> None:
         """Answers the caller with the refusal of a node that has received the bytes."""
         self.fail(error if self.is_lone else unsettled(error, self.stored))
+
+    def explained(self, error: TallystickError) -> TallystickError:
+        """Returns an error that nodes have confirmed, with the cause if it waited too long."""
+        if isinstance(error, TooLate) and self.refusal is Code.OVERLOADED:
+            error.message = error.details = f"{error.details} {_NO_ROOM}"
+        return error
 
     def suspect(self, error: Refused, step: "Step") -> None:
         """Answers the caller if this is the second such refusal; otherwise asks another node."""

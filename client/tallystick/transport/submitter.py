@@ -14,7 +14,7 @@ other nodes must confirm it (`reading/witnesses.py`).
 
 import asyncio
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Awaitable, Iterable
 from itertools import chain
 
 from tallystick import limits
@@ -82,10 +82,14 @@ class Submitter(Delivery[Receipt]):
             ConnectionFailed: The deadline passed, and no node was reached.
             AccessDenied, ProtocolError: A node refused the call itself.
         """
+        return await self.begin(stored, deadline_s)
+
+    def begin(self, stored: Sendable, deadline_s: float | None) -> Awaitable[Receipt]:
+        """Like `submit` without a coroutine, for a caller that awaits it at once."""
         give_up_at = self.give_up_at(stored, deadline_s)
         if self._queued_bytes >= limits.MAX_QUEUED_BYTES:
-            await self._room_until(give_up_at)
-        return await self.enqueue(stored, give_up_at)
+            return self._enqueue_later(stored, give_up_at)
+        return self.enqueue(stored, give_up_at)
 
     def enqueue(self, stored: Sendable, give_up_at: float) -> asyncio.Future[Receipt]:
         """Queues the envelope; returns a future with the result or error of `submit`.
@@ -129,12 +133,13 @@ class Submitter(Delivery[Receipt]):
                 waiting.give_up("the client was closed")
         self._expiry.cancel()
 
-    async def _room_until(self, give_up_at: float) -> None:
+    async def _enqueue_later(self, stored: Sendable, give_up_at: float) -> Receipt:
         try:
             async with asyncio.timeout_at(give_up_at):
                 await self._room.wait()
         except TimeoutError:
             raise connection_error("the queue stayed full until the deadline") from None
+        return await self.enqueue(stored, give_up_at)
 
     def _open(self) -> Iterable[Waiting[Receipt]]:
         return chain(self._queue, *self._deliveries.values())
@@ -213,7 +218,7 @@ class Submitter(Delivery[Receipt]):
         if isinstance(found, Receipt):
             waiting.succeed(found)
         elif found is not None:
-            waiting.fail(found)
+            waiting.fail(waiting.explained(found))
         elif verdict is not None:
             waiting.doubt = step.node_failed = True
             waiting.cause = f"{source} refused it, and no other node confirms that"
