@@ -100,6 +100,7 @@ class AsyncClient(AsyncOldNames):
         super()._share(connection)
         if type(self).draft is not ClientCore.draft:
             vars(connection)["draft"] = self.draft
+            connection.has_other_drafts = True
         if type(self).signer is not ClientCore.signer:
             connection.signers.choose = lambda: self.signer
         if self._replaced:

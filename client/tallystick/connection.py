@@ -10,7 +10,7 @@ from typing import TypeVar
 from google.protobuf.message import Message
 
 from tallystick import limits
-from tallystick.draft import Draft, Encodable
+from tallystick.draft import Draft, Encodable, unsigned_alone
 from tallystick.envelopes import Stored
 from tallystick.environment import Environment
 from tallystick.errors import ConfigurationError, InvalidArgument, TooLate
@@ -61,6 +61,7 @@ class Connection:
         kept_cards: Rate cards that were read.
         finisher: Finishes charges after their callers were cancelled.
         members: Who the nodes are and were.
+        has_other_drafts: Whether a subclass of the client has replaced `draft`.
     """
 
     def __init__(
@@ -89,6 +90,7 @@ class Connection:
         self.attempt_timeout_s = attempt_timeout_s
         self.read_deadline_s = read_deadline_s
         self.kept_cards = KeptCards()
+        self.has_other_drafts = False
         self.finisher = Finisher()
         self.members = Members(genesis, pool, environment, members)
         self._questions = Reader(pool, ledger_id, environment, attempt_timeout_s)
@@ -254,17 +256,24 @@ class Connection:
     async def send(
         self, record: Encodable, signer: Signer | None, deadline_s: float | None
     ) -> Receipt:
-        """Sends one record in an envelope of its own; like `make`, but slightly faster."""
-        draft = self.draft(signer)
+        """Sends one record in an envelope of its own; like `make`, but faster."""
+        if self.has_other_drafts:
+            return (await self.make(lambda draft: draft.add(record), signer, deadline_s))[1]
+        who = self.signers.get(signer)
+        unsigned = unsigned_alone(record, self.ledger_id, who, self.valid_for_s, self.ledger_time)
         time = _NO_DEADLINE if deadline_s is None else TimeLeft(deadline_s)
-        draft.add(record)
         try:
-            return await self.send_draft(draft, deadline_s)
+            receipt = await self.submitter.begin(unsigned, deadline_s)
         except TooLate:
-            if time.is_over or not self._is_behind(draft.valid_until_ns):
+            if time.is_over or not self._is_behind(unsigned.valid_until_ns):
                 raise
-        _, receipt = await self.make(lambda draft: draft.add(record), signer, time.left_s)
-        return receipt
+        else:
+            if not receipt.result_bytes and not self._witnesses.is_news(receipt.timestamp_ns):
+                return receipt
+            alike = self.draft(signer)
+            alike.add(record)
+            return await self._checked(receipt, alike)
+        return (await self.make(lambda draft: draft.add(record), signer, time.left_s))[1]
 
     async def create(
         self,
@@ -322,7 +331,11 @@ class Connection:
         self, draft: Draft, deadline_s: float | None, *, atomic: bool = False
     ) -> Receipt:
         """Sends an envelope, and raises an error if any record in it was refused."""
-        receipt = await self.submitter.submit(draft.unsigned(atomic=atomic), deadline_s)
+        receipt = await self.submitter.begin(draft.unsigned(atomic=atomic), deadline_s)
+        return await self._checked(receipt, draft)
+
+    async def _checked(self, receipt: Receipt, draft: Draft) -> Receipt:
+        """Learns the ledger's time from a receipt, and raises an error for a refused record."""
         if self._witnesses.is_news(receipt.timestamp_ns):
             await self._witnesses.note_time(receipt.timestamp_ns)
         error = receipt.error() if receipt.result_bytes else None

@@ -44,6 +44,7 @@ NO_ID: Final = bytes(limits.ID_BYTES)
 NO_KEY: Final = PublicKey(bytes(limits.KEY_BYTES))
 
 _NS_PER_MS: Final = 1_000_000
+_ID_TIME_BYTES: Final = limits.ID_BYTES - limits.ID_RANDOM_BYTES
 _ID_RANDOM_BITS: Final = 8 * limits.ID_RANDOM_BYTES
 
 
@@ -102,8 +103,7 @@ def new_envelope_id(now_ms: int, random_bytes: bytes) -> EnvelopeId:
     if not 0 <= now_ms <= limits.MAX_ID_TIME_MS:
         raise FieldError(f"time of {now_ms} ms does not fit in 48 bits")
     require_length("random_bytes", random_bytes, limits.ID_RANDOM_BYTES)
-    value = now_ms << _ID_RANDOM_BITS | int.from_bytes(random_bytes, "little")
-    return EnvelopeId(value.to_bytes(limits.ID_BYTES, "little"))
+    return EnvelopeId(random_bytes + now_ms.to_bytes(_ID_TIME_BYTES, "little"))
 
 
 def id_time_ms(envelope_id: EnvelopeId) -> int:

@@ -1,11 +1,13 @@
 """Envelopes that are signed while the next ones are made are those that are signed at the end."""
 
 import asyncio
+import io
 
 import pytest
 from tests.client.conftest import Market
 
 from tallystick import Draft, Environment, InvalidArgument, Signer, SigningKey, limits
+from tallystick.draft import unsigned_alone
 from tallystick.envelopes import EarlySigning
 from tallystick.plain_transfer import plain_transfer
 from tallystick_ledger import native
@@ -22,10 +24,7 @@ def _as_with_several_processors(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_they_have_the_same_bytes() -> None:
-    drafts = [Draft(LEDGER, SIGNER, 60, Environment()) for _ in range(2 * SOME + 1)]
-    for draft in drafts:
-        draft.add(RECORD)
-    made = [draft.unsigned() for draft in drafts]
+    made = [unsigned_alone(RECORD, LEDGER, SIGNER, 60, Environment()) for _ in range(2 * SOME + 1)]
     expected = [seal(*each.wanted[:5]) for each in made]
     signing = EarlySigning()
     for each in made:
@@ -33,6 +32,17 @@ def test_they_have_the_same_bytes() -> None:
     signing.finish()
     assert [bool(each.signed) for each in made] == [native.is_installed] * 2 * SOME + [False]
     assert [each.envelope for each in made] == expected
+
+
+def test_a_record_alone_is_what_a_draft_makes_of_it() -> None:
+    def environment() -> Environment:
+        return Environment(lambda: 10**18 + 7, io.BytesIO(bytes(range(100))).read)
+
+    draft = Draft(LEDGER, SIGNER, 1.5, environment())
+    draft.add(RECORD)
+    alone, drafted = unsigned_alone(RECORD, LEDGER, SIGNER, 1.5, environment()), draft.unsigned()
+    for name in alone.__slots__:
+        assert getattr(alone, name) == getattr(drafted, name), name
 
 
 @pytest.mark.parametrize("valid_for_s", [60.0, 1e12], ids=["no record", "no such time"])

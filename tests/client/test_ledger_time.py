@@ -72,13 +72,13 @@ async def test_a_card_is_published_by_the_ledgers_time(
 async def test_envelopes_of_one_call_share_its_deadline(
     market: Market, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    submit, given = Submitter.submit, []
+    begin, given = Submitter.begin, []
 
     async def noting(self: Submitter, stored: Sendable, deadline_s: float) -> Receipt:
         given.append(deadline_s)
-        return await submit(self, stored, deadline_s)
+        return await begin(self, stored, deadline_s)
 
-    monkeypatch.setattr(Submitter, "submit", noting)
+    monkeypatch.setattr(Submitter, "begin", noting)
     accounts = (market.payer_account, market.payee_account)
     sizing = RollingP95(PastCaptures(), slice_size=1)
     await market.client.holds.reserve(*accounts, 3_000_000, sizing=sizing, deadline_s=20)
