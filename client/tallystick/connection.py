@@ -261,7 +261,10 @@ class Connection:
             return (await self.make(lambda draft: draft.add(record), signer, deadline_s))[1]
         who = self.signers.get(signer)
         unsigned = unsigned_alone(record, self.ledger_id, who, self.valid_for_s, self.ledger_time)
-        time = _NO_DEADLINE if deadline_s is None else TimeLeft(deadline_s)
+        if deadline_s is None:  # the default of `Submitter`, without another look at the clock
+            time, deadline_s = _NO_DEADLINE, self.valid_for_s + limits.DECISION_MARGIN_S
+        else:
+            time = TimeLeft(deadline_s)
         try:
             receipt = await self.submitter.begin(unsigned, deadline_s)
         except TooLate:

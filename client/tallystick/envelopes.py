@@ -103,7 +103,7 @@ class Unsigned:
 
     def __post_init__(self) -> None:
         """Notes what sending asks for again and again."""
-        self.envelope_id, self.valid_until_ns = self.wanted[2:4]
+        _, _, self.envelope_id, self.valid_until_ns, _, _ = self.wanted
         self.size_bytes = limits.ENVELOPE_PREFIX_BYTES + self.record_count * limits.RECORD_BYTES
 
     @property

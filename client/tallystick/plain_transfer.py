@@ -16,21 +16,17 @@ _FLAGS: Final = (int(Flags.NONE), int(Flags.UNIQUE))
 _U128_BYTES: Final = 16
 
 
-class PlainTransfer:
-    """A TRANSFER that lacks only its nonce. Made by `plain_transfer`."""
+class PlainTransfer(bytes):
+    """The bytes of a TRANSFER up to its nonce. Made by `plain_transfer`."""
 
-    __slots__ = ("_fields",)
+    __slots__ = ()
     nonce_bytes = NONCE_BYTES
-
-    def __init__(self, *fields: int | bytes) -> None:
-        """Takes the fields of the head before the hash over CONTs, as `struct` does."""
-        self._fields = fields
 
     def encode(self, nonce: bytes, /) -> bytes:
         """See `Record.encode`."""
         if len(nonce) != NONCE_BYTES or not any(nonce):
             require_nonce(nonce)
-        return _PACK(*self._fields, b"", nonce)
+        return self + nonce
 
 
 def plain_transfer(
@@ -48,7 +44,7 @@ def plain_transfer(
         and 0 < amount <= MAX_U128
         and unique <= reference <= MAX_U128  # UNIQUE needs a reference
     ):
-        return PlainTransfer(
+        whole = _PACK(
             _KIND,
             _FLAGS[unique],
             0,
@@ -56,5 +52,8 @@ def plain_transfer(
             credit,
             amount.to_bytes(_U128_BYTES, "little"),
             reference.to_bytes(_U128_BYTES, "little"),
+            b"",
+            b"",
         )
+        return PlainTransfer(whole[:-NONCE_BYTES])
     return None

@@ -115,7 +115,8 @@ class Witnesses:
 
     def is_news(self, node_ns: int) -> bool:
         """Whether a node's log time is ahead of this clock by more than clocks usually differ."""
-        return node_ns > max(self._clock_ns(), self.time_ns) + limits.CLOCKS_DIFFER_NS
+        earliest_ns = node_ns - limits.CLOCKS_DIFFER_NS
+        return earliest_ns > self._clock_ns() and earliest_ns > self.time_ns
 
     async def note_time(self, node_ns: int) -> None:
         """Asks all nodes for the ledger's time, if this is news and they were not just asked."""

@@ -98,8 +98,7 @@ class Submitter(Delivery[Receipt]):
             stored: The envelope.
             give_up_at: When to give up, by the event loop's clock.
         """
-        loop = asyncio.get_running_loop()
-        future: asyncio.Future[Receipt] = loop.create_future()
+        future: asyncio.Future[Receipt] = asyncio.Future()
         waiting = Waiting(stored, future, give_up_at, is_lone=self._pool.is_lone)
         if self._closed:
             waiting.fail(connection_error("the client is closed"))
