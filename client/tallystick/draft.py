@@ -187,12 +187,11 @@ class Draft:
 def unsigned_alone(
     record: Encodable, ledger_id: LedgerId, signer: Signer, valid_for_s: float, time: Environment
 ) -> Unsigned:
-    """Returns what a `Draft` of one record returns, in half the time."""
+    """Returns what a `Draft` of one record returns, but sooner."""
     now_ms = time.now_ns() // _NS_PER_MS
-    chance = time.random_bytes(limits.ID_RANDOM_BYTES + record.nonce_bytes)
-    envelope_id = new_envelope_id(now_ms, chance[: limits.ID_RANDOM_BYTES])
+    envelope_id = new_envelope_id(now_ms, time.random_bytes(limits.ID_RANDOM_BYTES))
     until_ns = TimestampNs(now_ms * _NS_PER_MS + int(valid_for_s * _NS_PER_S))
-    records = record.encode(chance[limits.ID_RANDOM_BYTES :])
+    records = record.encode(time.random_bytes(record.nonce_bytes) if record.nonce_bytes else b"")
     wanted = (signer.key, ledger_id, envelope_id, until_ns, records, False)
     return Unsigned(wanted, signer.principal, len(records) // limits.RECORD_BYTES)
 

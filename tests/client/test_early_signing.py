@@ -1,7 +1,7 @@
 """Envelopes that are signed while the next ones are made are those that are signed at the end."""
 
 import asyncio
-import io
+import random
 
 import pytest
 from tests.client.conftest import Market
@@ -36,7 +36,7 @@ def test_they_have_the_same_bytes() -> None:
 
 def test_a_record_alone_is_what_a_draft_makes_of_it() -> None:
     def environment() -> Environment:
-        return Environment(lambda: 10**18 + 7, io.BytesIO(bytes(range(100))).read)
+        return Environment(lambda: 10**18 + 7, random.Random(1).randbytes)
 
     draft = Draft(LEDGER, SIGNER, 1.5, environment())
     draft.add(RECORD)
