@@ -40,6 +40,8 @@ from tallystick_proto.v1 import ledger_pb2
 
 _NS_PER_S = 1_000_000_000
 _NO_DEADLINE = TimeLeft(None)
+# For a draft that only explains a refusal: it takes none of the program's random bytes.
+_NO_CHANCE = Environment(random_bytes=lambda count: b"\x01" * count)
 _Id = TypeVar("_Id", bound=bytes)
 _Made = TypeVar("_Made")
 
@@ -261,7 +263,7 @@ class Connection:
             return (await self.make(lambda draft: draft.add(record), signer, deadline_s))[1]
         who = self.signers.get(signer)
         unsigned = unsigned_alone(record, self.ledger_id, who, self.valid_for_s, self.ledger_time)
-        if deadline_s is None:  # the default of `Submitter`, without another look at the clock
+        if deadline_s is None:  # until it has expired; `Submitter` would read the clock for that
             time, deadline_s = _NO_DEADLINE, self.valid_for_s + limits.DECISION_MARGIN_S
         else:
             time = TimeLeft(deadline_s)
@@ -273,7 +275,7 @@ class Connection:
         else:
             if not receipt.result_bytes and not self._witnesses.is_news(receipt.timestamp_ns):
                 return receipt
-            alike = self.draft(signer)
+            alike = Draft(self.ledger_id, who, 0.0, _NO_CHANCE)
             alike.add(record)
             return await self._checked(receipt, alike)
         return (await self.make(lambda draft: draft.add(record), signer, time.left_s))[1]

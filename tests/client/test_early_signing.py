@@ -9,6 +9,7 @@ from tests.client.conftest import Market
 from tallystick import Draft, Environment, InvalidArgument, Signer, SigningKey, limits
 from tallystick.draft import unsigned_alone
 from tallystick.envelopes import EarlySigning
+from tallystick.errors import InsufficientFunds
 from tallystick.plain_transfer import plain_transfer
 from tallystick_ledger import native
 from tallystick_ledger.envelope import seal
@@ -43,6 +44,18 @@ def test_a_record_alone_is_what_a_draft_makes_of_it() -> None:
     alone, drafted = unsigned_alone(RECORD, LEDGER, SIGNER, 1.5, environment()), draft.unsigned()
     for name in alone.__slots__:
         assert getattr(alone, name) == getattr(drafted, name), name
+
+
+async def test_a_refusal_takes_no_more_random_bytes_than_a_payment(market: Market) -> None:
+    def drawn() -> int:
+        return int.from_bytes(market.surroundings.random_bytes(16), "little")
+
+    accounts, first = (market.payer_account, market.payee_account), drawn()
+    await market.client.payments.transfer(*accounts, 1)
+    second = drawn()
+    with pytest.raises(InsufficientFunds, match=str(1 << 60)):
+        await market.client.payments.transfer(*accounts, 1 << 60)
+    assert drawn() - second == second - first
 
 
 @pytest.mark.parametrize("valid_for_s", [60.0, 1e12], ids=["no record", "no such time"])

@@ -13,10 +13,11 @@ import grpc
 import pytest
 from tests.node.access_tools import running_node
 
-from tallystick import AsyncClient, SigningKey
-from tallystick.errors import ConnectionFailed, OutcomeUnknown
+from tallystick import AsyncClient, Signer, SigningKey
+from tallystick.errors import ConnectionFailed, OutcomeUnknown, Refused
 from tallystick.results import OUTCOME
 from tallystick.transport.link import Link, open_link
+from tallystick.transport.submitter import Submitter
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.pki import make_ca
 from tallystick_ledger.codes import Code
@@ -72,7 +73,7 @@ async def test_records_that_follow_one_another_go_over_a_link(tmp_path: Path) ->
         assert node.connections.open_calls <= calls
 
 
-@pytest.mark.parametrize("turns", [1, 2, 3])  # before it is packed, before it leaves, and after
+@pytest.mark.parametrize("turns", [1, 2, 3])  # before it leaves, and after
 async def test_closing_while_a_message_is_made_answers_all(tmp_path: Path, turns: int) -> None:
     async with ledger(tmp_path) as (_, _, client):
         await until_linked(client)
@@ -83,8 +84,57 @@ async def test_closing_while_a_message_is_made_answers_all(tmp_path: Path, turns
         await client.close()
         async with asyncio.timeout(5):
             ends = await asyncio.gather(*calls, return_exceptions=True)
-        end = OutcomeUnknown if turns == 3 else ConnectionFailed
+        end = OutcomeUnknown if turns > 1 else ConnectionFailed
         assert [type(each) for each in ends] == [end] * 48
+
+
+async def test_a_plain_answer_needs_no_task(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with ledger(tmp_path) as (_, _, client):
+        await until_linked(client)
+        monkeypatch.setattr(Submitter, "_start", None)
+        assert len(await make_principals(client, 3)) == 3
+        assert not client._connection.submitter._deliveries
+        assert client._connection.pool.target.is_idle
+
+
+async def test_each_gets_its_own_row_of_a_mixed_answer_although_one_has_gone(
+    tmp_path: Path,
+) -> None:
+    async with ledger(tmp_path) as (_, _, client):
+        await until_linked(client)
+        good, gone, refused, last = (
+            asyncio.create_task(each)
+            for each in (
+                client.register_principal(next(KEYS)),
+                client.register_principal(next(KEYS)),
+                client.register_principal(next(KEYS), signer=Signer(next(KEYS), b"p" * 16)),
+                client.register_principal(next(KEYS)),
+            )
+        )
+        for _ in range(2):  # until they have left
+            await asyncio.sleep(0)
+        gone.cancel()
+        first = (await good).receipt
+        assert (await last).receipt.sequence == first.sequence + 2 * first.record_count
+        with pytest.raises(Refused) as refusal:
+            await refused
+        assert refusal.value.refusal is Code.UNKNOWN_SIGNER
+
+
+async def test_a_link_on_which_nothing_arrives_is_replaced(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with ledger(tmp_path) as (_, _, client):
+        link = await until_linked(client)
+        node = client._connection.pool.target
+        channel, node._patience_s = node._channel, 0.1
+        monkeypatch.setattr(client._connection.submitter, "_attempt_timeout_s", 0.5)
+        monkeypatch.setattr(link, "data_received", lambda _: None)
+        assert len(await make_principals(client)) == 1
+        assert link.ended.is_set()
+        assert node._channel is not channel
 
 
 async def test_a_link_that_breaks_loses_nothing_and_doubles_nothing(
@@ -115,6 +165,22 @@ async def test_an_answer_that_is_late_keeps_no_other_from_coming() -> None:
     assert not link.ended.is_set()
     link.data_received(answer[1:] + answer)
     assert (await other).outcomes == bytes(32)
+
+
+async def test_each_message_of_a_link_is_late_by_its_own_time() -> None:
+    link, ends = Link(), list[int]()
+    link.connection_made(SimpleNamespace(write=len, abort=lambda: None))
+    answers = [
+        link.send(b"", seconds, lambda _, number=number: ends.append(number))
+        for number, seconds in enumerate((60, 0.2, 0.05))
+    ]
+    link.data_received(b"\1")  # the node is there
+    await asyncio.wait(answers[1:], timeout=10)
+    assert sorted(ends) == [1, 2]
+    link.end()
+    assert ends[2:] == [0]
+    late, broken = grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.UNAVAILABLE
+    assert [each.exception().code() for each in answers] == [broken, late, late]
 
 
 class Gone:

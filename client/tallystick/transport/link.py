@@ -14,8 +14,11 @@ same errors.
 """
 
 import asyncio
+import math
 import ssl
 from collections import deque
+from collections.abc import Callable
+from dataclasses import dataclass
 from functools import lru_cache
 from typing import NoReturn, cast
 
@@ -25,6 +28,29 @@ import grpc.aio
 from tallystick import limits
 from tallystick_proto import wire
 from tallystick_proto.framing import LENGTH_BYTES, Cutter
+
+Answering = asyncio.Future[wire.SubmitResponse]
+OnDone = Callable[[Answering], None]
+
+
+@dataclass(slots=True)
+class _Asked:
+    """A message without an answer. Times are those of the event loop."""
+
+    answer: Answering
+    on_done: OnDone | None
+    sent_s: float
+    due_s: float
+
+    def end(self, outcome: wire.SubmitResponse | grpc.aio.AioRpcError) -> None:
+        if self.answer.done():  # it was late, or its caller has gone
+            return
+        if isinstance(outcome, wire.SubmitResponse):
+            self.answer.set_result(outcome)
+        else:
+            self.answer.set_exception(outcome)
+        if self.on_done is not None:
+            self.on_done(self.answer)
 
 
 class Link(asyncio.Protocol):
@@ -41,7 +67,9 @@ class Link(asyncio.Protocol):
         self.is_mute = False
         self._has_answered = False
         self._transport: asyncio.Transport | None = None
-        self._unanswered: deque[asyncio.Future[wire.SubmitResponse]] = deque()
+        self._unanswered: deque[_Asked] = deque()
+        self._timer: asyncio.TimerHandle | None = None
+        self._timer_s = math.inf
         self._cutter = Cutter(limits.MAX_GRPC_MESSAGE_BYTES)
         self._loop = asyncio.get_running_loop()
         self._asked_s = self._heard_s = self._loop.time()
@@ -56,18 +84,29 @@ class Link(asyncio.Protocol):
         Raises:
             grpc.aio.AioRpcError: The link broke, or nothing came in time.
         """
+        return await self.send(message, timeout_s)
+
+    def send(self, message: bytes, timeout_s: float, on_done: OnDone | None = None) -> Answering:
+        """Like `ask`, but returns a future of the answer.
+
+        Args:
+            message: Envelopes back to back.
+            timeout_s: When to give up.
+            on_done: Called with the future as soon as it is done, without a turn of the loop.
+
+        Raises:
+            grpc.aio.AioRpcError: The link has ended.
+        """
         if self._transport is None:
             fail(grpc.StatusCode.UNAVAILABLE, "the link has ended")
-        answer: asyncio.Future[wire.SubmitResponse] = self._loop.create_future()
-        self._unanswered.append(answer)
-        self.is_mute = not self._has_answered
-        self._asked_s = self._loop.time()
         self._transport.write(len(message).to_bytes(LENGTH_BYTES, "little") + message)
-        late = self._loop.call_later(timeout_s, self._late, answer, self._asked_s)
-        try:
-            return await answer
-        finally:
-            late.cancel()
+        self.is_mute = not self._has_answered
+        self._asked_s = now_s = self._loop.time()
+        asked = _Asked(asyncio.Future(loop=self._loop), on_done, now_s, now_s + timeout_s)
+        self._unanswered.append(asked)
+        if asked.due_s < self._timer_s:
+            self._watch(asked.due_s)
+        return asked.answer
 
     def end(self) -> None:
         """Ends it; messages without an answer fail."""
@@ -75,11 +114,22 @@ class Link(asyncio.Protocol):
             self._transport.abort()
             self.connection_lost(None)
 
-    def _late(self, answer: "asyncio.Future[wire.SubmitResponse]", asked_s: float) -> None:
-        if not answer.done():
-            answer.set_exception(error_of(grpc.StatusCode.DEADLINE_EXCEEDED, "no answer in time"))
-            if self._heard_s < asked_s:  # nor to anything else
-                self.end()
+    def _watch(self, due_s: float) -> None:
+        """Sets the one timer for all messages, most of which are answered long before it rings."""
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer_s = due_s
+        self._timer = self._loop.call_at(due_s, self._end_late) if due_s < math.inf else None
+
+    def _end_late(self) -> None:
+        now_s = max(self._loop.time(), self._timer_s)
+        for asked in tuple(self._unanswered):
+            if asked.due_s <= now_s and not asked.answer.done():
+                asked.end(error_of(grpc.StatusCode.DEADLINE_EXCEEDED, "no answer in time"))
+                if self._heard_s < asked.sent_s:  # nor to anything else
+                    self.end()
+        open_ = (each.due_s for each in self._unanswered if not each.answer.done())
+        self._watch(min(open_, default=math.inf))
 
     def _end_if_idle(self) -> None:
         idle_s = self._loop.time() - self._asked_s
@@ -108,24 +158,25 @@ class Link(asyncio.Protocol):
     def connection_lost(self, _: Exception | None) -> None:
         """Whoever waits for an answer is told that there will be none."""
         self._transport = None
+        self._watch(math.inf)
         self.ended.set()
         while self._unanswered:
-            answer = self._unanswered.popleft()
-            if not answer.done():
-                answer.set_exception(error_of(grpc.StatusCode.UNAVAILABLE, "the node hung up"))
+            self._unanswered.popleft().end(
+                error_of(grpc.StatusCode.UNAVAILABLE, "the node hung up")
+            )
 
     def _answered(self, message: bytes) -> None:
         if not self._unanswered:
             self.end()
             return
-        answer = self._unanswered.popleft()
-        if answer.done():  # its caller has gone
-            return
+        asked = self._unanswered.popleft()
         try:
-            answer.set_result(wire.decode_submit_response(message))
-            self._has_answered, self.is_mute = True, False
+            response = wire.decode_submit_response(message)
         except wire.WireError as error:
-            answer.set_exception(error_of(grpc.StatusCode.INTERNAL, f"no answer: {error}"))
+            asked.end(error_of(grpc.StatusCode.INTERNAL, f"no answer: {error}"))
+        else:
+            self._has_answered, self.is_mute = True, False
+            asked.end(response)
 
 
 async def open_link(address: str, port: int, tls: bytes, name: str) -> Link:

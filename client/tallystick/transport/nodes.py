@@ -27,7 +27,7 @@ import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Final, Generic, TypeVar
+from typing import Final, Generic, TypeVar, cast
 
 import grpc
 import grpc.aio
@@ -38,7 +38,7 @@ from tallystick.errors import ConfigurationError
 from tallystick.transport import forks
 from tallystick.transport.dialling import Trust, dial, proxy_advice, proxy_variable
 from tallystick.transport.line import Line, LineUnavailable
-from tallystick.transport.link import Link, open_link
+from tallystick.transport.link import Answering, Link, OnDone, open_link
 from tallystick_ledger.read_token import METADATA_KEY
 from tallystick_proto import wire
 from tallystick_proto.v1 import ledger_pb2
@@ -168,6 +168,22 @@ class Node:
         )
         return await self._submitted(line, call(message, timeout=timeout))
 
+    def has_link_for(self, size_bytes: int) -> bool:
+        """Whether a link is open that takes a message of this size."""
+        return self._link is not None and self._link.takes(size_bytes)
+
+    def submit_by_link(self, message: bytes, timeout_s: float, on_done: OnDone) -> Answering:
+        """Like `submit` where `has_link_for` holds, but needs no task; see `Link.send`."""
+
+        def done(answer: Answering) -> None:
+            error = answer.exception()
+            self._call_ended(is_silent=error is not None and _is_silence(error))
+            on_done(answer)
+
+        answer = cast("Link", self._link).send(message, timeout_s, done)
+        self._call_began()
+        return answer
+
     async def _submitted(
         self, line: Line, call: Awaitable[wire.SubmitResponse]
     ) -> wire.SubmitResponse:
@@ -248,25 +264,31 @@ class Node:
 
     async def _answer(self, call: Awaitable[Answer]) -> Answer:
         """Waits for a call, and replaces its connection if that is dead."""
-        loop = asyncio.get_running_loop()
-        self._waiting += 1
-        self._silent_since_s = min(self._silent_since_s, loop.time())
+        self._call_began()
         is_silent = True
         try:
             answer = await call
         except grpc.aio.AioRpcError as error:
-            is_silent = error.code() is grpc.StatusCode.DEADLINE_EXCEEDED
+            is_silent = _is_silence(error)
             raise
         else:
             is_silent = False
             return answer
         finally:
-            self._waiting -= 1
-            if not is_silent:
-                self._patience_s = limits.SILENCE_S
-                self._silent_since_s = loop.time() if self._waiting else math.inf
-            elif loop.time() - self._silent_since_s >= self._patience_s:
-                self.replace()
+            self._call_ended(is_silent=is_silent)
+
+    def _call_began(self) -> None:
+        self._loop = loop = asyncio.get_running_loop()
+        self._waiting += 1
+        self._silent_since_s = min(self._silent_since_s, loop.time())
+
+    def _call_ended(self, *, is_silent: bool) -> None:
+        self._waiting -= 1
+        if not is_silent:
+            self._patience_s = limits.SILENCE_S
+            self._silent_since_s = self._loop.time() if self._waiting else math.inf
+        elif self._loop.time() - self._silent_since_s >= self._patience_s:
+            self.replace()
 
     def replace(self) -> None:
         """Makes the next call use a new connection, because nothing arrives on this one."""
@@ -316,6 +338,11 @@ class Node:
         """Ends the channel; calls under way fail with CANCELLED."""
         self.let_go()
         await self._channel.close()
+
+
+def _is_silence(error: BaseException) -> bool:
+    is_late = grpc.StatusCode.DEADLINE_EXCEEDED
+    return isinstance(error, grpc.aio.AioRpcError) and error.code() is is_late
 
 
 # Of a channel that asked and was refused; gRPC itself tries again in the background.
@@ -371,6 +398,11 @@ class NodePool:
     def target(self) -> Node:
         """The node to ask first."""
         return self.node(self._addresses[self._target])
+
+    def linked_target(self, size_bytes: int) -> Node | None:
+        """Returns `target` if it has a link for a message of this size; opens nothing."""
+        node = self._nodes.get(self._addresses[self._target])
+        return node if node is not None and node.has_link_for(size_bytes) else None
 
     def node(self, address: str) -> Node:
         """Returns the node at `address`; its channel opens with the first call."""

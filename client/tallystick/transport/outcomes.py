@@ -221,7 +221,7 @@ def interpret(
     outcomes = response.outcomes
     if len(outcomes) % OUTCOME.size or not outcomes:
         return note_rpc_failure(batch, ConnectionFailed("A node's answer is garbled."))
-    if not response.results and _all_succeed(batch, outcomes):
+    if all_succeed(batch, response):
         return step
     rows = list(split_results(outcomes, response.results))
     if len(rows) == 1 and rows[0][0] in ELSEWHERE:
@@ -250,9 +250,10 @@ def interpret(
     return step
 
 
-def _all_succeed(batch: list[Waiting[Receipt]], outcomes: bytes) -> bool:
+def all_succeed(batch: list[Waiting[Receipt]], response: wire.SubmitResponse) -> bool:
     """Answers callers for as long as their envelopes were executed just now; True if all were."""
-    if len(outcomes) != OUTCOME.size * len(batch):
+    outcomes = response.outcomes
+    if response.results or len(outcomes) != OUTCOME.size * len(batch):
         return False
     for waiting, row in zip(batch, OUTCOME.iter_unpack(outcomes), strict=True):
         code, _, record_count, sequence, timestamp_ns = row

@@ -8,31 +8,37 @@ sent at the end of the loop's current turn, and those that arrive while all mess
 are sent together when one is answered. So the transfers of 64 concurrent callers need only a few
 messages, and messages grow with the load. Signing begins while the queue fills (`EarlySigning`).
 
-Each message has a task that delivers it, see `delivery.py`. Before a caller gets a final refusal,
-other nodes must confirm it (`reading/witnesses.py`).
+A message that a link takes is sent at once, and mostly the answer says that all of it was executed.
+Any other message, or answer, gets a task that delivers it, see `delivery.py`. Before a caller gets
+a final refusal, other nodes must confirm it (`reading/witnesses.py`).
 """
 
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Iterable
+from functools import partial
 from itertools import chain
+from typing import Any
 
 from tallystick import limits
 from tallystick.envelopes import EarlySigning, Sendable, sign
 from tallystick.environment import Environment
 from tallystick.errors import InvalidArgument
 from tallystick.results import Receipt
-from tallystick.transport.delivery import Delivery
+from tallystick.transport.delivery import Begun, Delivery
+from tallystick.transport.link import Answering
 from tallystick.transport.nodes import Node, NodePool
 from tallystick.transport.outcomes import (
     Lookup,
     Step,
     Verdict,
     Waiting,
+    all_succeed,
     connection_error,
     interpret,
 )
 from tallystick.transport.retry import Backoff
+from tallystick_proto.wire import SubmitResponse
 
 
 class Submitter(Delivery[Receipt]):
@@ -60,7 +66,7 @@ class Submitter(Delivery[Receipt]):
         self._signing = EarlySigning()
         self._room = asyncio.Event()
         self._room.set()
-        self._deliveries: dict[asyncio.Task[None], list[Waiting[Receipt]]] = {}
+        self._deliveries: dict[asyncio.Future[Any], list[Waiting[Receipt]]] = {}
         self._pump_is_due = False
         self._closed = False
 
@@ -156,21 +162,41 @@ class Submitter(Delivery[Receipt]):
             batch = self._next_batch()
             try:
                 self._signing.finish()
-                _sign(batch)
+                batch = _signed(batch)
+                if batch and not self._send_by_link(batch):
+                    self._start(batch)
             except BaseException as error:
                 # Nobody awaits this callback: after a defect, callers would wait for ever.
                 for waiting in batch:
                     waiting.give_up(f"{type(error).__name__} in the SDK: {error}")
                 self._schedule_pump()
                 raise
-            if batch:
-                delivery = self._deliver(batch, Backoff(self._environment.jitter))
-                task = asyncio.get_running_loop().create_task(delivery)
-                self._deliveries[task] = batch
-                task.add_done_callback(self._delivered)
 
-    def _delivered(self, task: asyncio.Task[None]) -> None:
-        self._deliveries.pop(task, None)
+    def _send_by_link(self, batch: list[Waiting[Receipt]]) -> bool:
+        """Returns whether the batch was sent, which takes a link that is open."""
+        node = self._pool.linked_target(sum([each.stored.size_bytes for each in batch]))
+        if node is None:
+            return False
+        heard = partial(self._heard, node, batch)
+        answer = node.submit_by_link(_send(batch), self._attempt_timeout_s, heard)
+        self._deliveries[answer] = batch
+        return True
+
+    def _heard(self, node: Node, batch: list[Waiting[Receipt]], answer: Answering) -> None:
+        """Answers the callers if all went well; leaves anything else to a task."""
+        went_well = answer.exception() is None and all_succeed(batch, answer.result())
+        if not (went_well or all(waiting.future.done() for waiting in batch)):
+            self._start(batch, (node, partial(self._finish, node, batch, answer)))
+        self._delivered(answer)
+
+    def _start(self, batch: list[Waiting[Receipt]], begun: Begun | None = None) -> None:
+        loop = batch[0].future.get_loop()  # a link may be ended where no loop runs
+        task = loop.create_task(self._deliver(batch, Backoff(self._environment.jitter), begun))
+        self._deliveries[task] = batch
+        task.add_done_callback(self._delivered)
+
+    def _delivered(self, delivery: asyncio.Future[Any]) -> None:
+        self._deliveries.pop(delivery, None)
         if not self._closed and self._queue:
             self._schedule_pump()
 
@@ -192,11 +218,13 @@ class Submitter(Delivery[Receipt]):
         return batch
 
     async def _attempt(self, node: Node, batch: list[Waiting[Receipt]]) -> Step:
-        for waiting in batch:
-            waiting.under_way = True
-        message = b"".join([waiting.stored.envelope for waiting in batch])
-        response = await node.submit(message, timeout=self._attempt_timeout_s)
-        step = interpret(batch, response, self._environment.now_ns())
+        answer = node.submit(_send(batch), timeout=self._attempt_timeout_s)
+        return await self._finish(node, batch, answer)
+
+    async def _finish(
+        self, node: Node, batch: list[Waiting[Receipt]], answer: Awaitable[SubmitResponse]
+    ) -> Step:
+        step = interpret(batch, await answer, self._environment.now_ns())
         for waiting in batch:
             waiting.under_way = False
         for waiting, _ in step.in_doubt:
@@ -223,8 +251,15 @@ class Submitter(Delivery[Receipt]):
             waiting.cause = f"{source} refused it, and no other node confirms that"
 
 
-def _sign(batch: list[Waiting[Receipt]]) -> None:
-    """Signs unsigned envelopes. If one cannot be signed, its caller gets the error."""
+def _send(batch: list[Waiting[Receipt]]) -> bytes:
+    """Returns the message of a batch, which counts as sent from here on."""
+    for waiting in batch:
+        waiting.under_way = True
+    return b"".join([waiting.stored.envelope for waiting in batch])
+
+
+def _signed(batch: list[Waiting[Receipt]]) -> list[Waiting[Receipt]]:
+    """Returns the batch, signed. If one cannot be signed, its caller gets the error instead."""
     try:
         sign([waiting.stored for waiting in batch])
     except InvalidArgument:
@@ -233,3 +268,5 @@ def _sign(batch: list[Waiting[Receipt]]) -> None:
                 sign([waiting.stored])
             except InvalidArgument as error:
                 waiting.fail(error)
+        return [waiting for waiting in batch if not waiting.future.done()]
+    return batch
