@@ -334,6 +334,7 @@ class Node:
             charge=self.budget.charge,
             on_new_nodes=self._on_new_nodes,
             is_awaited=lambda: self.reads.is_waiting or self.replica.role is not Role.FOLLOWER,
+            is_next=lambda: self.replica.may_propose and not self.replica.uncommitted_entries,
         )
         self.reads.on_wait = applier.hurry
         return applier
@@ -537,8 +538,8 @@ class Node:
         else:
             after = applied.first_sequence + applied.record_count
             self.reads.applied(index, after, applied.timestamp_ns + applied.record_count)
-        self.replica.applied(index)
         self.pipeline.applied(index, term, applied)
+        self.replica.applied(index)
 
     # -- status ----------------------------------------------------------------------------------
 

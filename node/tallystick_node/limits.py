@@ -136,8 +136,8 @@ SLOW_SYNC_FACTOR: Final = 5
 SYNCS_REMEMBERED: Final = 5
 # So little is written and applied on the event loop: two hand-overs between threads cost more.
 SMALL_WORK_BYTES: Final = 64 * 1024
-# It is written there only while most of the last syncs were short, and none was long. Single ones
-# are in between wherever the node has to wait for a processor; a thread would wait for it, too.
+# It is written there only while the median of the last syncs was short, and none was long. A single
+# one between the two is no reason: mostly the node has waited for a processor, as a thread would.
 SHORT_SYNC_S: Final = 0.002
 LONG_SYNC_S: Final = 0.02
 # Committed blocks that nobody waits for gather so long, up to so many and so much.

@@ -14,6 +14,7 @@ import asyncio
 import os
 import threading
 import time
+from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from queue import Empty, Queue, SimpleQueue
@@ -41,9 +42,10 @@ class Worker:
         self._idle = idle
         self._queue: Queue[Any] | SimpleQueue[Any] = Queue(limit) if limit else SimpleQueue()
         self._put_count = self._done_count = 0
+        self._told: deque[tuple[Callable[..., object], tuple[Any, ...]]] = deque()
+        self._is_on_loop = self._is_heard = False
         with suppress(RuntimeError):  # without an event loop there is nobody to tell
             self._loop = asyncio.get_running_loop()
-            self._call = self._loop.call_soon_threadsafe
         self._thread = threading.Thread(target=self._run, name=name, daemon=True)
         self._thread.start()
 
@@ -63,8 +65,13 @@ class Worker:
         self._queue.put((work, what))
 
     def tell(self, hear: Callable[[*What], object], *what: *What) -> None:
-        """Has the event loop call something. Only from work that is being done."""
-        self._call(hear, *what)
+        """Has the event loop call something, behind all that was told before.
+
+        Only from work that is being done. If that is on the loop, the call follows it at once.
+        """
+        self._told.append((hear, what))
+        if not self._is_on_loop:
+            self._loop.call_soon_threadsafe(self._hear)
 
     async def stop(self) -> None:
         """Returns once all that was put is done. What is put later is not."""
@@ -72,13 +79,26 @@ class Worker:
         await asyncio.to_thread(self._thread.join)
 
     def _do_now(self, work: Callable[..., object], what: tuple[Any, ...]) -> None:
-        # In the same queue as what the thread told last, which the loop may not have heard yet.
-        self._call = self._loop.call_soon
+        self._is_on_loop = True
         try:
             work(*what)
         except BaseException as error:  # noqa: BLE001 - a Rust panic is no Exception
             fatal(self._name, error)
-        self._call = self._loop.call_soon_threadsafe
+        self._is_on_loop = False
+        self._hear()
+
+    def _hear(self) -> None:
+        """Makes the calls that were told. One of them may put more work, whose calls wait."""
+        if self._is_heard:
+            return
+        self._is_heard = True
+        try:
+            while self._told:
+                hear, what = self._told.popleft()
+                hear(*what)
+        except BaseException as error:  # noqa: BLE001 - a Rust panic is no Exception
+            fatal(self._name, error)
+        self._is_heard = False
 
     def _run(self) -> None:
         idle = self._idle

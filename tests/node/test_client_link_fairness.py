@@ -42,9 +42,9 @@ async def test_no_more_than_a_window_of_a_link_is_under_way(tmp_path: Path) -> N
         taken_before, most = list[Submission](), 0
         take = node.pipeline.take
 
-        def note(message: bytes, connection: str) -> object:
+        def note(message: bytes, connection: str, **options: bool) -> object:
             nonlocal most
-            taken = take(message, connection)
+            taken = take(message, connection, **options)
             if connection and isinstance(taken, Submission):
                 taken_before.append(taken)
                 most = max(most, sum(not each.reply.done() for each in taken_before))
@@ -63,10 +63,10 @@ async def test_others_get_a_turn_among_many_small_messages(tmp_path: Path, messa
         taken, most = 0, 0
         take = node.pipeline.take
 
-        def note(message: bytes, connection: str) -> object:
+        def note(message: bytes, connection: str, **options: bool) -> object:
             nonlocal taken
             taken += 1
-            return take(message, connection)
+            return take(message, connection, **options)
 
         node.pipeline.take = note
         data = message * 2_000
@@ -131,9 +131,9 @@ async def test_a_stopping_node_answers_what_it_accepted(tmp_path: Path) -> None:
         taken = asyncio.Event()
         take = node.pipeline.take
 
-        def note(message: bytes, connection: str) -> object:
+        def note(message: bytes, connection: str, **options: bool) -> object:
             taken.set()
-            return take(message, connection)
+            return take(message, connection, **options)
 
         node.pipeline.take = note
         asked = asyncio.create_task(link.ask(message, 10))

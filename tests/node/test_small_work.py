@@ -60,6 +60,26 @@ def let_finish(worker: Worker) -> None:
         time.sleep(0.001)
 
 
+async def test_small_work_is_heard_of_at_once_and_behind_all_that_was_told_before() -> None:
+    worker, heard = Worker("test"), list[str]()
+
+    def put_more() -> None:
+        worker.put(worker.tell, heard.append, "fourth", is_small=True)
+        heard.append("second")
+
+    def tell_two() -> None:
+        worker.tell(put_more)
+        worker.tell(heard.append, "third")
+
+    worker.put(worker.tell, heard.append, "first")
+    let_finish(worker)
+    assert not heard
+    worker.put(tell_two, is_small=True)
+    assert heard == ["first", "second", "third", "fourth"]
+    await worker.stop()
+    assert len(heard) == 4
+
+
 class Writer:
     """A persister, and what it reports."""
 
@@ -183,6 +203,23 @@ async def test_blocks_are_applied_in_order_wherever_each_is(
     await applying.applier.stop()
     assert applying.on_loop.count(False) >= len(applying.heavy)
     assert applying.on_loop[-1]
+
+
+async def test_a_small_block_waits_a_turn_unless_nothing_has_to_leave_first(
+    store: Store, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    applying = Applying(store, monkeypatch, 3)
+    applier = applying.applier
+    applier.put(applying.entries[:1])
+    assert applier.applied_index == 0
+    await applying.hear(1, 1)
+    applier.is_next = lambda: True
+    applier.put(applying.entries[1:2])
+    assert applying.heard.get_nowait() == 2
+    applying.heavy = {applying.entries[2].payload}
+    applier.put(applying.entries[2:])
+    await applier.stop()
+    assert applying.on_loop == [True, True, False]
 
 
 async def test_many_small_blocks_at_once_are_left_to_the_worker(

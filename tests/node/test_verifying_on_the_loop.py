@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import threading
 
 import pytest
 from tests.node.test_pipeline import Rig, codes, rig
@@ -12,7 +13,7 @@ from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import TimestampNs
 from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.records import Key, KeyOperation, Scope
-from tallystick_node.limits import USUAL_VERIFY_BYTES
+from tallystick_node.limits import SMALL_VERIFY_BYTES, USUAL_VERIFY_BYTES
 
 __all__ = ["rig"]
 
@@ -36,6 +37,52 @@ async def test_a_group_is_verified_on_the_loop_only_if_known_and_nobody_waits(
     assert await verified("known", count=USUAL_VERIFY_BYTES // 384 + 1) == [False]
     assert await verified("new") == [False]
     assert await verified("known", "new", "also known") == [False, False, True]
+
+
+async def is_ordered_at_once(rig: Rig, message: bytes, connection: str) -> bool:
+    """Takes a message as a link does, through to its answer."""
+    before = len(rig.log.blocks)
+    taken = rig.pipeline.take(message, connection, at_once=True)
+    is_ordered = len(rig.log.blocks) > before
+    await rig.proposed(before + 1)
+    rig.commit(before + 1)
+    assert set(codes(await taken.reply)) == {Code.OK}
+    return is_ordered
+
+
+async def test_only_a_small_message_that_is_known_and_alone_is_ordered_at_once(rig: Rig) -> None:
+    assert not await is_ordered_at_once(rig, rig.envelope(), "c1")  # a stranger so far
+    assert await is_ordered_at_once(rig, rig.envelope(), "c1")
+    large = b"".join(rig.envelope() for _ in range(SMALL_VERIFY_BYTES // 384 + 1))
+    assert not await is_ordered_at_once(rig, large, "c1")
+    two = [rig.submit(rig.envelope()) for _ in range(2)]
+    await rig.proposed(4)
+    rig.commit(4)
+    await asyncio.gather(*two)
+    assert not await is_ordered_at_once(rig, rig.envelope(), "c1")  # the other may come again
+    assert await is_ordered_at_once(rig, rig.envelope(), "c1")
+
+
+async def test_no_message_overtakes_one_that_is_being_verified(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    rig.pipeline.connections.praise("c1")
+    began, may_end, verify = threading.Event(), threading.Event(), rig.verifier._verify
+
+    def verify_slowly(*arguments: object) -> None:
+        began.set()
+        assert threading.current_thread() is threading.main_thread() or may_end.wait(10)
+        verify(*arguments)
+
+    monkeypatch.setattr(rig.verifier, "_verify", verify_slowly)
+    large = b"".join(rig.envelope() for _ in range(USUAL_VERIFY_BYTES // 384 + 1))
+    first = rig.pipeline.take(large, "c1", at_once=True)
+    assert await asyncio.to_thread(began.wait, 10)
+    rig.pipeline.take(rig.envelope(), "c1", at_once=True)
+    may_end.set()
+    await rig.proposed(1)
+    rig.commit(1)
+    assert first.reply.done()
 
 
 async def test_new_keys_do_not_stop_the_loop_although_their_connection_stays_known(

@@ -5,6 +5,9 @@ Theory of operation
 Work of a `SimWorker` happens at one moment, in order, a little after it was put there. How long it
 took is added up meanwhile (`SimMachine.spend`): a sync takes so long, and what the work tells the
 event loop is heard after that. So a node may end between a write, its sync, and the answer.
+
+On a real node the loop stands still for small work, and hears of it before anything else happens.
+Here every other piece of small work goes like that, and takes no time.
 """
 
 from collections import deque
@@ -15,6 +18,7 @@ from typing import TYPE_CHECKING, Any, Final
 from tests.simulator.virtual_loop import VirtualLoop
 
 from tallystick_node.failure import fatal
+from tallystick_node.limits import SHORT_SYNC_S
 
 if TYPE_CHECKING:
     from asyncio import Future
@@ -45,6 +49,11 @@ class SimMachine:
         self.sync_s = 0.002
         self.apply_s = 0.0
         self.has_short_ways = True
+
+    @property
+    def is_quick(self) -> bool:
+        """Whether no fault slows work down."""
+        return self.sync_s <= SHORT_SYNC_S and not self.apply_s
 
     def clock_ns(self) -> int:
         return START_NS + int((self._loop.time() + self.ahead_s) * NS_PER_S)
@@ -95,13 +104,19 @@ class SimWorker:
         self._name = name
         self._idle = idle
         self._queue: deque[tuple[Callable[..., object], tuple[Any, ...]]] = deque()
-        self._is_busy = False
+        self._is_busy = self._is_instant = False
+        self._told: list[tuple[Callable[..., object], tuple[Any, ...]]] | None = None
+        self._unheard_count = 0
         self._ended: Future[None] | None = None
         if idle is not None:
             self._begin(0.0)
 
     def put(self, work: Callable[..., object], *what: object, is_small: bool = False) -> None:
         if is_small and self._machine.has_short_ways and not self._is_busy:
+            self._is_instant = not self._is_instant and self._machine.is_quick
+            if self._is_instant and not self._unheard_count:
+                self._do_instantly(work, what)
+                return
             self._machine.begin(self._name)
             self._do(work, what)
             self._begin(self._machine.rest())
@@ -111,7 +126,23 @@ class SimWorker:
             self._begin(0.0)
 
     def tell(self, hear: Callable[..., object], *what: object) -> None:
-        self._loop.call_later(self._machine.spent(), hear, *what)
+        if self._told is not None:
+            self._told.append((hear, what))
+            return
+        self._unheard_count += 1
+        self._loop.call_later(self._machine.spent(), self._hear, hear, what)
+
+    def _hear(self, hear: Callable[..., object], what: tuple[Any, ...]) -> None:
+        self._do(hear, what)
+        self._unheard_count -= 1
+
+    def _do_instantly(self, work: Callable[..., object], what: tuple[Any, ...]) -> None:
+        self._told = []
+        self._do(work, what)
+        told, self._told = self._told, None
+        self._unheard_count += len(told)
+        for each in told:
+            self._hear(*each)
 
     async def stop(self) -> None:
         self._ended = self._loop.create_future()

@@ -101,6 +101,8 @@ class Applier:
         on_new_nodes: Called on the event loop with the state's table of nodes when a block has
             changed that, before `on_applied`.
         is_awaited: Whether somebody waits for what is committed. Who begins to wait calls `hurry`.
+        is_next: Whether nothing has to leave or be written first: the node leads, and all its log
+            is committed.
     """
 
     kernel: Kernel
@@ -115,6 +117,7 @@ class Applier:
     charge: Callable[[bytes], None] = lambda _: None
     on_new_nodes: Callable[[bytes], None] = lambda _: None
     is_awaited: Callable[[], bool] = lambda: True
+    is_next: Callable[[], bool] = lambda: False
 
     def __post_init__(self) -> None:
         """Begins its workers."""
@@ -148,12 +151,13 @@ class Applier:
         is_first = not self._waiting
         self._waiting += entries
         # Many small ones, as after an absence, would keep the loop from everything else.
-        if is_first and 0 < len(entries) <= GATHERED_BLOCKS and size_bytes <= SMALL_WORK_BYTES:
-            # Behind what was handed to the links just now, and to the disk.
-            self._loop.call_soon(self._put_small, entries)
-        else:
+        if not (is_first and 0 < len(entries) <= GATHERED_BLOCKS) or size_bytes > SMALL_WORK_BYTES:
             for _ in entries:
                 self._worker.put(self._apply_next)
+        elif self.is_next():
+            self._put_small(entries)
+        else:  # behind what is handed to the links in this turn, and to the disk
+            self._loop.call_soon(self._put_small, entries)
 
     def _put_small(self, entries: Sequence[CommittedEntry]) -> None:
         """Applies these here if that takes less than the way to the worker and back."""

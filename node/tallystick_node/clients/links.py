@@ -185,9 +185,10 @@ class _Client:
             if self._pipeline.is_barred(self._name):
                 self.end()
                 return
-            taken = self._pipeline.take(self._waiting.popleft(), self._name)
+            taken = self._pipeline.take(self._waiting.popleft(), self._name, at_once=True)
             self._unanswered.append(taken)
             if isinstance(taken, Submission):
+                taken.on_executed = self._send_answers
                 taken.reply.add_done_callback(self._answer)
             else:
                 self._is_refusing = True
@@ -202,7 +203,16 @@ class _Client:
         self._answer()
 
     def _answer(self, _: object = None) -> None:
-        """Sends all answers whose turn it is."""
+        """Sends answers, and takes as many more messages."""
+        self._send_answers()
+        is_over = not (self._window or self._unanswered)
+        if is_over or self.link.waiting_bytes > MAX_UNTAKEN_BYTES:
+            self.end()
+        else:
+            self._go_on()
+
+    def _send_answers(self) -> None:
+        """Sends all whose turn it is."""
         while self._unanswered:
             first = self._unanswered[0]
             if isinstance(first, Submission):
@@ -211,8 +221,3 @@ class _Client:
                 first = first.reply.result()
             self._unanswered.popleft()
             self.link.send(encode_submit_response(first))
-        is_over = not (self._window or self._unanswered)
-        if is_over or self.link.waiting_bytes > MAX_UNTAKEN_BYTES:
-            self.end()
-        else:
-            self._go_on()

@@ -93,11 +93,11 @@ class Persister:
 
         All that waits counts, since it is written together: much may have waited for room.
         """
-        syncs_s = sorted(self._syncs_s)
+        syncs_s = self._syncs_s.copy()  # the worker may add to them
         return (
             self._put_bytes - self._taken_bytes <= SMALL_WORK_BYTES
-            and syncs_s[len(syncs_s) // 2] <= SHORT_SYNC_S
-            and syncs_s[-1] < LONG_SYNC_S
+            and median(syncs_s) <= SHORT_SYNC_S
+            and max(syncs_s) < LONG_SYNC_S
             and not self._store.is_flushing()
         )
 

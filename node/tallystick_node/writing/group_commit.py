@@ -60,6 +60,11 @@ class GroupCommit:
         """Whether small messages should wait."""
         return self._timer is not None
 
+    @property
+    def expects_company(self) -> bool:
+        """Whether the last group had several messages, or Raft took none."""
+        return self._last_group > 1 or self._timer is not None
+
     def proposed(self, messages: int) -> None:
         """A group left; what comes now cannot leave before its commit."""
         self._last_group = messages

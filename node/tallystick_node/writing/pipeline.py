@@ -12,7 +12,8 @@ Group commit (findings on small traffic: without it each message becomes its own
 
 - bulk: once half an entry is ready, up to ``BULK_ENTRIES_IN_FLIGHT`` blocks may be uncommitted;
 - small: at most one uncommitted block, and after a group of some the next one waits for company
-  (group_commit.py), unverified. A lone request never waits.
+  (group_commit.py), unverified. A lone request never waits; one that comes by a link skips the
+  queue, and is verified and ordered as it is read.
 
 Invariants:
 
@@ -28,7 +29,6 @@ Invariants:
 """
 
 import asyncio
-import math
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final, Protocol
@@ -43,12 +43,12 @@ from tallystick_ledger.limits import RESULT_BYTES
 from tallystick_node.applying.applied_rows import ROW_BYTES
 from tallystick_node.consensus.replica import ChainTip, CommittedEntry
 from tallystick_node.errors import NotLeaderError, ProposalRefusedError
+from tallystick_node.failure import fatal
 from tallystick_node.fairness import ConnectionBook, FairQueue, Standing
 from tallystick_node.limits import (
     BULK_BLOCK_BYTES,
     BULK_ENTRIES_IN_FLIGHT,
     CORRECTION_BYTES,
-    FULL_RETRY_MS,
     MAX_BLOCK_BODY_BYTES,
     MAX_SIGNER_BYTES,
     MAX_VERIFY_BATCH_BYTES,
@@ -69,15 +69,13 @@ from tallystick_node.writing.answers import (
     refuse_whole,
 )
 from tallystick_node.writing.group_commit import GroupCommit
-from tallystick_node.writing.submission import NOBODY, Proposed, Submission
+from tallystick_node.writing.payers import Budget, find_payer
+from tallystick_node.writing.submission import Proposed, Submission
 from tallystick_node.writing.verify import Verifier
 from tallystick_proto.wire import LeaderHint, SubmitResponse
 
 log = structlog.get_logger(__name__)
-_MAX_WAIT_MS: Final = 2**32 - 1
-_CODE_BYTES: Final = 2
 ENVELOPE_ID: Final = HEADER.slice_of("envelope_id")
-SIGNER: Final = HEADER.slice_of("signer")
 
 
 class Proposer(Protocol):
@@ -93,13 +91,6 @@ class Proposer(Protocol):
 
     def propose(self, block: bytes, tip: ChainTip) -> tuple[int, int]:
         """Appends a block. Returns (term, index)."""
-
-
-class Budget(Protocol):
-    """Who may write how much to the log."""
-
-    def wait_s(self, principal: bytes, size_bytes: int, key: bytes = b"") -> float:
-        """In how many seconds a principal may write so much; 0 for now. `key` signed all of it."""
 
 
 @dataclass(kw_only=True, eq=False)
@@ -179,12 +170,15 @@ class Pipeline:
             taken.abandoned = True
             raise
 
-    def take(self, message: bytes, connection: str) -> Submission | SubmitResponse:
+    def take(
+        self, message: bytes, connection: str, *, at_once: bool = False
+    ) -> Submission | SubmitResponse:
         """Takes a message, whose `reply` will have the answer; or returns that, if it is refused.
 
         Args:
             message: Envelopes back to back; 1 byte to 1 MiB.
             connection: Names the connection that it came by; empty for the node's own.
+            at_once: Whether a small one that is alone may be ordered before this returns.
         """
         if not self._leading:
             return refuse_whole(message, Code.NOT_LEADER, leader=self.leader_hint())
@@ -200,6 +194,9 @@ class Pipeline:
         # cancels for ever would fill the queues for nothing.
         future.add_done_callback(lambda _: self.connections.release(connection, size))
         submission = Submission(message, connection, future, self._loop.time())
+        if at_once and size <= SMALL_VERIFY_BYTES and self._is_alone(connection):
+            self._order_at_once(submission)
+            return submission
         self._waiting.push(connection, submission, size)
         self._group_commit.arrived(len(self._waiting) + len(self._ready))
         if not self._may_wait:
@@ -210,9 +207,25 @@ class Pipeline:
         """Verifies what waits, for as long as the node runs."""
         while True:
             await self._wake.wait()
-            self._wake.clear()
             while self._waiting and not self._may_wait:
                 await self._verify_next()
+            self._wake.clear()  # only now: it also says that a batch is being verified
+
+    def _is_alone(self, connection: str) -> bool:
+        """Whether a known connection's message would overtake no other, and miss no company."""
+        if self._wake.is_set() or self._group_commit.expects_company or not self.idle:
+            return False
+        return self.connections.standing(connection) is Standing.KNOWN
+
+    def _order_at_once(self, submission: Submission) -> None:
+        try:
+            self._verified(
+                submission, self.verifier.check([submission.message], self.clock_ns()), 0
+            )
+            self.metrics.verify.observe(self._loop.time() - submission.arrived_s)
+            self._order()
+        except BaseException as error:  # noqa: BLE001 - as in `run`; a Rust panic is no Exception
+            fatal("pipeline", error)
 
     @property
     def _may_wait(self) -> bool:
@@ -284,7 +297,8 @@ class Pipeline:
 
     def _verified(self, submission: Submission, admission: Admission, position: int) -> None:
         """Queues a verified message for ordering, or answers it if nothing is left to order."""
-        self._find_payer(submission, admission, position)
+        submission.storage_full = bool(submission.connection) and self.storage_full()
+        find_payer(submission, admission, position, self.budget)
         ordered = admission.ok_count(position)
         if submission.connection:
             if bad := count_bad_signatures(admission.codes(position)):
@@ -336,26 +350,6 @@ class Pipeline:
         waiting_bytes = self._ready.bytes_of(submission.payer)
         has_room = waiting_bytes + submission.weight_bytes <= MAX_SIGNER_BYTES
         return None if has_room else Code.OVERLOADED
-
-    def _find_payer(self, submission: Submission, admission: Admission, position: int) -> None:
-        """Charges a message to who signed it; turns those away that have written enough.
-
-        On a full disk it turns all clients away; what was ordered before still gets its answer.
-        """
-        submission.storage_full = bool(submission.connection) and self.storage_full()
-        for principal, size in admission.payers(position):
-            wait_ms = FULL_RETRY_MS if submission.storage_full else 0
-            if not wait_ms and self.budget is not None and submission.connection:
-                wait_s = self.budget.wait_s(principal, size)
-                if wait_s and len(admission.codes(position)) == _CODE_BYTES:  # of one envelope
-                    key = admission.envelope(position, 0)[SIGNER]
-                    wait_s = self.budget.wait_s(principal, size, key)
-                wait_ms = min(math.ceil(1000 * wait_s), _MAX_WAIT_MS)
-            if wait_ms:
-                admission.turn_away(position, principal)
-                submission.retry_after_ms = max(submission.retry_after_ms, wait_ms)
-            elif submission.payer == NOBODY:
-                submission.payer = principal
 
     def _is_slow_for(self, admission: Admission, position: int) -> bool:
         """Whether ids of a message are from the future by this node's clock, and by no other's."""
@@ -535,6 +529,8 @@ class Pipeline:
             submission.reply.set_result(
                 SubmitResponse(share.outcomes, b"" if plain else share.results)
             )
+            if submission.on_executed is not None:
+                submission.on_executed()
             return
         self._answer_later(submission, share)
 

@@ -1,6 +1,7 @@
 """A client's message on its way through the pipeline, and the block that it is in."""
 
 import asyncio
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
@@ -22,6 +23,8 @@ class Submission:
     ``upgrades_to``: the version of the rules that it changes the ledger over to; 0 for none.
     ``changes_members``: it holds the next configuration of nodes.
     ``abandoned``: its client has gone away; what has not been ordered need not be.
+    ``on_executed``: called as soon as ``reply`` says that all of it was executed, which is a turn
+    of the event loop before the callbacks of ``reply``.
     """
 
     message: bytes
@@ -40,6 +43,7 @@ class Submission:
     upgrades_to: int = 0
     changes_members: bool = False
     abandoned: bool = False
+    on_executed: Callable[[], None] | None = None
 
 
 @dataclass(slots=True)

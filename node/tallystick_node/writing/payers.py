@@ -1,0 +1,43 @@
+"""Who a message is charged to, and whose envelopes are turned away for a while."""
+
+import math
+from typing import Final, Protocol
+
+from tallystick_core import Admission
+
+from tallystick_ledger.envelope import HEADER
+from tallystick_node.limits import FULL_RETRY_MS
+from tallystick_node.writing.submission import NOBODY, Submission
+
+_MAX_WAIT_MS: Final = 2**32 - 1
+_CODE_BYTES: Final = 2
+_SIGNER: Final = HEADER.slice_of("signer")
+
+
+class Budget(Protocol):
+    """Who may write how much to the log."""
+
+    def wait_s(self, principal: bytes, size_bytes: int, key: bytes = b"") -> float:
+        """In how many seconds a principal may write so much; 0 for now. `key` signed all of it."""
+
+
+def find_payer(
+    submission: Submission, admission: Admission, position: int, budget: Budget | None
+) -> None:
+    """Charges a message to who signed it; turns those away that have written enough.
+
+    On a full disk it turns all clients away; what was ordered before still gets its answer.
+    """
+    for principal, size in admission.payers(position):
+        wait_ms = FULL_RETRY_MS if submission.storage_full else 0
+        if not wait_ms and budget is not None and submission.connection:
+            wait_s = budget.wait_s(principal, size)
+            if wait_s and len(admission.codes(position)) == _CODE_BYTES:  # of one envelope
+                key = admission.envelope(position, 0)[_SIGNER]
+                wait_s = budget.wait_s(principal, size, key)
+            wait_ms = min(math.ceil(1000 * wait_s), _MAX_WAIT_MS)
+        if wait_ms:
+            admission.turn_away(position, principal)
+            submission.retry_after_ms = max(submission.retry_after_ms, wait_ms)
+        elif submission.payer == NOBODY:
+            submission.payer = principal
