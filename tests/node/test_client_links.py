@@ -2,6 +2,7 @@
 
 import asyncio
 import errno
+import math
 import ssl
 import time
 from collections.abc import AsyncIterator, Iterator
@@ -13,10 +14,13 @@ import grpc
 import pytest
 from tests.node.access_tools import running_node
 
-from tallystick import AsyncClient, Signer, SigningKey
+from tallystick import AsyncClient, Environment, Signer, SigningKey
+from tallystick.envelopes import Stored
 from tallystick.errors import ConnectionFailed, OutcomeUnknown, Refused
+from tallystick.limits import MESSAGES_IN_FLIGHT
 from tallystick.results import OUTCOME
 from tallystick.transport.link import Link, open_link
+from tallystick.transport.nodes import NodePool
 from tallystick.transport.submitter import Submitter
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.pki import make_ca
@@ -181,6 +185,30 @@ async def test_each_message_of_a_link_is_late_by_its_own_time() -> None:
     assert ends[2:] == [0]
     late, broken = grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.UNAVAILABLE
     assert [each.exception().code() for each in answers] == [broken, late, late]
+
+
+def test_sending_goes_on_after_a_link_was_ended_while_no_loop_ran() -> None:
+    """As by a fork between two runs of one event loop."""
+    pool, sent = NodePool(["127.0.0.1:1"], None), list[bytes]()
+    submitter = Submitter(pool, None, Environment(), 60)
+    envelope = Stored(bytes(384), bytes(16), bytes(16), 0, 1)
+
+    async def send(count: int) -> None:
+        link = pool.target._link = Link()
+        link.connection_made(SimpleNamespace(write=sent.append, abort=lambda: None))
+        futures = []
+        for _ in range(count):
+            futures.append(submitter.enqueue(envelope, math.inf))
+            await asyncio.sleep(0.001)
+        for each in futures:
+            each.cancel()
+
+    with asyncio.Runner() as runner:
+        runner.run(send(MESSAGES_IN_FLIGHT + 1))
+        pool.let_go()
+        runner.run(send(MESSAGES_IN_FLIGHT))
+        runner.run(pool.close())
+    assert len(sent) == 2 * MESSAGES_IN_FLIGHT
 
 
 class Gone:

@@ -63,6 +63,16 @@ async def test_only_a_small_message_that_is_known_and_alone_is_ordered_at_once(r
     assert await is_ordered_at_once(rig, rig.envelope(), "c1")
 
 
+async def test_messages_that_are_refused_are_not_all_alone(rig: Rig) -> None:
+    rig.pipeline.connections.praise("c1")
+    rig.storage_full = True
+    taken = [rig.pipeline.take(rig.envelope(), "c1", at_once=True) for _ in range(3)]
+    assert rig.verifier.batches == [1]
+    answers = await asyncio.gather(*(each.reply for each in taken))
+    assert [codes(each) for each in answers] == [[Code.OVERLOADED]] * 3
+    assert rig.verifier.batches == [1, 2]
+
+
 async def test_no_message_overtakes_one_that_is_being_verified(
     rig: Rig, monkeypatch: pytest.MonkeyPatch
 ) -> None:

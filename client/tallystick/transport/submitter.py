@@ -152,9 +152,9 @@ class Submitter(Delivery[Receipt]):
     def _schedule_pump(self) -> None:
         if self._pump_is_due or len(self._deliveries) >= limits.MESSAGES_IN_FLIGHT:
             return
-        self._pump_is_due = True
         # After all callbacks of this turn, so that callers woken together share a message.
-        asyncio.get_running_loop().call_soon(self._pump)
+        self._queue[0].future.get_loop().call_soon(self._pump)  # it may not be running
+        self._pump_is_due = True
 
     def _pump(self) -> None:
         self._pump_is_due = False
@@ -169,7 +169,8 @@ class Submitter(Delivery[Receipt]):
                 # Nobody awaits this callback: after a defect, callers would wait for ever.
                 for waiting in batch:
                     waiting.give_up(f"{type(error).__name__} in the SDK: {error}")
-                self._schedule_pump()
+                if self._queue:
+                    self._schedule_pump()
                 raise
 
     def _send_by_link(self, batch: list[Waiting[Receipt]]) -> bool:

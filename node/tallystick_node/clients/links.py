@@ -188,7 +188,7 @@ class _Client:
             taken = self._pipeline.take(self._waiting.popleft(), self._name, at_once=True)
             self._unanswered.append(taken)
             if isinstance(taken, Submission):
-                taken.on_executed = self._send_answers
+                taken.on_executed = self._send_early
                 taken.reply.add_done_callback(self._answer)
             else:
                 self._is_refusing = True
@@ -210,6 +210,14 @@ class _Client:
             self.end()
         else:
             self._go_on()
+
+    def _send_early(self) -> None:
+        """Called by who applies, whom no client's connection may stop."""
+        try:
+            self._send_answers()
+        except Exception:  # noqa: BLE001 - it is logged, and costs only this link
+            _log.exception("a link of a client cannot be answered")
+            self.end()
 
     def _send_answers(self) -> None:
         """Sends all whose turn it is."""

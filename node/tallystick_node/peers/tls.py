@@ -97,15 +97,20 @@ class SecureTransport(asyncio.Protocol):
     # What the protocol above calls.
 
     def write(self, data: bytes) -> None:
-        """Send; nothing if the connection is closing."""
+        """Send; nothing if the connection is closing. Where TLS cannot, the connection ends."""
         if self._is_closing:
             return
-        if len(data) <= _RECORD_BYTES:
-            self._tls.write(data)
-        else:
-            rest = memoryview(data)
-            while rest:
-                rest = rest[self._tls.write(rest) :]
+        try:
+            if len(data) <= _RECORD_BYTES:
+                self._tls.write(data)
+            else:
+                rest = memoryview(data)
+                while rest:
+                    rest = rest[self._tls.write(rest) :]
+        except ssl.SSLError as error:  # as when the other end leaves a handshake unfinished
+            self._error = error
+            self.abort()
+            return
         self._flush()
 
     def get_write_buffer_size(self) -> int:

@@ -226,6 +226,8 @@ class Pipeline:
             self._order()
         except BaseException as error:  # noqa: BLE001 - as in `run`; a Rust panic is no Exception
             fatal("pipeline", error)
+        if self.idle:  # it was refused: any number of such would be alone, and stop the loop
+            self._wake.set()
 
     @property
     def _may_wait(self) -> bool:
