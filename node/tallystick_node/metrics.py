@@ -13,7 +13,7 @@ from itertools import accumulate
 from typing import Final
 
 from prometheus_client import CollectorRegistry, Counter, Gauge, start_http_server
-from prometheus_client.core import HistogramMetricFamily
+from prometheus_client.core import CounterMetricFamily, HistogramMetricFamily
 from prometheus_client.registry import Collector
 from prometheus_client.utils import floatToGoString
 
@@ -39,6 +39,11 @@ class Phase(Collector):
         self._counts = [0] * (len(BUCKETS_S) + 1)
         self._sum_s = 0.0
 
+    @property
+    def count(self) -> int:
+        """How many durations it has."""
+        return sum(self._counts)
+
     def observe(self, took_s: float) -> None:
         """Counts one duration."""
         self._counts[bisect_left(BUCKETS_S, took_s)] += 1
@@ -49,6 +54,17 @@ class Phase(Collector):
         bounds = map(floatToGoString, (*BUCKETS_S, math.inf))
         buckets = list(zip(bounds, accumulate(self._counts.copy()), strict=True))
         return [HistogramMetricFamily(self._name, self._text, buckets, self._sum_s)]
+
+
+class _SyncedGroups(Collector):
+    """Counts what the histogram of syncs has observed."""
+
+    def __init__(self, syncs: Phase) -> None:
+        self._syncs = syncs
+
+    def collect(self) -> list[CounterMetricFamily]:
+        name, text = "tallystick_synced_groups", "Groups of writes made durable"
+        return [CounterMetricFamily(name, text, self._syncs.count)]
 
 
 class WritePathMetrics:
@@ -79,6 +95,7 @@ class WritePathMetrics:
         self.order = phase("order", "Making a block and handing it to Raft")
         self.persist = phase("persist", "Writing one group of log entries, before its sync")
         self.sync = phase("sync", "The fsync of one group")
+        registry.register(_SyncedGroups(self.sync))
         self.replicate = phase("replicate", "Proposal of a block to its commit")
         self.apply = phase("apply", "Kernel and derived rows of one block")
         self.answer = phase("answer", "Proposal of a block to its answers")
@@ -95,7 +112,6 @@ class ReplicaMetrics:
     Attributes:
         term, leader: as the last change left them.
         commit_index, applied_index, last_index: read whenever somebody scrapes.
-        synced_groups: groups of writes made durable.
         elections: times this node became leader.
         refused_frames: frames of a peer that were not stepped, by reason.
         alarms: events that a person has to look at, by kind.
@@ -110,9 +126,6 @@ class ReplicaMetrics:
         self.commit_index = gauge("commit_index", "Committed as far as this node knows")
         self.applied_index = gauge("applied_index", "Applied by the kernel")
         self.last_index = gauge("last_index", "Last entry of the log")
-        self.synced_groups = Counter(
-            "tallystick_synced_groups", "Groups of writes made durable", registry=registry
-        )
         self.elections = Counter(
             "tallystick_elections_won", "Times this node became leader", registry=registry
         )

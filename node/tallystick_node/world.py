@@ -125,22 +125,18 @@ class Machine:
     Attributes:
         has_short_ways: Whether usual appends skip the queue, and followers gather small blocks. The
             simulator runs with and without.
+        monotonic_s: A clock that nobody sets.
+        random: So many bytes that nobody can foresee.
     """
 
     worker = Worker
     has_short_ways = True
+    monotonic_s: Callable[[], float] = staticmethod(time.monotonic)
+    random: Callable[[int], bytes] = staticmethod(os.urandom)
 
     def clock_ns(self) -> int:
         """What the time is, ns since 1970; anybody may set it."""
         return time.time_ns()
-
-    def monotonic_s(self) -> float:
-        """A clock that nobody sets."""
-        return time.monotonic()
-
-    def random(self, count: int) -> bytes:
-        """So many bytes that nobody can foresee."""
-        return os.urandom(count)
 
 
 THIS_MACHINE: Final = Machine()

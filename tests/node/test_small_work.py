@@ -146,6 +146,18 @@ async def test_what_waited_for_room_is_not_written_on_the_loop(
     await writer.persist.stop()
 
 
+async def test_a_proposal_is_not_reported_before_it_returns_however_quick_the_worker_is(
+    store: Store, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    writer = Writer(store, monkeypatch)
+    monkeypatch.setattr(writer.persist, "_is_small", lambda: True)  # the large one has just gone
+    writer.persist.put(Persist(1, (entry(1, size=SMALL_WORK_BYTES + 1),), None), has_sent=True)
+    assert writer.durable.empty()
+    monkeypatch.undo()
+    await writer.persist.stop()
+    assert writer.durable.get_nowait() == (1, 1)
+
+
 class Applying:
     """An applier, small blocks for it, and what it reports."""
 

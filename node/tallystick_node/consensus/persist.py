@@ -56,7 +56,7 @@ class Persister:
         self._metrics = metrics
         self._on_durable = on_durable
         self._now_s = machine.monotonic_s
-        self._waiting: deque[Persist] = deque()
+        self._waiting: deque[tuple[Persist, int]] = deque()  # each with its size
         self._put_bytes = self._taken_bytes = 0  # the loop adds to one, who writes to the other
         self._uncached_bytes = 0
         self._marks_soon = False
@@ -77,13 +77,17 @@ class Persister:
         Args:
             work: what to write.
             has_sent: whether messages were handed to the links just before; these leave first.
+                Nor is anything reported during this call: who proposes a block notes it afterwards.
         """
-        self._waiting.append(work)
-        self._put_bytes += sum([len(entry.payload) for entry in work.entries])
-        if has_sent and self._put_bytes - self._taken_bytes <= SMALL_WORK_BYTES:
+        size = sum([len(entry.payload) for entry in work.entries])
+        self._waiting.append((work, size))
+        self._put_bytes += size
+        if not has_sent:
+            self._hand_on()
+        elif self._put_bytes - self._taken_bytes <= SMALL_WORK_BYTES:
             self._loop.call_soon(self._hand_on)
         else:
-            self._hand_on()
+            self._worker.put(self._write_group)
 
     def _hand_on(self) -> None:
         self._worker.put(self._write_group, is_small=self._is_small())
@@ -109,10 +113,10 @@ class Persister:
 
     def _write_group(self) -> None:
         """Writes whatever has gathered, up to a bound; nothing if that was done before."""
-        group, size = list[Persist](), 0
+        group, size = list[tuple[Persist, int]](), 0
         while self._waiting and size < MAX_GROUP_BYTES:
             group.append(self._waiting.popleft())
-            size += sum([len(entry.payload) for entry in group[-1].entries])
+            size += group[-1][1]
         if not group:
             return
         # What has no payload, such as a vote, needs next to nothing and never waits for room.
@@ -124,15 +128,14 @@ class Persister:
             return
         self._taken_bytes += size
         started_s = self._now_s()
-        self._store.write([(work.entries, work.hard_state) for work in group])
+        self._store.write([(work.entries, work.hard_state) for work, _ in group])
         written_s = self._now_s()
         self._store.sync()
         self._synced_s = self._now_s()
         self._syncs_s.append(self._synced_s - written_s)
         self._metrics.write_path.persist.observe(written_s - started_s)
         self._metrics.write_path.sync.observe(self._syncs_s[-1])
-        self._metrics.replica.synced_groups.inc()
-        self._worker.tell(self._on_durable, group[-1].number)
+        self._worker.tell(self._on_durable, group[-1][0].number)
         if not self._marks_soon:
             self._marks_soon = True
             self._worker.tell(self._loop.call_later, MARK_SYNC_S, self._worker.put, self._sync_mark)

@@ -483,7 +483,8 @@ class Consensus:
 
     def _take(self, ready: Ready) -> None:
         self._note_roles(ready)
-        self._send(ready.messages_now)
+        if messages := ready.messages_now:
+            self._send(messages)
         self._write(ready)
         if committed := ready.committed:
             self._commit(committed)
@@ -518,8 +519,6 @@ class Consensus:
         return self._tick_count < self._silent_until_tick and self._core_role == RaftRole.LEADER
 
     def _send(self, messages: Sequence[tuple[int, bool, bytes]]) -> None:
-        if not messages:
-            return
         unsaid = self._unsaid()
         for to, bulk, frame in messages:
             if frame[MESSAGE_TYPE_OFFSET] not in unsaid:
@@ -554,7 +553,8 @@ class Consensus:
         if written:
             self._core.on_persist(written[-1].number)
         for one in written:
-            self._send(one.messages)
+            if one.messages:
+                self._send(one.messages)
 
     def _commit(self, committed: Sequence[tuple[int, int, bytes]]) -> None:
         entries = tuple(starmap(CommittedEntry, committed))

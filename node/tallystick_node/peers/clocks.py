@@ -81,7 +81,7 @@ class Vitals:
         return replace(cls(*numbers), nodes=content[_VITALS.size :])
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Moment:
     """This node's clocks, read together."""
 
@@ -157,6 +157,12 @@ class Clocks:
             now: its clocks.
             log_time_ns: of its own log, 0 for an empty one.
         """
+        near_ns = min(CLOCK_BEHIND_NS, CLOCK_FAR_NS, self._max_ahead_ns)
+        for each in self._readings.values():
+            if abs(now.clock_ns - each.clock_ns(now.monotonic_ns)) > near_ns:
+                break
+        else:  # as for nearly every block
+            return 0
         ahead = [
             (now.clock_ns - each.clock_ns(now.monotonic_ns), each.doubt_ns)
             for each in self._fresh(now)

@@ -84,7 +84,7 @@ class Recovered:
     last_index: int
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class StateRow:
     """The row that each group of log writes ends with.
 
@@ -136,7 +136,7 @@ class DigestKind(IntEnum):
         return short_sha256(payload) if is_short else hashlib.sha256(payload).digest()
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class EntryMeta:
     """What is kept of an entry apart from its payload, so that damage is told from absence.
 

@@ -68,7 +68,7 @@ class Lookups(Protocol):
         """
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Share:
     """The part of an applied block that belongs to one message; empty if none of it was ordered.
 
