@@ -10,18 +10,23 @@ from tests.differential.crowds import ALIKE, CROWDS
 
 from tallystick_ledger.records import Kind
 
+# The ratios differ between processors by a factor of two and more, so each bound is at least twice
+# the most that was measured. A cost that grows with the square of a crowd is far beyond them.
 MOST_TIMES: Final = 40
 # In a crowd: they look at each key of the signer's principal, say, or at each grant to it.
-MOST_TIMES_IN_A_CROWD: Final = 200
+MOST_TIMES_IN_A_CROWD: Final = 300
+# It also writes each of these keys, once in their life.
+MOST_TIMES_OF_A_KILL: Final = 500
 # They look at all members of a unit, FAIL also at what these owe each other. Since version 3 of the
 # rules a block has room for few of them of one issuer.
 NETTING: Final = (Kind.WINDOW_CLOSE, Kind.SETTLE, Kind.FAIL)
-MOST_TIMES_OF_A_BLOCK: Final = {2: 1_500, 3: 100}
+MOST_TIMES_OF_A_BLOCK: Final = {2: 2_000, 3: 100}
+MOST_TIMES_OF_A_SMALL_UNIT: Final = 100
 # They carry a signature, which is checked as often as they are undone.
 SIGNED: Final = ("TRANSFER with an exchange quote", "RESERVE under a quote")
 MOST_TIMES_OF_SIGNATURES: Final = 100
 # Operators alone send them: with proofs for two keys, which no other node may have or have had.
-MOST_TIMES_OF_NODES: Final = 400
+MOST_TIMES_OF_NODES: Final = 600
 # Signatures are verified before the kernel is locked, on all cores that a node may use.
 VERIFIES: Final = ("VOUCHER", *CROWDS[Kind.VOUCHER])
 # What seems too dear is measured again: other processes only ever add to it.
@@ -61,6 +66,8 @@ def test_disputes_for_which_nothing_is_left_cost_little() -> None:
 @pytest.mark.thorough
 def test_no_kind_costs_more_than_forty_transfers() -> None:
     bounds = {name: MOST_TIMES_IN_A_CROWD for kind in CROWDS.values() for name in kind}
+    bounds |= dict.fromkeys(CROWDS[Kind.KILL], MOST_TIMES_OF_A_KILL)
+    bounds |= dict.fromkeys((kind.name for kind in NETTING), MOST_TIMES_OF_A_SMALL_UNIT)
     bounds |= dict.fromkeys(SIGNED, MOST_TIMES_OF_SIGNATURES)
     bounds |= dict.fromkeys(("NODE", *CROWDS[Kind.NODE]), MOST_TIMES_OF_NODES)
     left_out = {*VERIFIES, *(name for kind in NETTING for name in CROWDS[kind])}
