@@ -15,6 +15,7 @@ import json
 import os
 import random
 import socket
+from collections import deque
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from dataclasses import asdict, dataclass
@@ -48,6 +49,7 @@ FIRST_PORT: Final = 10_000
 MIN_CANDIDATES: Final = 1_000
 OUTGOING_PORTS: Final = Path("/proc/sys/net/ipv4/ip_local_port_range")
 USUAL_FIRST_OUTGOING_PORT: Final = 32_768
+_NAMED_PORTS: Final = deque[int](maxlen=MIN_CANDIDATES // 2)
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,11 +146,16 @@ def free_addresses(count: int) -> list[str]:
     They lie below the range from which the system takes ports for outgoing connections: the port of
     a node that is down must not be taken by somebody's client before the node is back.
 
+    A port stays free until its node starts, so another cluster might get it, too. Therefore those
+    that this process has named of late come last. And they are neighbours, from a random one on:
+    two rows meet less often than two handfuls.
+
     Raises:
         ClusterError: There are not so many.
     """
     candidates = list(range(FIRST_PORT, _first_outgoing_port()))
-    random.SystemRandom().shuffle(candidates)
+    start, named = random.SystemRandom().randrange(len(candidates)), set(_NAMED_PORTS)
+    candidates = sorted(candidates[start:] + candidates[:start], key=named.__contains__)
     addresses: list[str] = []
     with ExitStack() as stack:
         for port in candidates:
@@ -158,6 +165,7 @@ def free_addresses(count: int) -> list[str]:
             with suppress(OSError):
                 each.bind((HOST, port))
                 addresses.append(f"{HOST}:{port}")
+                _NAMED_PORTS.append(port)
     if len(addresses) < count:
         raise ClusterError(f"there are no {count} free ports on {HOST}")
     return addresses

@@ -123,6 +123,12 @@ def test_a_command_means_the_usual_directory(tmp_path: Path) -> None:
     assert cluster_directory(tmp_path) == tmp_path
 
 
+def test_clusters_that_have_not_started_share_no_port(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(layout_module, "_first_outgoing_port", lambda: 11_000)
+    addresses = [address for _ in range(30) for address in free_addresses(9)]
+    assert len(set(addresses)) == 270
+
+
 def test_free_addresses_differ_and_are_no_clients(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(layout_module, "FIRST_PORT", 20_000)
     monkeypatch.setattr(layout_module, "_first_outgoing_port", lambda: 21_000)
