@@ -53,7 +53,7 @@ class SimMachine:
     @property
     def is_quick(self) -> bool:
         """Whether no fault slows work down."""
-        return self.sync_s <= SHORT_SYNC_S and not self.apply_s
+        return max(self.sync_s, self.work_s) <= SHORT_SYNC_S and not self.apply_s
 
     def clock_ns(self) -> int:
         return START_NS + int((self._loop.time() + self.ahead_s) * NS_PER_S)
