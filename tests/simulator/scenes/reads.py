@@ -74,6 +74,12 @@ async def a_second_reader_comes(simulation: Simulation) -> None:
     await simulation.customers.pay()
     second = simulation.start(simulation.customers.look(at=follower))
     await simulation.sleep(0.02)
+    # The leader can answer again, but the follower does not hear that the payment is committed.
+    stops = simulation.network.stops
+    simulation.network.stops = lambda sender, to, frame: (
+        to == follower.raft_id and stops(sender, to, frame)
+    )
+    await simulation.sleep(0.3)
     simulation.network.mend()
     await first
     await second
