@@ -124,7 +124,8 @@ def test_a_command_means_the_usual_directory(tmp_path: Path) -> None:
 
 
 def test_clusters_that_have_not_started_share_no_port(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(layout_module, "_first_outgoing_port", lambda: 11_000)
+    monkeypatch.setattr(layout_module, "FIRST_PORT", 20_000)
+    monkeypatch.setattr(layout_module, "_first_outgoing_port", lambda: 21_000)
     addresses = [address for _ in range(30) for address in free_addresses(9)]
     assert len(set(addresses)) == 270
 
