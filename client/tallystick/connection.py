@@ -263,7 +263,8 @@ class Connection:
             return (await self.make(lambda draft: draft.add(record), signer, deadline_s))[1]
         who = self.signers.get(signer)
         unsigned = unsigned_alone(record, self.ledger_id, who, self.valid_for_s, self.ledger_time)
-        if deadline_s is None:  # until it has expired; `Submitter` would read the clock for that
+        if deadline_s is None:
+            # Waits until the envelope has expired. It is new, so that takes no look at the clock.
             time, deadline_s = _NO_DEADLINE, self.valid_for_s + limits.DECISION_MARGIN_S
         else:
             time = TimeLeft(deadline_s)

@@ -88,7 +88,7 @@ async def test_sizes_of_messages(tmp_path: Path) -> None:
         await make_principals(client)
         link = await connect(node, layout)
         for size in (0, MAX_LINK_MESSAGE_BYTES):
-            answer = await link.ask(bytes(size), 10)
+            answer = await link.send(bytes(size), 10)
             assert answer.outcomes[0] == Code.MALFORMED
         link._transport.write((MAX_LINK_MESSAGE_BYTES + 1).to_bytes(4, "little"))
         await until_ended(link)
@@ -106,7 +106,7 @@ async def test_a_busy_link_ends_with_its_age(
 
         async def keep_busy() -> None:
             while not link.ended.is_set():
-                await link.ask(message, 10)
+                await link.send(message, 10)
 
         busy = [asyncio.create_task(keep_busy()) for _ in range(STREAM_WINDOW)]
         done, _ = await asyncio.wait(busy, timeout=5)
@@ -141,7 +141,7 @@ async def test_a_stopping_node_answers_what_it_accepted(tmp_path: Path) -> None:
             return take(message, connection, **options)
 
         node.pipeline.take = note
-        asked = asyncio.create_task(link.ask(message, 10))
+        asked = link.send(message, 10)
         await taken.wait()
         await client.close()
         await node.stop()

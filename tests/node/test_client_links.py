@@ -161,7 +161,7 @@ async def test_an_answer_that_is_late_keeps_no_other_from_coming() -> None:
     answer = len(answer).to_bytes(4, "little") + answer
     link = Link()
     link.connection_made(SimpleNamespace(write=len, abort=lambda: None))
-    late, other = (asyncio.create_task(link.ask(b"", seconds)) for seconds in (0.1, 10))
+    late, other = (link.send(b"", seconds) for seconds in (0.1, 10))
     await asyncio.sleep(0.05)
     link.data_received(answer[:1])
     with pytest.raises(grpc.aio.AioRpcError, match="no answer in time"):
@@ -279,10 +279,10 @@ async def test_junk_is_answered_and_bad_signatures_end_a_link(tmp_path: Path) ->
         forged = bytearray(await envelope_of(client))
         forged[HEADER.slice_of("envelope_id").start] ^= 1  # another payment, with this signature
         link = await connect(node, layout)
-        answer = await link.ask(b"junk", 10)
+        answer = await link.send(b"junk", 10)
         assert answer.outcomes[0] == Code.MALFORMED
         assert len(answer.outcomes) == OUTCOME.size
-        answers = [await link.ask(bytes(forged), 10) for _ in range(MAX_STRIKES)]
+        answers = [await link.send(bytes(forged), 10) for _ in range(MAX_STRIKES)]
         assert {answer.outcomes[0] for answer in answers} == {Code.BAD_SIGNATURE}
         link._transport.write((4).to_bytes(4, "little") + b"junk")
         await until_ended(link)

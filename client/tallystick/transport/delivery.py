@@ -21,6 +21,7 @@ from tallystick import limits
 from tallystick.envelopes import Sendable
 from tallystick.environment import Environment
 from tallystick.errors import ConfigurationError
+from tallystick.transport.alarm import Alarm
 from tallystick.transport.nodes import Node, NodePool, NotConnected
 from tallystick.transport.outcomes import Outcome, Step, Waiting, note_rpc_failure, rpc_error
 from tallystick.transport.retry import Backoff
@@ -46,7 +47,7 @@ class Delivery(ABC, Generic[Outcome]):
         self._pool = pool
         self._environment = surroundings
         self._attempt_timeout_s = attempt_timeout_s
-        self._expiry = _Expiry(self._open)
+        self._alarm = Alarm(self._end_late)
 
     def give_up_at(self, stored: Sendable, deadline_s: float | None = None) -> float:
         """Returns when to give up on an envelope, by the event loop's clock."""
@@ -62,6 +63,15 @@ class Delivery(ABC, Generic[Outcome]):
     @abstractmethod
     async def _attempt(self, node: Node, batch: list[Waiting[Outcome]]) -> Step:
         """Sends the batch to `node` once, and passes outcomes to the callers."""
+
+    def _end_late(self, now_s: float) -> float:
+        earliest_s = math.inf
+        for waiting in self._open():
+            if waiting.give_up_at <= now_s:
+                waiting.give_up("the deadline passed")
+            elif not waiting.future.done():
+                earliest_s = min(earliest_s, waiting.give_up_at)
+        return earliest_s
 
     async def _deliver(
         self, batch: list[Waiting[Outcome]], backoff: Backoff, begun: Begun | None = None
@@ -119,40 +129,3 @@ def _drop_answered(batch: list[Waiting[Outcome]]) -> bool:
     """Removes those with an outcome; returns whether any are left."""
     batch[:] = [waiting for waiting in batch if not waiting.future.done()]
     return bool(batch)
-
-
-class _Expiry(Generic[Outcome]):
-    """Gives up each at its own deadline, with one timer for all.
-
-    The timer is set to the earliest known deadline. It rarely moves, because most are answered long
-    before, and later ones have later deadlines.
-    """
-
-    def __init__(self, open_: Callable[[], Iterable[Waiting[Outcome]]]) -> None:
-        self._open = open_
-        self._timer: asyncio.TimerHandle | None = None
-        self._at = math.inf
-
-    def watch(self, give_up_at: float) -> None:
-        """Makes sure that the timer goes off no later than `give_up_at`."""
-        if give_up_at < self._at:
-            self.cancel()
-            self._at = give_up_at
-            self._timer = asyncio.get_running_loop().call_at(give_up_at, self._expire)
-
-    def cancel(self) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
-        self._timer, self._at = None, math.inf
-
-    def _expire(self) -> None:
-        now = asyncio.get_running_loop().time()
-        self._timer, self._at = None, math.inf
-        earliest = math.inf
-        for waiting in self._open():
-            if waiting.give_up_at <= now:
-                waiting.give_up("the deadline passed")
-            elif not waiting.future.done():
-                earliest = min(earliest, waiting.give_up_at)
-        if earliest < math.inf:
-            self.watch(earliest)

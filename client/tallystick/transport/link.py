@@ -26,6 +26,7 @@ import grpc
 import grpc.aio
 
 from tallystick import limits
+from tallystick.transport.alarm import Alarm
 from tallystick_proto import wire
 from tallystick_proto.framing import LENGTH_BYTES, Cutter
 
@@ -68,8 +69,7 @@ class Link(asyncio.Protocol):
         self._has_answered = False
         self._transport: asyncio.Transport | None = None
         self._unanswered: deque[_Asked] = deque()
-        self._timer: asyncio.TimerHandle | None = None
-        self._timer_s = math.inf
+        self._alarm = Alarm(self._end_late)
         self._cutter = Cutter(limits.MAX_GRPC_MESSAGE_BYTES)
         self._loop = asyncio.get_running_loop()
         self._asked_s = self._heard_s = self._loop.time()
@@ -78,16 +78,8 @@ class Link(asyncio.Protocol):
         """Whether a message of this size can go this way."""
         return self._transport is not None and size_bytes <= wire.MAX_LINK_MESSAGE_BYTES
 
-    async def ask(self, message: bytes, timeout_s: float) -> wire.SubmitResponse:
-        """Sends a message of envelopes; returns the answer.
-
-        Raises:
-            grpc.aio.AioRpcError: The link broke, or nothing came in time.
-        """
-        return await self.send(message, timeout_s)
-
     def send(self, message: bytes, timeout_s: float, on_done: OnDone | None = None) -> Answering:
-        """Like `ask`, but returns a future of the answer.
+        """Sends a message; returns a future of the answer, which fails if that is late or lost.
 
         Args:
             message: Envelopes back to back.
@@ -104,8 +96,7 @@ class Link(asyncio.Protocol):
         self._asked_s = now_s = self._loop.time()
         asked = _Asked(asyncio.Future(loop=self._loop), on_done, now_s, now_s + timeout_s)
         self._unanswered.append(asked)
-        if asked.due_s < self._timer_s:
-            self._watch(asked.due_s)
+        self._alarm.watch(asked.due_s)
         return asked.answer
 
     def end(self) -> None:
@@ -114,22 +105,14 @@ class Link(asyncio.Protocol):
             self._transport.abort()
             self.connection_lost(None)
 
-    def _watch(self, due_s: float) -> None:
-        """Sets the one timer for all messages, most of which are answered long before it rings."""
-        if self._timer is not None:
-            self._timer.cancel()
-        self._timer_s = due_s
-        self._timer = self._loop.call_at(due_s, self._end_late) if due_s < math.inf else None
-
-    def _end_late(self) -> None:
-        now_s = max(self._loop.time(), self._timer_s)
+    def _end_late(self, now_s: float) -> float:
         for asked in tuple(self._unanswered):
             if asked.due_s <= now_s and not asked.answer.done():
                 asked.end(error_of(grpc.StatusCode.DEADLINE_EXCEEDED, "no answer in time"))
                 if self._heard_s < asked.sent_s:  # nor to anything else
                     self.end()
         open_ = (each.due_s for each in self._unanswered if not each.answer.done())
-        self._watch(min(open_, default=math.inf))
+        return min(open_, default=math.inf)
 
     def _end_if_idle(self) -> None:
         idle_s = self._loop.time() - self._asked_s
@@ -158,7 +141,7 @@ class Link(asyncio.Protocol):
     def connection_lost(self, _: Exception | None) -> None:
         """Whoever waits for an answer is told that there will be none."""
         self._transport = None
-        self._watch(math.inf)
+        self._alarm.cancel()
         self.ended.set()
         while self._unanswered:
             self._unanswered.popleft().end(

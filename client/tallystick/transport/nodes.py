@@ -154,9 +154,9 @@ class Node:
         timeout: float,  # noqa: ASYNC109 - its name in gRPC
     ) -> wire.SubmitResponse:
         """Sends a message of envelopes; returns the answer."""
-        line, link = self._line, self._link
-        if link is not None and link.takes(len(message)):
-            return await self._answer(link.ask(message, timeout))
+        if self.has_link_for(len(message)):
+            return await self._answer(cast("Link", self._link).send(message, timeout))
+        line = self._line
         if line.is_worthwhile:
             with suppress(LineUnavailable):
                 return await self._submitted(line, line.ask(message, timeout))

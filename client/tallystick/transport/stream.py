@@ -131,7 +131,7 @@ class SubmitStream(Delivery[MessageOutcome]):
             sent.future.cancel()
         for task in self._judged:
             task.cancel()
-        self._expiry.cancel()
+        self._alarm.cancel()
         if self._runner is not None:
             self._runner.cancel()
             await asyncio.gather(self._runner, return_exceptions=True)
@@ -162,7 +162,7 @@ class SubmitStream(Delivery[MessageOutcome]):
         stored = replace(first, envelope=message)
         sent = Waiting(stored, future, self.give_up_at(first), is_lone=self._pool.is_lone)
         self._unanswered.append(sent)
-        self._expiry.watch(sent.give_up_at)
+        self._alarm.watch(sent.give_up_at)
         self._changed.set()
         return future
 

@@ -114,9 +114,8 @@ class Submitter(Delivery[Receipt]):
         self._queued_bytes += stored.size_bytes
         if self._queued_bytes >= limits.MAX_QUEUED_BYTES:
             self._room.clear()
-        self._expiry.watch(give_up_at)
-        if not self._pump_is_due:
-            self._schedule_pump()
+        self._alarm.watch(give_up_at)
+        self._schedule_pump()
         return future
 
     async def room(self) -> None:
@@ -136,7 +135,7 @@ class Submitter(Delivery[Receipt]):
         for waiting in unanswered:  # a task that is cancelled before it begins tells nobody
             if not waiting.future.done():
                 waiting.give_up("the client was closed")
-        self._expiry.cancel()
+        self._alarm.cancel()
 
     async def _enqueue_later(self, stored: Sendable, give_up_at: float) -> Receipt:
         try:
@@ -150,7 +149,9 @@ class Submitter(Delivery[Receipt]):
         return chain(self._queue, *self._deliveries.values())
 
     def _schedule_pump(self) -> None:
-        if self._pump_is_due or len(self._deliveries) >= limits.MESSAGES_IN_FLIGHT:
+        if self._pump_is_due or not self._queue:
+            return
+        if len(self._deliveries) >= limits.MESSAGES_IN_FLIGHT:
             return
         # After all callbacks of this turn, so that callers woken together share a message.
         self._queue[0].future.get_loop().call_soon(self._pump)  # it may not be running
@@ -169,8 +170,7 @@ class Submitter(Delivery[Receipt]):
                 # Nobody awaits this callback: after a defect, callers would wait for ever.
                 for waiting in batch:
                     waiting.give_up(f"{type(error).__name__} in the SDK: {error}")
-                if self._queue:
-                    self._schedule_pump()
+                self._schedule_pump()
                 raise
 
     def _send_by_link(self, batch: list[Waiting[Receipt]]) -> bool:
@@ -198,7 +198,7 @@ class Submitter(Delivery[Receipt]):
 
     def _delivered(self, delivery: asyncio.Future[Any]) -> None:
         self._deliveries.pop(delivery, None)
-        if not self._closed and self._queue:
+        if not self._closed:
             self._schedule_pump()
 
     def _next_batch(self) -> list[Waiting[Receipt]]:
