@@ -146,9 +146,9 @@ def free_addresses(count: int) -> list[str]:
     They lie below the range from which the system takes ports for outgoing connections: the port of
     a node that is down must not be taken by somebody's client before the node is back.
 
-    A port stays free until its node starts, so another cluster might get it, too. Therefore those
-    that this process has named of late come last. And they are neighbours, from a random one on:
-    two rows meet less often than two handfuls.
+    Nothing holds a port until its node starts, so a second cluster could be given the same one. To
+    prevent that, ports that this process has handed out lately are tried last. To make it rare
+    between processes, the ports are consecutive from a random start: scattered ones collide more.
 
     Raises:
         ClusterError: There are not so many.

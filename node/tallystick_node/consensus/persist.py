@@ -97,10 +97,11 @@ class Persister:
 
         All that waits counts, since it is written together: much may have waited for room.
         """
+        if self._put_bytes - self._taken_bytes > SMALL_WORK_BYTES:
+            return False
         syncs_s = self._syncs_s.copy()  # the worker may add to them
         return (
-            self._put_bytes - self._taken_bytes <= SMALL_WORK_BYTES
-            and median(syncs_s) <= SHORT_SYNC_S
+            median(syncs_s) <= SHORT_SYNC_S
             and max(syncs_s) < LONG_SYNC_S
             and not self._store.is_flushing()
         )

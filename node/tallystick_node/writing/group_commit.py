@@ -63,7 +63,7 @@ class GroupCommit:
     @property
     def expects_company(self) -> bool:
         """Whether the last group had several messages, or Raft took none."""
-        return self._last_group > 1 or self._timer is not None
+        return self._last_group > 1 or self.is_awaited
 
     def proposed(self, messages: int) -> None:
         """A group left; what comes now cannot leave before its commit."""
