@@ -56,11 +56,6 @@ MAX_PEER_DIALS: Final = 32
 MAX_SEEN_PROOFS: Final = 4_096
 # A link is given up when the peer has not answered on it for so long.
 SILENT_LINK_S: Final = 15.0
-# Encrypted with the keys of one connection; then it ends, and the peer is dialled anew. RFC 8446
-# section 5.5 allows 2^24.5 records of 16 KiB, which are 360 GiB.
-MAX_KEY_BYTES: Final = 256 * 1024 * _MIB
-# How long an end of a link waits for the other to close it, too.
-LINK_CLOSE_S: Final = 1.0
 
 # How long before its end a node warns of its certificate, and how often it looks.
 CERTIFICATE_WARNING_DAYS: Final = 60

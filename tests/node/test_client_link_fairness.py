@@ -1,7 +1,6 @@
 """A customer's link takes no more of a node than its calls over gRPC would."""
 
 import asyncio
-import re
 import socket
 import ssl
 import tracemalloc
@@ -9,13 +8,9 @@ from contextlib import suppress
 from pathlib import Path
 
 import pytest
-from cryptography.hazmat.primitives.ciphers.aead import AESGCM
-from cryptography.hazmat.primitives.hashes import SHA384
-from cryptography.hazmat.primitives.kdf.hkdf import HKDFExpand
 from tests.node.test_client_links import connect, envelope_of, ledger, make_principals, until_ended
 
 from tallystick_ledger.codes import Code
-from tallystick_ledger.records import Transfer
 from tallystick_node import listener
 from tallystick_node.clients import links
 from tallystick_node.limits import STREAM_WINDOW
@@ -146,44 +141,6 @@ async def test_a_stopping_node_answers_what_it_accepted(tmp_path: Path) -> None:
         await client.close()
         await node.stop()
         assert (await asked).outcomes
-
-
-def leave_a_handshake_open(port: int, authority: bytes, message: bytes, keys: Path) -> None:
-    """Sends a message and the start of a KeyUpdate, which OpenSSL would not; waits for the end."""
-    context = ssl.create_default_context(cadata=authority.decode())
-    context.keylog_filename = keys
-    with socket.create_connection(("127.0.0.1", port), timeout=10) as raw:
-        with context.wrap_socket(raw.dup(), server_hostname="127.0.0.1") as link:
-            assert link.cipher()[0] == "TLS_AES_256_GCM_SHA384"
-        secret = bytes.fromhex(re.search(r"CLIENT_TRAFFIC_SECRET_0 \w+ (\w+)", keys.read_text())[1])
-        key, iv = (  # RFC 8446, sections 7.1 and 7.3
-            HKDFExpand(SHA384(), size, bytes([0, size, len(label), *label, 0])).derive(secret)
-            for label, size in ((b"tls13 key", 32), (b"tls13 iv", 12))
-        )
-        records = b""
-        framed = len(message).to_bytes(4, "little") + message
-        for number, plain in enumerate((framed + b"\x17", b"\x18\0\0\1\x16")):
-            header = b"\x17\3\3" + (len(plain) + 16).to_bytes(2)
-            nonce = (int.from_bytes(iv) ^ number).to_bytes(12)
-            records += header + AESGCM(key).encrypt(nonce, plain, header)
-        raw.sendall(records)
-        with suppress(ConnectionError):
-            while raw.recv(1 << 16):
-                pass
-
-
-async def test_a_link_whose_tls_takes_no_answer_ends_and_the_node_goes_on(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
-    async with ledger(tmp_path) as (node, layout, client):
-        await make_principals(client)
-        draft, before = client.draft(), node.reads.next_sequence
-        draft.add(Transfer(b"a" * 16, b"b" * 16, 1))
-        arguments = (node.links.port, layout.ca_pem, draft.seal().envelope, tmp_path / "keys")
-        await asyncio.to_thread(leave_a_handshake_open, *arguments)
-        assert node.reads.next_sequence > before
-        assert len(await make_principals(client)) == 1
-    assert "cannot be answered" not in capsys.readouterr().out
 
 
 async def test_a_host_with_two_addresses_has_one_port(monkeypatch: pytest.MonkeyPatch) -> None:

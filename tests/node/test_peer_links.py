@@ -32,13 +32,13 @@ from tallystick_node.limits import (
 from tallystick_node.listener import listen
 from tallystick_node.peers import link_proofs, transport
 from tallystick_node.peers import links as peer_links
-from tallystick_node.peers import tls as secure_transport
 from tallystick_node.peers.clocks import Vitals
 from tallystick_node.peers.identity import NodeIdentity
 from tallystick_node.peers.link_proofs import LinkProofs
 from tallystick_node.peers.links import DialledLink, Link, NoLinksError
 from tallystick_node.peers.port import PeerPort
 from tallystick_node.peers.wire import Hello, PeerRefusalError
+from tallystick_proto import tls as secure_transport
 
 
 class Wire:

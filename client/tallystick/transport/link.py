@@ -29,6 +29,7 @@ from tallystick import limits
 from tallystick.transport.alarm import Alarm
 from tallystick_proto import wire
 from tallystick_proto.framing import LENGTH_BYTES, Cutter
+from tallystick_proto.tls import SecureTransport
 
 Answering = asyncio.Future[wire.SubmitResponse]
 OnDone = Callable[[Answering], None]
@@ -67,7 +68,7 @@ class Link(asyncio.Protocol):
         self.ended = asyncio.Event()
         self.is_mute = False
         self._has_answered = False
-        self._transport: asyncio.Transport | None = None
+        self._transport: SecureTransport | None = None
         self._unanswered: deque[_Asked] = deque()
         self._alarm = Alarm(self._end_late)
         self._cutter = Cutter(limits.MAX_GRPC_MESSAGE_BYTES)
@@ -127,7 +128,7 @@ class Link(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """TLS has begun."""
-        self._transport = cast("asyncio.Transport", transport)
+        self._transport = cast("SecureTransport", transport)
         self._loop.call_later(limits.LINK_IDLE_S, self._end_if_idle)
 
     def data_received(self, data: bytes) -> None:
@@ -175,10 +176,11 @@ async def open_link(address: str, port: int, tls: bytes, name: str) -> Link:
         OSError: It cannot be reached, or shows no good certificate.
     """
     host = address.rpartition(":")[0].strip("[]")
+    link = Link()
+    secure = SecureTransport(link, _context(tls), name or host, None)
     async with asyncio.timeout(limits.CONNECT_TIMEOUT_S):
-        _, link = await asyncio.get_running_loop().create_connection(
-            Link, host, port, ssl=_context(tls), server_hostname=name or host
-        )
+        await asyncio.get_running_loop().create_connection(lambda: secure, host, port)
+        await secure.shake_hands()
     return link
 
 

@@ -9,7 +9,7 @@ import socket
 import ssl
 from collections import deque
 from collections.abc import Callable
-from typing import Final, NoReturn, cast
+from typing import TYPE_CHECKING, Final, NoReturn, cast
 
 from tallystick_ledger.link_proof import PREFACE
 from tallystick_node.limits import (
@@ -22,7 +22,7 @@ from tallystick_node.limits import (
 )
 from tallystick_node.peers.certificates import LinkCertificates
 from tallystick_node.peers.identity import node_name, transport_identity
-from tallystick_node.peers.tls import SecureTransport, secure
+from tallystick_node.peers.tls import secure
 from tallystick_node.peers.wire import (
     HELLO,
     NOTE_ANSWER,
@@ -33,6 +33,9 @@ from tallystick_node.peers.wire import (
     PeerRefusalError,
 )
 from tallystick_proto.framing import LENGTH_BYTES, Cutter
+
+if TYPE_CHECKING:
+    from tallystick_proto.tls import SecureTransport
 
 _MS: Final = 1000
 _SENT_AT_ONCE: Final = 64 * 1024  # copying more costs more than another write

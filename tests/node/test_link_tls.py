@@ -1,0 +1,181 @@
+"""What the other end of a link does within TLS stops neither a node nor a program with the SDK."""
+
+import asyncio
+import re
+import socket
+import ssl
+import sys
+from collections.abc import Iterable
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+from cryptography.hazmat.primitives.hashes import SHA384
+from cryptography.hazmat.primitives.kdf.hkdf import HKDFExpand
+from tests.node.test_client_links import connect, envelope_of, ledger, make_principals, until_ended
+
+from tallystick.transport.link import open_link
+from tallystick_ledger.records import Transfer
+from tallystick_proto.tls import MAX_RECORDS_WITHOUT_DATA, RECORDS_AT_ONCE, SecureTransport
+
+# The last byte of a record's plain text is its kind (RFC 8446, section 5.2).
+DATA, HANDSHAKE = b"\x17", b"\x16"
+KEY_UPDATE = b"\x18\0\0\1\0" + HANDSHAKE
+HALF_A_KEY_UPDATE = b"\x18\0\0\1" + HANDSHAKE
+
+GREEN = """
+from gevent import monkey
+monkey.patch_all()
+import asyncio, os, sys, time
+from tallystick import Client, SigningKey
+from tallystick.transport import green
+
+endpoint, ledger, authority, seed = sys.argv[1], *map(bytes.fromhex, sys.argv[2:])
+with Client([endpoint], ledger, tls=authority, signer=SigningKey(seed)) as client:
+    until = time.monotonic() + 20
+    while time.monotonic() < until:
+        client.register_principal(SigningKey(os.urandom(32)))
+        if client._twin._connection.pool.target.has_link_for(1):
+            client.register_principal(SigningKey(os.urandom(32)))
+            print("linked")
+            break
+print(green.start(asyncio.to_thread(len, "four"), green.start_loop()).result(20))
+"""
+
+
+def framed(message: bytes) -> bytes:
+    return len(message).to_bytes(4, "little") + message
+
+
+def derive(secret: bytes, label: bytes, size: int) -> bytes:
+    """RFC 8446, section 7.1."""
+    return HKDFExpand(SHA384(), size, bytes([0, size, len(label), *label, 0])).derive(secret)
+
+
+def encrypt(secret: bytes, plain_texts: Iterable[bytes]) -> bytes:
+    """A record for each, also where OpenSSL would make none (sections 5.3, 7.2 and 7.3)."""
+    records, number = [], 0
+    for plain in plain_texts:
+        if number == 0:
+            key = AESGCM(derive(secret, b"tls13 key", 32))
+            iv = int.from_bytes(derive(secret, b"tls13 iv", 12))
+        header = b"\x17\3\3" + (len(plain) + 16).to_bytes(2)
+        records.append(header + key.encrypt((iv ^ number).to_bytes(12), plain, header))
+        number += 1
+        if plain == KEY_UPDATE:
+            secret, number = derive(secret, b"tls13 traffic upd", 48), 0
+    return b"".join(records)
+
+
+def send_records(port: int, authority: bytes, keys: Path, plain_texts: list[bytes]) -> bytes:
+    """Returns the first bytes that come back; none if the link ends."""
+    context = ssl.create_default_context(cadata=authority.decode())
+    context.keylog_filename = keys
+    with socket.create_connection(("127.0.0.1", port), timeout=30) as raw:
+        with context.wrap_socket(raw.dup(), server_hostname="127.0.0.1") as link:
+            assert link.cipher()[0] == "TLS_AES_256_GCM_SHA384"
+        secret = bytes.fromhex(re.search(r"CLIENT_TRAFFIC_SECRET_0 \w+ (\w+)", keys.read_text())[1])
+        with suppress(ConnectionError):
+            raw.sendall(encrypt(secret, plain_texts))
+            return raw.recv(1 << 16)
+    return b""
+
+
+async def test_a_link_whose_tls_takes_no_answer_ends_and_the_node_goes_on(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    async with ledger(tmp_path) as (node, layout, client):
+        await make_principals(client)
+        draft, before = client.draft(), node.reads.next_sequence
+        draft.add(Transfer(b"a" * 16, b"b" * 16, 1))
+        records = [framed(draft.seal().envelope) + DATA, HALF_A_KEY_UPDATE]
+        await asyncio.to_thread(
+            send_records, node.links.port, layout.ca_pem, tmp_path / "keys", records
+        )
+        assert node.reads.next_sequence > before
+        assert len(await make_principals(client)) == 1
+    assert "cannot be answered" not in capsys.readouterr().out
+
+
+async def test_a_link_ends_with_too_many_records_without_data(tmp_path: Path) -> None:
+    async with ledger(tmp_path) as (node, layout, client):
+        await make_principals(client)
+        for number, record in enumerate((KEY_UPDATE, DATA)):
+            for count in (MAX_RECORDS_WITHOUT_DATA, MAX_RECORDS_WITHOUT_DATA + 1):
+                keys = tmp_path / f"keys-{number}-{count}"
+                records = [*[record] * count, framed(b"junk") + DATA]
+                answer = await asyncio.to_thread(
+                    send_records, node.links.port, layout.ca_pem, keys, records
+                )
+                assert bool(answer) == (count == MAX_RECORDS_WITHOUT_DATA)
+
+
+async def test_others_get_a_turn_among_tiny_records_and_these_do_not_pile_up(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    read, most_read, most_unread = 0, 0, 0
+    decrypt, take = ssl.SSLObject.read, SecureTransport.data_received
+
+    def count(tls: ssl.SSLObject, size: int) -> bytes:
+        nonlocal read
+        read += 1
+        return decrypt(tls, size)
+
+    def weigh(transport: SecureTransport, data: bytes) -> None:
+        nonlocal most_unread
+        most_unread = max(most_unread, len(transport._unread))
+        take(transport, data)
+
+    async with ledger(tmp_path) as (node, layout, client):
+        await make_principals(client)
+        monkeypatch.setattr(ssl.SSLObject, "read", count)
+        monkeypatch.setattr(SecureTransport, "data_received", weigh)
+        records = [bytes([byte]) + DATA for byte in framed(bytes(20_000))]
+        arguments = (node.links.port, layout.ca_pem, tmp_path / "keys", records)
+        sending = asyncio.create_task(asyncio.to_thread(send_records, *arguments))
+        while not sending.done():
+            before = read
+            await asyncio.sleep(0)
+            most_read = max(most_read, read - before)
+        assert await sending, "the message is answered"
+    assert RECORDS_AT_ONCE <= most_read <= 2 * RECORDS_AT_ONCE, "what was left, and what is new"
+    assert most_unread < 23, "less than a record, whenever more is taken"
+
+
+@pytest.mark.parametrize("tickets", [MAX_RECORDS_WITHOUT_DATA, MAX_RECORDS_WITHOUT_DATA + 1])
+async def test_the_sdk_takes_few_records_without_data_from_a_node(
+    tmp_path: Path, tickets: int
+) -> None:
+    async with ledger(tmp_path) as (node, layout, client):
+        message = await envelope_of(client)
+        node.links._certificates.serving().num_tickets = tickets
+        link = await connect(node, layout)
+        if tickets > MAX_RECORDS_WITHOUT_DATA:
+            await until_ended(link)
+        else:
+            assert (await link.send(message, 10)).outcomes
+            link.end()
+
+
+async def test_the_sdk_opens_no_link_to_a_node_of_another_name(tmp_path: Path) -> None:
+    async with ledger(tmp_path) as (node, layout, _):
+        with pytest.raises(ssl.SSLCertVerificationError, match="mismatch"):
+            await open_link(layout.endpoints[0], node.links.port, layout.ca_pem, "other.example")
+
+
+async def test_under_gevent_a_host_name_gets_a_link_and_the_program_ends(tmp_path: Path) -> None:
+    async with ledger(tmp_path) as (_, layout, _):
+        endpoint = layout.endpoints[0].replace("127.0.0.1", "localhost")
+        known = (layout.genesis, layout.ca_pem, layout.operator_key.seed)
+        arguments = ("-c", GREEN, endpoint, *(each.hex() for each in known))
+        process = await asyncio.create_subprocess_exec(
+            sys.executable, *arguments, stdout=asyncio.subprocess.PIPE
+        )
+        try:
+            said, _ = await asyncio.wait_for(process.communicate(), 60)
+        finally:
+            with suppress(ProcessLookupError):
+                process.kill()
+    assert said.decode().split() == ["linked", "4"]
+    assert process.returncode == 0
