@@ -14,13 +14,14 @@ import sys
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from types import SimpleNamespace
-from typing import Any, Final, TypeVar
+from typing import Any, Final, TypeVar, TypeVarTuple
 
 import grpc.aio
 
 from tallystick.errors import ConfigurationError
 
 _T = TypeVar("_T")
+_Arguments = TypeVarTuple("_Arguments")
 _STARTED: Final[list[bool]] = []  # not empty once gRPC has its thread
 _ADVICE: Final = (
     "Run it where threads are real: gunicorn with -k gthread or uvicorn's workers, Celery with its"
@@ -45,7 +46,7 @@ def is_patched() -> bool:
 
 def start_loop() -> asyncio.AbstractEventLoop:
     """Starts an event loop in a real thread."""
-    loop = asyncio.SelectorEventLoop(_original("selectors", "DefaultSelector")())
+    loop = _Loop(_original("selectors", "DefaultSelector")())
     _start_thread(loop.run_forever)
     return loop
 
@@ -85,29 +86,30 @@ def start(coroutine: Coroutine[Any, Any, _T], loop: asyncio.AbstractEventLoop) -
     return future
 
 
-async def in_thread(function: Callable[[], None]) -> None:
+async def in_thread(function: Callable[[], _T]) -> _T:
     """Runs a function in a real thread and waits for it, as `asyncio.to_thread` does elsewhere."""
     loop = asyncio.get_running_loop()
-    ended: asyncio.Future[None] = loop.create_future()
+    ended: asyncio.Future[_T] = loop.create_future()
+    results: list[_T] = []
 
     def finish(error: BaseException | None) -> None:
         if ended.cancelled():
             return
         if error is None:
-            ended.set_result(None)
+            ended.set_result(results[0])
         else:
             ended.set_exception(error)
 
     def work() -> None:
         error: BaseException | None = None
         try:
-            function()
+            results.append(function())
         except BaseException as problem:  # noqa: BLE001 - the caller gets it
             error = problem
         loop.call_soon_threadsafe(finish, error)
 
     _start_thread(work)
-    await ended
+    return await ended
 
 
 def start_grpc() -> None:
@@ -130,6 +132,30 @@ def start_grpc() -> None:
     finally:
         cygrpc.threading = patched  # type: ignore[attr-defined]
     _STARTED.append(True)
+
+
+class _Loop(asyncio.SelectorEventLoop):
+    """Hands what blocks to real threads; an executor's greenlets would never get a turn."""
+
+    def run_in_executor(
+        self, _executor: object, func: Callable[[*_Arguments], _T], *args: *_Arguments
+    ) -> "asyncio.Future[_T]":
+        """Calls the function in a thread of its own."""
+        return self.create_task(in_thread(lambda: func(*args)))
+
+    async def getaddrinfo(
+        self,
+        host: bytes | str | None,
+        port: bytes | str | int | None,
+        *,
+        family: int = 0,
+        type: int = 0,  # noqa: A002 - its name in asyncio
+        proto: int = 0,
+        flags: int = 0,
+    ) -> Any:  # noqa: ANN401 - as `socket.getaddrinfo`
+        """Asks the system; gevent's resolver would start a hub in each thread."""
+        look_up = _original("_socket", "getaddrinfo")
+        return await in_thread(lambda: look_up(host, port, family, type, proto, flags))
 
 
 class _RealThread:
