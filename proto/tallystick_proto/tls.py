@@ -195,6 +195,7 @@ class SecureTransport(asyncio.Protocol):
             self._read()
         else:
             self._incoming.write(data)
+            self._stop_listening()  # uvloop would bring megabytes for one step of the handshake
             self._arrived.set()
 
     def connection_lost(self, exc: Exception | None) -> None:

@@ -195,7 +195,7 @@ def test_sending_goes_on_after_a_link_was_ended_while_no_loop_ran() -> None:
 
     async def send(count: int) -> None:
         link = pool.target._link = Link()
-        link.connection_made(SimpleNamespace(write=sent.append, abort=lambda: None))
+        link.connection_made(SimpleNamespace(write=sent.append, abort=bool, is_closing=bool))
         futures = []
         for _ in range(count):
             futures.append(submitter.enqueue(envelope, math.inf))

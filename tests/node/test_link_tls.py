@@ -8,6 +8,7 @@ import sys
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
@@ -15,6 +16,7 @@ from cryptography.hazmat.primitives.hashes import SHA384
 from cryptography.hazmat.primitives.kdf.hkdf import HKDFExpand
 from tests.node.test_client_links import connect, envelope_of, ledger, make_principals, until_ended
 
+from tallystick.limits import MESSAGES_IN_FLIGHT
 from tallystick.transport.link import open_link
 from tallystick_ledger.records import Transfer
 from tallystick_proto.tls import MAX_RECORDS_WITHOUT_DATA, RECORDS_AT_ONCE, SecureTransport
@@ -156,6 +158,28 @@ async def test_the_sdk_takes_few_records_without_data_from_a_node(
         else:
             assert (await link.send(message, 10)).outcomes
             link.end()
+
+
+async def test_a_link_takes_no_message_after_a_damaged_record(tmp_path: Path) -> None:
+    async with ledger(tmp_path) as (node, layout, _):
+        link = await connect(node, layout)
+        assert link.takes(1)
+        link._transport.data_received(b"\x17\3\3\0\x20" + bytes(32))
+        assert not link.takes(1)
+        await until_ended(link)
+
+
+def test_a_step_of_the_handshake_gets_one_read() -> None:
+    context, connection = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), Mock(is_closing=lambda: False)
+    transport = SecureTransport(asyncio.Protocol(), context, "node", None)
+    transport.connection_made(connection)
+    transport.data_received(b"\x16")
+    connection.pause_reading.assert_called_once()
+
+
+def test_all_answers_to_a_client_are_read_in_one_turn() -> None:
+    """Else a deadline that passed while its loop was busy would end some that have come."""
+    assert MESSAGES_IN_FLIGHT < RECORDS_AT_ONCE
 
 
 async def test_the_sdk_opens_no_link_to_a_node_of_another_name(tmp_path: Path) -> None:

@@ -77,7 +77,8 @@ class Link(asyncio.Protocol):
 
     def takes(self, size_bytes: int) -> bool:
         """Whether a message of this size can go this way."""
-        return self._transport is not None and size_bytes <= wire.MAX_LINK_MESSAGE_BYTES
+        is_open = self._transport is not None and not self._transport.is_closing()
+        return is_open and size_bytes <= wire.MAX_LINK_MESSAGE_BYTES
 
     def send(self, message: bytes, timeout_s: float, on_done: OnDone | None = None) -> Answering:
         """Sends a message; returns a future of the answer, which fails if that is late or lost.
