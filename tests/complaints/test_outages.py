@@ -25,11 +25,12 @@ async def test_c19_the_gate_fails_open_when_the_store_is_down(market: Market) ->
     # Here: without an answer there is no hold, and without a hold there is nothing to serve with.
     for node in market.cluster.nodes:
         await node.stop()
-    with pytest.raises(errors.ConnectionFailed):
-        async with market.client.reserve(
-            market.payer_account, market.payee_account, 100, payee=market.payee, deadline_s=0.2
-        ):
-            served.append("for nothing")
+    async with market.new_client() as client:  # the other may not know yet that it is cut off
+        with pytest.raises(errors.ConnectionFailed):
+            async with client.reserve(
+                market.payer_account, market.payee_account, 100, payee=market.payee, deadline_s=0.2
+            ):
+                served.append("for nothing")
     assert served == ["naive"]
 
 
