@@ -264,7 +264,7 @@ class Connection:
         who = self.signers.get(signer)
         unsigned = unsigned_alone(record, self.ledger_id, who, self.valid_for_s, self.ledger_time)
         if deadline_s is None:
-            # Waits until the envelope has expired. It is new, so that takes no look at the clock.
+            # Wait until the envelope expires. It is new, so its whole lifetime is left.
             time, deadline_s = _NO_DEADLINE, self.valid_for_s + limits.DECISION_MARGIN_S
         else:
             time = TimeLeft(deadline_s)
