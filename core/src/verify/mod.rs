@@ -10,6 +10,7 @@ mod block;
 mod envelopes;
 mod key;
 mod keycache;
+mod multiples;
 mod order;
 #[cfg(feature = "python")]
 mod python;
