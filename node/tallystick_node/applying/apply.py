@@ -13,8 +13,9 @@ Invariants:
 
 1. Entries are applied once each, in order, without gaps; a gap ends the process.
 2. What a block cites is read from the log before it is applied (citations.py).
-3. Derived rows are written before the loop hears of the block, so an answer never refers to rows
-   that cannot be read.
+3. Whoever has an answer can read the block's derived rows. The worker writes them before the loop
+   hears of the block. On the loop the answer leaves first, and they are written before the loop
+   can take a question.
 4. The history index is kept up behind the answers (history_index.py), and so are checkpoints
    (checkpoint_writer.py) and segments of old log (sealer.py).
 5. Any failure ends the process: a node that cannot apply what is committed has nothing to say.
@@ -25,6 +26,8 @@ import time
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
+from operator import attrgetter
 from typing import Final
 
 from tallystick_core import Applied, Kernel, is_light
@@ -45,10 +48,17 @@ from tallystick_node.world import Machine
 OnApplied = Callable[[int, int, Applied | None], None]
 # What a node that was away catches up on was written long ago.
 _CHARGED_NS: Final = 86_400_000_000_000
+_PAYLOAD: Final = attrgetter("payload")
 
 
 def apply_entry(
-    kernel: Kernel, store: Store, index: int, payload: bytes, *, threads: int = 1
+    kernel: Kernel,
+    store: Store,
+    index: int,
+    payload: bytes,
+    *,
+    threads: int = 1,
+    before_rows: Callable[[Applied], None] | None = None,
 ) -> Applied | None:
     """Applies one committed entry and writes its derived rows.
 
@@ -58,6 +68,7 @@ def apply_entry(
         index: Raft index.
         payload: A block, or nothing for Raft's own entries.
         threads: How many verify the signatures of its vouchers.
+        before_rows: Told what the kernel said, before the rows are written.
 
     Returns:
         What the kernel said; None for an entry without a block.
@@ -68,6 +79,8 @@ def apply_entry(
     if not payload:
         return None
     applied = kernel.apply(payload, threads, citations_of(store, payload))
+    if before_rows is not None:
+        before_rows(applied)
     store.operators_are(kernel.operators())
     rows = encode_applied(applied)
     store.write_applied(
@@ -100,6 +113,8 @@ class Applier:
         charge: Told of each block of the last day that was applied.
         on_new_nodes: Called on the event loop with the state's table of nodes when a block has
             changed that, before `on_applied`.
+        answer: Called like `on_applied`, and before it, for a block that is applied on the loop.
+            Its rows are not written yet, so it may only send.
         is_awaited: Whether somebody waits for what is committed. Who begins to wait calls `hurry`.
         is_next: Whether nothing has to leave or be written first: the node leads, and all its log
             is committed.
@@ -116,6 +131,7 @@ class Applier:
     machine: Machine
     charge: Callable[[bytes], None] = lambda _: None
     on_new_nodes: Callable[[bytes], None] = lambda _: None
+    answer: OnApplied = lambda *_: None
     is_awaited: Callable[[], bool] = lambda: True
     is_next: Callable[[], bool] = lambda: False
 
@@ -135,7 +151,8 @@ class Applier:
     def put(self, entries: Sequence[CommittedEntry]) -> None:
         """Queues committed entries in log order."""
         self._gathered += entries
-        self._gathered_bytes += sum([len(entry.payload) for entry in entries])
+        for entry in entries:
+            self._gathered_bytes += len(entry.payload)
         is_little = len(self._gathered) < GATHERED_BLOCKS and self._gathered_bytes < GATHERED_BYTES
         if not (is_little and self.machine.has_short_ways) or self.is_awaited():
             self.hurry()
@@ -165,7 +182,7 @@ class Applier:
             # The worker may have applied some of them meanwhile, and a large block may be next.
             len(self._waiting) == len(entries)
             and self._waiting[0] is entries[0]
-            and all(is_light(entry.payload) for entry in entries)
+            and all(map(is_light, map(_PAYLOAD, entries)))
             and not self.history.is_behind
             and not self.store.is_flushing()
         )
@@ -187,7 +204,10 @@ class Applier:
         if index != self.applied_index + 1:
             raise RuntimeError(f"entry {index} follows {self.applied_index}: the log has a gap")
         started_s = time.perf_counter()
-        applied = apply_entry(self.kernel, self.store, index, payload, threads=self.threads)
+        answer = partial(self.answer, index, term) if self._worker.may_speak else None
+        applied = apply_entry(
+            self.kernel, self.store, index, payload, threads=self.threads, before_rows=answer
+        )
         self.applied_index = index
         self.metrics.apply.observe(time.perf_counter() - started_s)
         if applied is not None:  # before anybody hears of it, so that no reader misses the block
