@@ -187,6 +187,35 @@ async def test_each_message_of_a_link_is_late_by_its_own_time() -> None:
     assert [each.exception().code() for each in answers] == [broken, late, late]
 
 
+@pytest.mark.parametrize("case", ["alone", "company", "cancelled", "defect"])
+def test_an_envelope_leaves_at_once_if_nothing_could_come_between(case: str) -> None:
+    pool, sent, reported = NodePool(["127.0.0.1:1"], None), list[bytes](), list[object]()
+    submitter = Submitter(pool, None, Environment(), 60)
+
+    async def send() -> None:
+        loop, link = asyncio.get_running_loop(), Link()
+        loop.set_exception_handler(lambda _, told: reported.append(type(told["exception"])))
+        write = divmod if case == "defect" else sent.append
+        link.connection_made(SimpleNamespace(write=write, abort=bool, is_closing=bool))
+        pool.target._link = link
+        await asyncio.sleep(0.01)
+        if case == "company":
+            loop.call_soon(int)
+        elif case == "cancelled":
+            asyncio.current_task().cancel()
+        answer = submitter.begin(Stored(bytes(384), bytes(16), bytes(16), 0, 1), 0.05)
+        assert len(sent) == (case == "alone")
+        with pytest.raises(asyncio.CancelledError if case == "cancelled" else OutcomeUnknown):
+            await answer
+        await asyncio.sleep(0.01)
+        await pool.close()
+
+    with asyncio.Runner(loop_factory=asyncio.SelectorEventLoop) as runner:
+        runner.run(send())
+    assert len(sent) == (case in {"alone", "company"})
+    assert reported == [TypeError] * (case == "defect")
+
+
 def test_sending_goes_on_after_a_link_was_ended_while_no_loop_ran() -> None:
     """As by a fork between two runs of one event loop."""
     pool, sent = NodePool(["127.0.0.1:1"], None), list[bytes]()

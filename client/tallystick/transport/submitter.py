@@ -4,9 +4,10 @@ Theory of operation
 -------------------
 Envelopes wait in one queue. While fewer than `MESSAGES_IN_FLIGHT` messages are unanswered, as many
 envelopes as fit into 1 MiB are signed and sent together. There is no timer: a single envelope is
-sent at the end of the loop's current turn, and those that arrive while all messages are unanswered
-are sent together when one is answered. So the transfers of 64 concurrent callers need only a few
-messages, and messages grow with the load. Signing begins while the queue fills (`EarlySigning`).
+sent once the loop's current turn has nothing else to do, and those that arrive while all messages
+are unanswered are sent together when one is answered. So the transfers of 64 concurrent callers
+need only a few messages, and messages grow with the load. Signing begins while the queue fills
+(`EarlySigning`).
 
 A message that a link takes is sent at once, and mostly the answer says that all of it was executed.
 Any other message, or answer, gets a task that delivers it, see `delivery.py`. Before a caller gets
@@ -95,7 +96,16 @@ class Submitter(Delivery[Receipt]):
         give_up_at = self.give_up_at(stored, deadline_s)
         if self._queued_bytes >= limits.MAX_QUEUED_BYTES:
             return self._enqueue_later(stored, give_up_at)
-        return self.enqueue(stored, give_up_at)
+        if self._pump_is_due or self._deliveries or not _is_last_of_turn():
+            return self.enqueue(stored, give_up_at)
+        future = self._add(stored, give_up_at)
+        try:
+            self._pump()
+        except (KeyboardInterrupt, SystemExit):
+            raise
+        except BaseException as error:  # noqa: BLE001 - the future tells whether it may have left
+            future.get_loop().call_exception_handler({"message": "sending", "exception": error})
+        return future
 
     def enqueue(self, stored: Sendable, give_up_at: float) -> asyncio.Future[Receipt]:
         """Queues the envelope; returns a future with the result or error of `submit`.
@@ -104,6 +114,12 @@ class Submitter(Delivery[Receipt]):
             stored: The envelope.
             give_up_at: When to give up, by the event loop's clock.
         """
+        future = self._add(stored, give_up_at)
+        if not self._pump_is_due:
+            self._schedule_pump()
+        return future
+
+    def _add(self, stored: Sendable, give_up_at: float) -> asyncio.Future[Receipt]:
         future: asyncio.Future[Receipt] = asyncio.Future()
         waiting = Waiting(stored, future, give_up_at, is_lone=self._pool.is_lone)
         if self._closed:
@@ -115,7 +131,6 @@ class Submitter(Delivery[Receipt]):
         if self._queued_bytes >= limits.MAX_QUEUED_BYTES:
             self._room.clear()
         self._alarm.watch(give_up_at)
-        self._schedule_pump()
         return future
 
     async def room(self) -> None:
@@ -250,6 +265,18 @@ class Submitter(Delivery[Receipt]):
         elif verdict is not None:
             waiting.doubt = step.node_failed = True
             waiting.cause = f"{source} refused it, and no other node confirms that"
+
+
+def _is_last_of_turn() -> bool:
+    """Whether neither company nor a cancellation can come before the event loop's next turn.
+
+    Only asyncio's own loops show that they have nothing else to run, and they do not promise to.
+    """
+    loop = asyncio.get_running_loop()
+    if getattr(loop, "_ready", True):
+        return False
+    task = asyncio.current_task(loop)
+    return task is not None and not task.cancelling()
 
 
 def _send(batch: list[Waiting[Receipt]]) -> bytes:
