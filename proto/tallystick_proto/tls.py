@@ -101,7 +101,7 @@ class SecureTransport(asyncio.Protocol):
         while not self._is_open:
             if self._is_closing or self._connection.is_closing():
                 raise ConnectionResetError(_HUNG_UP)
-            self._connection.pause_reading()  # nobody else may touch the buffers
+            self._stop_listening()  # nobody else may touch the buffers
             try:
                 if self._handshakes is None:
                     self._tls.do_handshake()
@@ -210,6 +210,8 @@ class SecureTransport(asyncio.Protocol):
     def _read(self) -> None:
         unread = self._unread
         for _ in range(RECORDS_AT_ONCE):
+            if not unread:
+                return
             size = _HEADER_BYTES + int.from_bytes(unread[_HEADER_BYTES - 2 : _HEADER_BYTES])
             if len(unread) < size or self._is_closing or self._is_paused:
                 return

@@ -65,7 +65,7 @@ class LeaderHint:
     address: str
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True, unsafe_hash=True)
 class SubmitResponse:
     """An answer to one Submit request; `ledger.proto` has the layouts.
 
@@ -126,6 +126,8 @@ def decode_submit_response(message: bytes) -> SubmitResponse:
     Raises:
         WireError: the bytes are no protobuf message, or a field has another type.
     """
+    if 1 < len(message) <= 2 + 0x7F and message[:2] == bytes((1 << 3 | _BYTES, len(message) - 2)):
+        return SubmitResponse(bytes(message[2:]))  # a few outcomes and nothing else, as usual
     outcomes = results = b""
     retry_after_ms = log_time_ns = 0
     leader: LeaderHint | None = None
@@ -168,6 +170,8 @@ def _decode_hint(message: bytes, earlier: LeaderHint | None) -> LeaderHint:
 def _encode_bytes(number: int, value: bytes, *, keep_empty: bool = False) -> bytes:
     if not value and not keep_empty:
         return b""
+    if len(value) <= 0x7F:
+        return bytes(((number << 3) | _BYTES, len(value))) + value
     # join copies `value` once; `+` would do so for each operand on its left.
     return b"".join((bytes(((number << 3) | _BYTES,)), _encode_varint(len(value)), value))
 

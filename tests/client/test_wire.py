@@ -54,6 +54,15 @@ def test_response_is_what_protobuf_writes(response: wire.SubmitResponse) -> None
     assert wire.decode_submit_response(expected) == response
 
 
+@pytest.mark.parametrize("results", [b"", b"r"])
+def test_short_outcomes_are_what_protobuf_writes(results: bytes) -> None:
+    for size in range(300):
+        response = wire.SubmitResponse(b"o" * size, results)
+        message = ledger_pb2.SubmitResponse(outcomes=response.outcomes, results=results)
+        assert wire.encode_submit_response(response) == message.SerializeToString()
+        assert wire.decode_submit_response(message.SerializeToString()) == response
+
+
 @given(st.binary(max_size=60))
 def test_arbitrary_bytes_are_decoded_as_protobuf_does_or_refused(message: bytes) -> None:
     """Never anything but WireError, and never another content than protobuf's."""

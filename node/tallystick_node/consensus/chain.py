@@ -22,7 +22,7 @@ _HEADER: Final = struct.Struct("<4sHHQQII")
 BLOCK_HEADER_BYTES: Final = 64
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True, unsafe_hash=True)
 class ChainTip:
     """What the next block must continue from.
 

@@ -114,7 +114,8 @@ class Persister:
 
     def _write_group(self) -> None:
         """Writes whatever has gathered, up to a bound; nothing if that was done before."""
-        group, size = list[tuple[Persist, int]](), 0
+        group: list[tuple[Persist, int]] = []
+        size = 0
         while self._waiting and size < MAX_GROUP_BYTES:
             group.append(self._waiting.popleft())
             size += group[-1][1]

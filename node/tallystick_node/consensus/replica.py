@@ -526,7 +526,7 @@ class Replica:
         try:
             while actions := self._consensus.take_actions():
                 for action in actions:
-                    refused |= isinstance(action, Refused) and action.peer == peer
+                    refused |= type(action) is Refused and action.peer == peer
                     self._do(action)
         finally:
             self._carrying_out = False
@@ -534,15 +534,15 @@ class Replica:
 
     def _do(self, action: Action) -> None:
         match action:
-            case Send(to, bulk, frame):
-                self.links.send(to, frame, bulk=bulk)
+            case Send():  # patterns with arguments take several times as long
+                self.links.send(action.to, action.frame, bulk=action.bulk)
             case Persist():
-                self._persist.put(action, has_sent=self.role is Role.LEADER)
+                self._persist.put(action, has_sent=self._consensus.role is Role.LEADER)
+            case Commit():
+                for tell in self._on_committed:
+                    tell(action.entries)
             case Check():
                 self._checker.put(action)
-            case Commit(entries):
-                for tell in self._on_committed:
-                    tell(entries)
             case Fetch(peer=peer):
                 self._old_log.fetch(action, is_for_newcomer=peer in self._roster.learners)
             case ReadReady(index, context):

@@ -87,7 +87,12 @@ _ROLES: Final = {
 
 
 class Consensus:
-    """One node's consensus, without I/O. Not thread-safe: one caller."""
+    """One node's consensus, without I/O. Not thread-safe: one caller.
+
+    Attributes:
+        role: its own; a leader that fell silent is shown as a follower.
+        may_propose: leader, and own term's first entry applied.
+    """
 
     def __init__(
         self,
@@ -125,7 +130,7 @@ class Consensus:
         self._core_role = RaftRole.FOLLOWER
         self._leader_id = 0
         self._shown = Changed(Role.FOLLOWER, core.status().term, 0)
-        self._may_propose_term = 0
+        self.role, self.may_propose = Role.FOLLOWER, False
         self._own_first_index: int | None = None
         self._tick_count = 0
         self._progress_tick = 0
@@ -137,11 +142,6 @@ class Consensus:
         self._pump()
 
     # -- what is known ----------------------------------------------------------------------------
-
-    @property
-    def role(self) -> Role:
-        """Own role; a leader that fell silent is shown as a follower."""
-        return self._shown.role
 
     @property
     def term(self) -> int:
@@ -188,11 +188,6 @@ class Consensus:
     def durable_commit_index(self) -> int:
         """Last entry of which this node would know after a restart that it is committed."""
         return self._writes.durable_commit_index
-
-    @property
-    def may_propose(self) -> bool:
-        """Leader, and own term's first entry applied."""
-        return self._shown.role is Role.LEADER and self._may_propose_term == self._shown.term
 
     @property
     def may_change_members(self) -> bool:
@@ -478,8 +473,9 @@ class Consensus:
             self._take(ready)
             if self._chain.next_change:
                 self._candidature.heed(self._core_role)
-        if self._leader_id == self._raft_id:  # a range can be wanted although nothing is ready
-            self._actions += starmap(Fetch, self._core.wanted())
+        # A range can be wanted although nothing is ready.
+        if self._leader_id == self._raft_id and (wanted := self._core.wanted()):
+            self._actions += starmap(Fetch, wanted)
 
     def _take(self, ready: Ready) -> None:
         self._note_roles(ready)
@@ -488,8 +484,10 @@ class Consensus:
         self._write(ready)
         if committed := ready.committed:
             self._commit(committed)
-        self._actions += starmap(Fetch, ready.wanted)
-        self._actions += starmap(ReadReady, ready.read_states)
+        if wanted := ready.wanted:
+            self._actions += starmap(Fetch, wanted)
+        if reads := ready.read_states:
+            self._actions += starmap(ReadReady, reads)
 
     def _note_roles(self, ready: Ready) -> None:
         hard_state, soft_state = ready.hard_state, ready.soft_state
@@ -510,7 +508,7 @@ class Consensus:
         if shown == self._shown:
             return
         self._own_first_index = None
-        self._may_propose_term = 0
+        self.role, self.may_propose = role, False
         self._progress_tick = self._tick_count
         self._shown = shown
         self._actions.append(shown)
@@ -538,9 +536,9 @@ class Consensus:
         return frozenset()
 
     def _write(self, ready: Ready) -> None:
-        entries = ready.entries
-        if entries:
-            self._uncommitted_bytes += sum([len(entry[2]) for entry in entries])
+        if entries := ready.entries:
+            for _, _, payload in entries:
+                self._uncommitted_bytes += len(payload)
             self._uncommitted_bytes -= self._chain.extend(entries)
         persist = self._writes.add(ready, self._chain.next_change)
         if persist is not None:
@@ -559,14 +557,15 @@ class Consensus:
     def _commit(self, committed: Sequence[tuple[int, int, bytes]]) -> None:
         entries = tuple(starmap(CommittedEntry, committed))
         self._commit_index = entries[-1].index
-        self._uncommitted_bytes -= sum([len(entry[2]) for entry in committed])
+        for entry in entries:
+            self._uncommitted_bytes -= len(entry.payload)
         self._progress_tick = self._tick_count
         self._actions.append(Commit(entries))
 
     # -- leading ----------------------------------------------------------------------------------
 
     def _allow_proposals(self) -> None:
-        if self._shown.role is not Role.LEADER or self.may_propose:
+        if self.may_propose or self.role is not Role.LEADER:
             return
         if self._own_first_index is None:
             first_index, term = self._core.term_runs()[-1]
@@ -574,7 +573,7 @@ class Consensus:
                 return
             self._own_first_index = first_index
         if self._applied_index >= self._own_first_index:
-            self._may_propose_term = self._shown.term
+            self.may_propose = True
             self._actions.append(MayPropose(self._shown.term))
 
     def _watch_progress(self) -> None:
@@ -583,7 +582,7 @@ class Consensus:
             self._show(self._shown.term)
             self._allow_proposals()
         waits = self._chain.last > self._commit_index
-        if self._shown.role is not Role.LEADER or not waits:
+        if self.role is not Role.LEADER or not waits:
             self._progress_tick = self._tick_count
         elif self._tick_count - self._progress_tick >= self._patience.stalled_ticks:
             detail = f"{self.uncommitted_entries} entries wait and none commits"

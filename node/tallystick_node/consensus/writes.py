@@ -7,8 +7,8 @@ is written at once: then the node that is gone can be switched off soon.
 """
 
 from collections import deque
+from dataclasses import dataclass
 from itertools import starmap
-from typing import NamedTuple
 
 from tallystick_core import Ready
 
@@ -18,7 +18,8 @@ from tallystick_node.storage.rows import HardState, LogEntry
 Messages = list[tuple[int, bool, bytes]]
 
 
-class Write(NamedTuple):
+@dataclass(slots=True)
+class Write:
     """A Ready that is not known to be durable.
 
     Attributes:
@@ -71,7 +72,8 @@ class Writes:
 
     def finish(self, number: int) -> list[Write]:
         """Everything up to a Ready is durable; returns all that may be reported now."""
-        waiting, done = self._waiting, list[Write]()
+        waiting = self._waiting
+        done: list[Write] = []
         while waiting and (waiting[0].number <= number or not waiting[0].needs_write):
             done.append(waiting.popleft())
             if done[-1].needs_write:

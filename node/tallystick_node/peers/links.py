@@ -130,10 +130,15 @@ class Link(asyncio.Protocol):
 
 
 class DialledLink:
-    """The dialling end of a link: frames go out, answers come in."""
+    """The dialling end of a link: frames go out, answers come in.
+
+    Attributes:
+        send: a frame.
+    """
 
     def __init__(self) -> None:
         self._link = Link(self._take)
+        self.send = self._link.send
         self._hello: asyncio.Future[bytes | None] = asyncio.get_running_loop().create_future()
         self._refusal: PeerRefusalError | None = None
         self._asked: deque[tuple[asyncio.Future[bytes | None], float]] = deque()
@@ -176,10 +181,6 @@ class DialledLink:
     def waiting_bytes(self) -> int:
         """What was sent and has not left."""
         return self._link.waiting_bytes
-
-    def send(self, frame: bytes) -> None:
-        """Send a frame."""
-        self._link.send(frame)
 
     async def ask_vitals(self) -> bytes | None:
         """What the peer says of its clock and disk; None if the link ends before that.

@@ -17,7 +17,7 @@ async def secure(
     context: ssl.SSLContext,
     server_hostname: str | None = None,
     handshakes: Executor = _OF_PEERS,
-) -> SecureTransport:
+) -> None:
     """Begin TLS on a connection, which belongs to the event loop from now on.
 
     Args:
@@ -33,4 +33,3 @@ async def secure(
     transport = SecureTransport(above, context, server_hostname, handshakes)
     await asyncio.get_running_loop().connect_accepted_socket(lambda: transport, connection)
     await transport.shake_hands()
-    return transport

@@ -38,7 +38,7 @@ def index_of_key(key: bytes) -> int:
     return number
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True, unsafe_hash=True)
 class HardState:
     """What Raft must never forget.
 
@@ -53,7 +53,7 @@ class HardState:
     commit: int
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True, unsafe_hash=True)
 class LogEntry:
     """One entry of the Raft log.
 

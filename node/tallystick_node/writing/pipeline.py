@@ -144,7 +144,7 @@ class Pipeline:
     @property
     def idle(self) -> bool:
         """Nothing is between submission and answer."""
-        return not (self._waiting or self._ready or self._proposed)
+        return not (self._waiting.size_bytes or self._ready.size_bytes or self._proposed)
 
     @property
     def latest_valid_until_ns(self) -> int:
@@ -215,15 +215,15 @@ class Pipeline:
         """Whether a known connection's message would overtake no other, and miss no company."""
         if self._wake.is_set() or self._group_commit.expects_company or not self.idle:
             return False
-        return self.connections.standing(connection) is Standing.KNOWN
+        return self.proposer.may_propose and self.connections.standing(connection) is Standing.KNOWN
 
     def _order_at_once(self, submission: Submission) -> None:
         try:
-            self._verified(
-                submission, self.verifier.check([submission.message], self.clock_ns()), 0
-            )
-            self.metrics.verify.observe(self._loop.time() - submission.arrived_s)
-            self._order()
+            admission = self.verifier.check([submission.message], self.clock_ns())
+            took_s = self._loop.time() - submission.arrived_s
+            if self._is_ready(submission, admission, 0):
+                self._propose([submission])
+            self.metrics.verify.observe(took_s)
         except BaseException as error:  # noqa: BLE001 - as in `run`; a Rust panic is no Exception
             fatal("pipeline", error)
         if self.idle:  # it was refused: any number of such would be alone, and stop the loop
@@ -299,6 +299,11 @@ class Pipeline:
 
     def _verified(self, submission: Submission, admission: Admission, position: int) -> None:
         """Queues a verified message for ordering, or answers it if nothing is left to order."""
+        if self._is_ready(submission, admission, position):
+            self._ready.push(submission.payer, submission, submission.weight_bytes)
+
+    def _is_ready(self, submission: Submission, admission: Admission, position: int) -> bool:
+        """Whether a verified message is to be ordered; if not, it gets its answer."""
         submission.storage_full = bool(submission.connection) and self.storage_full()
         find_payer(submission, admission, position, self.budget)
         ordered = admission.ok_count(position)
@@ -308,11 +313,11 @@ class Pipeline:
             elif ordered:
                 self.connections.praise(submission.connection)
         if submission.reply.done():
-            return
+            return False
         if submission.connection and self._is_slow_for(admission, position):
             # Nothing of it was ordered; whoever leads next takes all of it.
             submission.reply.set_result(refuse_whole(submission.message, Code.NOT_LEADER))
-            return
+            return False
         submission.admission = admission
         submission.position = position
         submission.ordered_envelopes = ordered
@@ -322,23 +327,22 @@ class Pipeline:
         self.metrics.admit.observe(self._loop.time() - submission.arrived_s)
         if submission.ordered_envelopes == 0:
             self._answer_later(submission, NOTHING_ORDERED)
-            return
+            return False
         if not self._leading:
             self._give_up(submission)
-            return
-        payer = submission.payer
+            return False
         submission.body = admission.body(position)
         extra_bytes = CORRECTION_BYTES * admission.ok_extra_work(position)
         submission.weight_bytes = min(len(submission.body) + extra_bytes, MAX_BLOCK_BODY_BYTES)
         if (refusal := self._refusal_of(submission)) is not None:
             self._refuse(submission, refusal)
-            return
+            return False
         if submission.connection:
             # Of clients only: a tick whose own id had to be decided would need another tick.
             self._latest_valid_until_ns = max(
                 self._latest_valid_until_ns, admission.max_valid_until_ns(position)
             )
-        self._ready.push(payer, submission, submission.weight_bytes)
+        return True
 
     def _refusal_of(self, submission: Submission) -> Code | None:
         """Why a good message cannot be ordered, mostly for the moment; None if it can."""
@@ -372,7 +376,7 @@ class Pipeline:
                 return
             else:
                 most = 1
-            if self._uncommitted >= most or not self._propose_next():
+            if self._uncommitted >= most or not self._propose(self._next_group()):
                 return
 
     def _complete(self) -> None:
@@ -410,9 +414,8 @@ class Pipeline:
         """Whether a block may change the ledger over to a version of the rules."""
         return version > 0 and version == self.proposer.tip.rules_version + 1
 
-    def _propose_next(self) -> bool:
-        """Builds one block of what is ready and proposes it; False if Raft takes none now."""
-        group = self._next_group()
+    def _propose(self, group: list[Submission]) -> bool:
+        """Builds one block of these and proposes it; False if Raft takes none now."""
         if not group:
             return True
         started_s = self._loop.time()

@@ -25,7 +25,7 @@ def guard_1_nodes_stand_before_they_know_who_votes(patch: pytest.MonkeyPatch) ->
 
 @planted(says="durable on . of 3 disks", scene=members.a_change_waits_for_the_kernel)
 def guard_2_two_changes_are_under_way(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Consensus, "may_change_members", Consensus.may_propose)
+    patch.setattr(Consensus, "may_change_members", property(lambda self: self.may_propose))
 
 
 @planted(says="durable on . of 3 disks", scene=members.a_change_waits_for_the_kernel)
