@@ -332,6 +332,27 @@ mod tests {
         }
     }
 
+    #[test]
+    fn a_batch_of_one_uses_the_table_of_its_own_key() {
+        let secrets = [[41; 32], [42; 32]].map(ed25519_zebra::SigningKey::from);
+        let keys = secrets.map(|it| ed25519_zebra::VerificationKeyBytes::from(&it).into());
+        let holds = |key, secret: &ed25519_zebra::SigningKey| {
+            let item = Item {
+                key,
+                signature: &secret.sign(b"ab").into(),
+                prefix: b"a",
+                body: b"b",
+            };
+            let (secret, lane) = (&[7; 32], Lane::Headers);
+            verify_batch(&[item], Seed { secret, lane }, 1) == [true]
+        };
+        for (own, key) in keys.iter().enumerate() {
+            assert!((0..20).all(|_| holds(key, &secrets[own])));
+            assert!(REGULARS.lock().table(key).is_some());
+            assert!(!holds(key, &secrets[1 - own]));
+        }
+    }
+
     /// `verify_batch` would hide a batch equation that never holds: it only gets slower.
     #[test]
     fn the_batch_equation_holds_for_good_and_only_for_good() {

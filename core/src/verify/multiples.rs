@@ -74,7 +74,7 @@ impl<const BITS: usize> Multiples<BITS> {
     }
 }
 
-/// The keys whose good signatures have come alone of late.
+/// The keys whose good signatures have come alone in this round; the first to earn a table get one.
 #[derive(Default)]
 pub(super) struct Regulars {
     counted: usize,
