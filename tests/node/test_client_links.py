@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import AsyncMock, Mock
 
 import grpc
 import pytest
@@ -187,7 +188,7 @@ async def test_each_message_of_a_link_is_late_by_its_own_time() -> None:
     assert [each.exception().code() for each in answers] == [broken, late, late]
 
 
-@pytest.mark.parametrize("case", ["alone", "company", "cancelled", "defect"])
+@pytest.mark.parametrize("case", ["alone", "company", "factory", "cancelled", "defect"])
 def test_an_envelope_leaves_at_once_if_nothing_could_come_between(case: str) -> None:
     pool, sent, reported = NodePool(["127.0.0.1:1"], None), list[bytes](), list[object]()
     submitter = Submitter(pool, None, Environment(), 60)
@@ -201,6 +202,8 @@ def test_an_envelope_leaves_at_once_if_nothing_could_come_between(case: str) -> 
         await asyncio.sleep(0.01)
         if case == "company":
             loop.call_soon(int)
+        elif case == "factory":
+            loop.set_task_factory(lambda _, work, **named: asyncio.Task(work, loop=loop, **named))
         elif case == "cancelled":
             asyncio.current_task().cancel()
         answer = submitter.begin(Stored(bytes(384), bytes(16), bytes(16), 0, 1), 0.05)
@@ -212,8 +215,23 @@ def test_an_envelope_leaves_at_once_if_nothing_could_come_between(case: str) -> 
 
     with asyncio.Runner(loop_factory=asyncio.SelectorEventLoop) as runner:
         runner.run(send())
-    assert len(sent) == (case in {"alone", "company"})
+    assert len(sent) == (case in {"alone", "company", "factory"})
     assert reported == [TypeError] * (case == "defect")
+
+
+def test_without_a_link_no_envelope_overtakes_its_deadline(monkeypatch: pytest.MonkeyPatch) -> None:
+    pool, node = NodePool(["127.0.0.1:1"], None), Mock(connect=AsyncMock(), submit=AsyncMock())
+    monkeypatch.setattr(NodePool, "node", lambda *_: node)
+    submitter = Submitter(pool, None, Environment(), 60)
+
+    async def send() -> None:
+        with pytest.raises(ConnectionFailed):
+            await submitter.begin(Stored(bytes(384), bytes(16), bytes(16), 0, 1), 0)
+        await submitter.close()
+
+    with asyncio.Runner(loop_factory=asyncio.SelectorEventLoop) as runner:
+        runner.run(send())
+    node.submit.assert_not_called()
 
 
 def test_sending_goes_on_after_a_link_was_ended_while_no_loop_ran() -> None:

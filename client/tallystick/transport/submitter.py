@@ -96,7 +96,9 @@ class Submitter(Delivery[Receipt]):
         give_up_at = self.give_up_at(stored, deadline_s)
         if self._queued_bytes >= limits.MAX_QUEUED_BYTES:
             return self._enqueue_later(stored, give_up_at)
-        if self._pump_is_due or self._deliveries or not _is_last_of_turn():
+        is_alone = not (self._pump_is_due or self._deliveries) and _is_last_of_turn()
+        # Without a link a task sends it, which must not overtake a deadline that has passed.
+        if not is_alone or self._pool.linked_target(stored.size_bytes) is None:
             return self.enqueue(stored, give_up_at)
         future = self._add(stored, give_up_at)
         try:
@@ -268,12 +270,13 @@ class Submitter(Delivery[Receipt]):
 
 
 def _is_last_of_turn() -> bool:
-    """Whether neither company nor a cancellation can come before the event loop's next turn.
+    """Whether the event loop has nothing else to run, and the caller is not being cancelled.
 
-    Only asyncio's own loops show that they have nothing else to run, and they do not promise to.
+    Only asyncio's own loops show that, and they do not promise to. A factory's tasks may be eager:
+    they begin while who makes them still runs.
     """
     loop = asyncio.get_running_loop()
-    if getattr(loop, "_ready", True):
+    if getattr(loop, "_ready", True) or loop.get_task_factory() is not None:
         return False
     task = asyncio.current_task(loop)
     return task is not None and not task.cancelling()
