@@ -33,7 +33,7 @@ from pydantic_settings import BaseSettings, NoDecode, PydanticBaseSettingsSource
 
 from tallystick import limits
 from tallystick.errors import ConfigurationError
-from tallystick.keys.keyfile import Signer, read_key_file
+from tallystick.keys.keyfile import Signer, is_key_file, read_key_file
 from tallystick.texts.hexadecimal import digits_of
 from tallystick.texts.text_files import read_text, write_text
 from tallystick_ledger.errors import LedgerError, SavedTextError
@@ -252,7 +252,8 @@ def write_profile(
 def find_key(key: Path | str, profile: Path | str | None = None) -> Path:
     """Returns the key file that `key` means: a path, or a name for `keys/NAME.key` by the profile.
 
-    What exists as a path is a path.
+    A key file of that name in the working directory takes precedence. A directory or an unrelated
+    file of that name does not.
     """
     file = find_profile(profile)
     return Path(key).expanduser() if file is None else key_path(file.parent, key)
@@ -261,9 +262,10 @@ def find_key(key: Path | str, profile: Path | str | None = None) -> Path:
 def key_path(directory: Path, key: Path | str) -> Path:
     """As `find_key`, for the profile in `directory`."""
     path = Path(key).expanduser()
-    if path.exists() or path.parent != Path():
+    if path.parent != Path() or is_key_file(path):
         return path
-    return directory / KEYS_DIRECTORY / f"{path.name}.key"
+    named = directory / KEYS_DIRECTORY / f"{path.name}.key"
+    return path if path.is_file() and not named.exists() else named
 
 
 def find_profile(path: Path | str | None = None) -> Path | None:

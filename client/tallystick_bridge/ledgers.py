@@ -22,6 +22,7 @@ from tallystick import (
     read_key_file,
 )
 from tallystick.environment import MACHINE
+from tallystick.keys.keyfile import is_key_file
 from tallystick.profile import find_key, find_profile
 from tallystick.texts.book import load_book
 from tallystick_bridge import limits
@@ -51,7 +52,8 @@ class Ledger:
         profile = settings.path(own.profile)
 
         def key_file(key: str) -> Path:
-            return settings.path(key) if settings.path(key).is_file() else find_key(key, profile)
+            path = settings.path(key)
+            return path if is_key_file(path) else find_key(key, profile)
 
         self.name = name
         self.client = AsyncClient.from_profile(

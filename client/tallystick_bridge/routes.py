@@ -329,7 +329,7 @@ def _rate(text: str | None, source: End, target: End) -> tuple[int, int]:
     here, there = source.unit.symbol, target.unit.symbol
     if text is None and here != there:
         raise InvalidArgument(f"the units differ, so it is needed: '100 {here} = 710 {there}'.")
-    left, _, right = (text or f"1 {here} = 1 {there}").partition("=")
+    left, _, right = (f"1 {here} = 1 {there}" if text is None else text).partition("=")
     pays, gets = source.steps(left), target.steps(right)
     if not pays or not gets:
         raise InvalidArgument("no side of it can be zero.")

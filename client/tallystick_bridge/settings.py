@@ -35,9 +35,15 @@ FILE_NAME: Final = "bridge.toml"
 
 def _place(text: str) -> str:
     account, _, ledger = text.partition("@")
-    if not account or not ledger:
+    if not account.strip() or not ledger.strip():
         raise ValueError(f"must be ACCOUNT@LEDGER, such as swift.usd@south, not {text!r}")
     return text
+
+
+def _not_blank(value: object) -> object:
+    if isinstance(value, str) and not value.strip():
+        raise ValueError("must not be empty; enter a value or remove the setting")
+    return value
 
 
 def _text(value: object) -> object:
@@ -47,7 +53,8 @@ def _text(value: object) -> object:
 
 
 _Place = Annotated[str, AfterValidator(_place)]
-_Exact = Annotated[str, BeforeValidator(_text)]
+_Text = Annotated[str, BeforeValidator(_not_blank)]
+_Exact = Annotated[_Text, BeforeValidator(_text)]
 _Name = Annotated[str, Field(pattern=r"^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$")]
 
 
@@ -60,9 +67,9 @@ class LedgerSettings(Section):
         spend_key: A SPEND key that pays payees; None if `key` is an OWNER key and does that, too.
     """
 
-    profile: Path
-    key: str
-    spend_key: str | None = None
+    profile: Annotated[Path, BeforeValidator(_not_blank)]
+    key: _Text
+    spend_key: _Text | None = None
 
 
 class RouteSettings(Section):
@@ -90,7 +97,7 @@ class RouteSettings(Section):
 
     source: _Place = Field(alias="from")
     target: _Place = Field(alias="to")
-    spare: str
+    spare: _Text
     most: _Exact
     least: _Exact | None = None
     most_under_way: _Exact | None = None
@@ -98,8 +105,8 @@ class RouteSettings(Section):
     rate_until: AwareDatetime | None = None
     fee: _Exact | None = None
     fee_percent: _Exact = "0"
-    payers: tuple[str, ...] | None = None
-    payees: tuple[str, ...] | None = None
+    payers: tuple[_Text, ...] | None = None
+    payees: tuple[_Text, ...] | None = None
     margin_hours: float = Field(
         default=limits.DEFAULT_MARGIN_HOURS, ge=limits.MIN_MARGIN_S / 3_600, allow_inf_nan=False
     )

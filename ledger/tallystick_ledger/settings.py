@@ -12,6 +12,7 @@ so a name that looks like none of ours is left alone.
 import re
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from difflib import SequenceMatcher
+from types import NoneType
 from typing import Any, Final, get_args
 
 from tallystick_ledger.saved_documents import did_you_mean, toml_error
@@ -144,10 +145,34 @@ def complaint(
     return f"{path}: {found}" if path else found
 
 
+def unknown_setting_hint(model: type, problem: Mapping[str, Any]) -> str:
+    """Returns a suffix for a message about an unknown setting that suggests a fix, or nothing.
+
+    TOML reads `[routes.gpt-4.1]` as a section `1` inside `gpt-4`, so an unknown section directly
+    below a user-chosen name is probably the rest of that name.
+
+    Args:
+        model: The pydantic model of the whole file.
+        problem: An `extra_forbidden` entry of `ValidationError.errors()`.
+    """
+    keys, value = [str(key) for key in problem["loc"]], problem["input"]
+    known = _names(model, keys[:-1])
+    if similar := did_you_mean(keys[-1], known):
+        return similar
+    if len(keys) > 2 and isinstance(value, dict) and not _names(model, keys[:-2]):
+        name = keys[-2:]
+        while value and (key := next(iter(value))) not in known and isinstance(value[key], dict):
+            name.append(key)
+            value = value[key]
+        section = f'[{".".join(keys[:-2])}."{".".join(name)}"]'
+        return f"; put a name that contains a dot in quotation marks: {section}"
+    return ""
+
+
 def _reason(model: type, problem: Mapping[str, Any]) -> str:
-    kind, keys, said = problem["type"], problem["loc"], problem["input"]
+    kind, said = problem["type"], problem["input"]
     if kind == "extra_forbidden":
-        return f"is unknown{did_you_mean(str(keys[-1]), _names(model, keys[:-1]))}"
+        return f"is unknown{unknown_setting_hint(model, problem)}"
     if kind == "missing":
         return "is missing"
     if kind in {"list_type", "tuple_type"} and isinstance(said, str):
@@ -164,8 +189,10 @@ def _names(model: type, keys: Sequence[str | int]) -> Collection[str]:
         fields = {field.alias or name: field for name, field in _fields(model).items()}
         if key in fields:
             model = fields[str(key)].annotation
-        # A key that no field has is one of a mapping: dict[int, Model].
-        model = (get_args(model) or (model,))[-1]
+        else:  # a key of a mapping, or an index: dict[int, Model], tuple[Model, ...]
+            model = [model, *(each for each in get_args(model) if each is not ...)][-1]
+        if NoneType in get_args(model):
+            model = next(each for each in get_args(model) if each is not NoneType)
     return [field.alias or name for name, field in _fields(model).items()]
 
 

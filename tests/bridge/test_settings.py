@@ -19,7 +19,7 @@ async def refusal(scene, lines) -> str:
 async def test_each_wrong_line_of_a_route_is_named(scene):
     pool, payee = scene.pool.account.hex(), scene.payee.account.hex()
     for terms, words in [
-        ({"most": None}, "most: Field required"),
+        ({"most": None}, "missing setting routes.south-north.most"),
         ({"most": "1000"}, "most: '1000' is not an amount in CNY"),
         ({"most": "1000 USD"}, "most: '1000 USD' is not an amount in CNY"),
         ({"most": "1.001 CNY"}, "CNY has 2 decimals"),
@@ -39,7 +39,7 @@ async def test_each_wrong_line_of_a_route_is_named(scene):
         ({"to": f"{payee}@north"}, "to: the owner of the key has no account"),
         ({"spare": pool}, "spare: must be a second account in CNY"),
         ({"payers": ["nobody"]}, "'nobody' is not a principal"),
-        ({"fees": "1 USD"}, "fees: Extra inputs"),
+        ({"fees": "1 USD"}, "unknown setting routes.south-north.fees; did you mean fee?"),
     ]:
         said = await refusal(scene, scene.company.lines(**terms))
         assert "routes.south-north" in said

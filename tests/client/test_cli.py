@@ -320,7 +320,10 @@ def test_limits_and_zones(run: Run, tmp_path: Path) -> None:
         ("ACCOUNT", "DAY", "1000000000"),
         ("PAYEE", "HELD", "0"),
     ]
-    assert "account till" in run(*["limit", "list", "-k", "alice"]).out
+    assert [row["zone_name"] for row in rows] == ["Asia/Shanghai", None]
+    line = run("limit", "list", "-k", "alice").out.splitlines()[0]
+    assert line.startswith("account till")
+    assert line.endswith("\tAsia/Shanghai")
     assert run(*["limit", "end", "USD", "--of-account", "till", "-k", "alice"]).exit_code == 0
     assert run(*["limit", "set", "1", "USD", "-k", "alice"]).exit_code == 2
     assert run(*f"limit set 1 USD --of-key {agent} -k alice".split()).exit_code == 3

@@ -21,6 +21,7 @@ from tallystick.profile import (
     Profile,
     find_key,
     find_profile,
+    key_path,
     load_profile,
     load_signer,
     write_profile,
@@ -65,10 +66,43 @@ def test_a_key_file_is_not_overwritten_by_accident(tmp_path: Path) -> None:
     assert stat.S_IMODE(path.stat().st_mode) == 0o600
 
 
-def test_a_key_file_that_others_can_read_is_refused(tmp_path: Path) -> None:
+@pytest.mark.parametrize("mode", [0o440, 0o640, 0o660])
+def test_group_access_is_accepted_only_for_the_groups_of_the_process(tmp_path, monkeypatch, mode):
     path = tmp_path / "alice.key"
     write_key_file(path, new_key_file(SEED))
-    path.chmod(0o640)
+    path.chmod(mode)
+    assert read_key_file(path).key.seed == SEED
+    group = path.stat().st_gid
+    monkeypatch.setattr("os.getegid", lambda: group + 1)
+    monkeypatch.setattr("os.getgroups", lambda: [group])
+    assert read_key_file(path).key.seed == SEED
+    monkeypatch.setattr("os.getgroups", list)
+    with pytest.raises(errors.ConfigurationError, match=f"accessible to group {group}"):
+        read_key_file(path)
+
+
+def test_a_key_name_is_shadowed_only_by_a_key_file(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "keys").mkdir()
+    for name in ("folder", "script", "binary", "local", "damaged"):
+        write_key_file(tmp_path / "keys" / f"{name}.key", new_key_file(SEED))
+    Path("folder").mkdir()
+    Path("script").write_text("#!/bin/sh\n")
+    Path("binary").write_bytes(b"\x7fELF\xff\x00")
+    write_key_file("local", new_key_file(SEED))
+    Path("damaged").write_text(new_key_file(SEED).encode()[:-30])
+    Path("notes").write_text("no key has this name")
+    for name in ("folder", "script", "binary"):
+        assert key_path(tmp_path, name) == tmp_path / "keys" / f"{name}.key"
+    for name in ("local", "damaged", "notes"):
+        assert key_path(tmp_path, name) == Path(name)
+
+
+@pytest.mark.parametrize("mode", [0o644, 0o604, 0o602])
+def test_a_key_file_that_others_can_access_is_refused(tmp_path: Path, mode: int) -> None:
+    path = tmp_path / "alice.key"
+    write_key_file(path, new_key_file(SEED))
+    path.chmod(mode)
     with pytest.raises(errors.ConfigurationError) as caught:
         read_key_file(path)
     assert "chmod 600" in caught.value.advice

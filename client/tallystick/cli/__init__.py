@@ -9,7 +9,7 @@ Exit codes:
 | code | meaning |
 |---|---|
 | 0 | done |
-| 1 | it did not work out: a node would not start, a check failed |
+| 1 | it did not work out: a node would not start, a check failed, something was not found |
 | 2 | the command line is wrong |
 | 3 | the ledger refused it; nothing has changed |
 | 4 | outcome unknown: it may have taken effect; `tallystick show ENVELOPE_ID` finds out |
@@ -27,9 +27,9 @@ from typing import Annotated
 
 import typer
 
+from tallystick.cli.exceptions import as_command_error
 from tallystick.cli.groups import LazyGroup
 from tallystick.cli.output import exit_code_of, print_error
-from tallystick.errors import InvalidArgument, TallystickError
 
 app = typer.Typer(
     cls=LazyGroup,
@@ -64,16 +64,11 @@ def main() -> None:
         sys.stdout.reconfigure(errors="backslashreplace")  # names that this terminal cannot show
     try:
         app()
-    except TallystickError as error:
-        print_error(error)
-        sys.exit(exit_code_of(error))
-    except UnicodeEncodeError as error:
-        # Python keeps bytes of the command line that are not UTF-8 as halves of characters.
-        wrong = InvalidArgument(
-            f"{error.object!r} is not text in UTF-8.",
-            advice="Have the terminal send UTF-8, and type it again.",
-        )
-        print_error(wrong)
-        sys.exit(exit_code_of(wrong))
     except KeyboardInterrupt:
         sys.exit(130)
+    except Exception as error:
+        expected = as_command_error(error)
+        if expected is None:
+            raise
+        print_error(expected)
+        sys.exit(exit_code_of(expected))

@@ -9,7 +9,7 @@ from tallystick.cli.book import AccountEntry, ReplaceOption, require_name
 from tallystick.cli.introduce import report_of
 from tallystick.cli.opened import Session, read_accounts
 from tallystick.cli.output import CommandFailed, Table, fields_of, steps_of
-from tallystick.cli.phrases import counted
+from tallystick.cli.phrases import counted, joined
 from tallystick.cli.session import Options, receipt_data, session
 from tallystick.errors import InvalidArgument
 from tallystick.profile import find_key
@@ -46,7 +46,7 @@ def open_account(
     made = [_open(options.profile, each, unit, name) for each in keys]
     options.report(
         made[0] if len(made) == 1 else {"accounts": made},
-        f"Opened {' and '.join(each['name'] for each in made)}.",
+        f"Opened {joined([each['name'] for each in made])}.",
         [("account", each["account"]) for each in made],
     )
 

@@ -36,6 +36,11 @@ def _own(place: str, help_text: str) -> Entry:
 # By who needs them.
 OWN: Final[Panels] = {
     "Start here": {
+        "gateway": Entry(
+            "tallystick_gateway.commands:app",
+            "Sell access to a model server, billed per token.",
+            "gateway",
+        ),
         "principal": _own("principal:app", "Register who takes part: companies, people, services."),
         "unit": _own("unit:app", "Register currencies and tokens."),
         "account": _own("account:app", "Open, show, freeze and close accounts."),
@@ -74,11 +79,6 @@ OWN: Final[Panels] = {
     },
     "Selling": {
         "card": _own("card:app", "Publish your prices as a rate card; show cards."),
-        "gateway": Entry(
-            "tallystick_gateway.commands:app",
-            "Sell a model server's answers by an OpenAI-compatible API.",
-            "gateway",
-        ),
         "name": _own("name:app", "Register names of models, meters and regions."),
         "quote": _own("quote:app", "Sign prices for one customer; check a quote."),
         "reprice": _own(
@@ -194,6 +194,7 @@ class LazyGroup(TyperGroup):
     def __init__(self, **attributes: Any) -> None:  # noqa: ANN401 - what typer passes on
         """Fills the list with placeholders that have only a help line."""
         super().__init__(**attributes)
+        use_plain_types(self)
         for title, panel in panels().items():
             for name, entry in panel.items():
                 self.commands[name] = TyperCommand(name, help=entry.help, rich_help_panel=title)

@@ -1,10 +1,10 @@
 """Gives the types of arguments plain names in `--help`: `<text>`, not `<list[str]>`."""
 
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Sequence
 
     from typer._click.core import Command, Context
 
@@ -26,10 +26,16 @@ def use_plain_types(command: "Command") -> None:
     """
     for each in getattr(command, "commands", {}).values():
         use_plain_types(each)
-    for param in command.params:
-        parameter: Any = param
-        if hasattr(parameter, "display_type"):
-            parameter.display_type = partial(_display, parameter.display_type)
+    vars(command)["get_params"] = partial(_plain_params, command.get_params)
+
+
+def _plain_params(get_params: "Callable[[Context], Sequence[object]]", ctx: "Context") -> object:
+    """Wraps `get_params`, because typer adds `--help` and the completion flags late."""
+    parameters = get_params(ctx)
+    for each in parameters:
+        if hasattr(each, "display_type") and "display_type" not in vars(each):
+            each.display_type = partial(_display, each.display_type)
+    return parameters
 
 
 def _display(shown: "Callable[[Context], str]", ctx: "Context") -> str:

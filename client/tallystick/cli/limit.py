@@ -20,7 +20,7 @@ from tallystick.resources.limits import LimitOf
 from tallystick_ledger.ids import NO_ID, AccountId, PrincipalId, PublicKey, UnitId, ZoneId
 from tallystick_ledger.limits import ID_BYTES
 from tallystick_ledger.records import Limit, LimitTarget, LimitWindow
-from tallystick_ledger.state_rows import LimitRow
+from tallystick_ledger.state_rows import LimitRow, ZoneRow
 
 app = typer.Typer(no_args_is_help=True, help="Limit what keys and accounts spend.")
 
@@ -33,6 +33,7 @@ _PER = {
     LimitWindow.TOTAL: "in total",
     LimitWindow.HELD: "at a time",
 }
+_CALENDAR_WINDOWS = (LimitWindow.DAY, LimitWindow.MONTH)
 _Account = Annotated[str, typer.Option("--of-account", help="An account, by name or id.")]
 _Principal = Annotated[str, typer.Option("--of-principal", help="A principal, by name or id.")]
 _Payee = Annotated[
@@ -94,6 +95,7 @@ def list_limits(
     with options.session() as opened:
         whose = opened.book.principal(principal) if principal else None
         rows = opened.client.limits(whose)
+        zones = _zone_names(opened, rows)
         table = [
             (
                 _whose(opened, row.target, row.subject),
@@ -101,6 +103,7 @@ def list_limits(
                 opened.written(row.amount, row.unit),
                 opened.written(row.used_at(now_ns), row.unit),
                 _end(row, now_ns),
+                zones[row.zone] if row.window in _CALENDAR_WINDOWS else "-",
             )
             for row in rows
         ]
@@ -108,6 +111,7 @@ def list_limits(
         {
             **fields_of(row, "target window subject unit"),
             "zone": None if row.zone == ZoneId(NO_ID) else row.zone.hex(),
+            "zone_name": zones[row.zone] if row.window in _CALENDAR_WINDOWS else None,
             "amount": str(row.amount),
             "used": str(row.used_at(now_ns)),
             "ends_at_ns": row.ends_at_ns or None,
@@ -117,8 +121,15 @@ def list_limits(
     options.report(
         {"limits": data},
         f"{counted(len(rows), 'limit')}.",
-        table=Table(("of", "window", "limit>", "used>", "resets"), table),
+        table=Table(("of", "window", "limit>", "used>", "resets", "zone"), table),
     )
+
+
+def _zone_names(opened: Session, rows: Sequence[LimitRow]) -> dict[ZoneId, str]:
+    ids = sorted({row.zone for row in rows} - {NO_ID})
+    zones = opened.client.rows.get(ZoneRow, ids) if ids else []
+    names = {each: zone.name if zone else each.hex() for each, zone in zip(ids, zones, strict=True)}
+    return {ZoneId(NO_ID): UTC_ZONE, **names}
 
 
 def _owner(of_key: str, of_account: str, of_principal: str) -> str | Owns:

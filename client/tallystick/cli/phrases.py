@@ -1,5 +1,6 @@
 """Phrases that reports share: counts with their noun, and instants."""
 
+from collections.abc import Sequence
 from typing import Final
 
 from tallystick.texts.instants import format_instant
@@ -11,6 +12,11 @@ _DAY_NS: Final = 86_400 * _SECOND_NS
 def counted(count: int, noun: str) -> str:
     """Returns a number with its noun: `1 account`, `2 accounts`."""
     return f"{count} {noun}{'' if count == 1 else 's'}"
+
+
+def joined(names: Sequence[str]) -> str:
+    """Joins names as in a sentence: `a, b and c`."""
+    return " and ".join(filter(None, (", ".join(names[:-1]), *names[-1:])))
 
 
 def span(count: float, noun: str) -> str:

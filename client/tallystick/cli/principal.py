@@ -10,7 +10,7 @@ from tallystick.cli import keyring
 from tallystick.cli.book import ReplaceOption, require_name, require_unused
 from tallystick.cli.opened import Session
 from tallystick.cli.output import Report, Table
-from tallystick.cli.phrases import counted
+from tallystick.cli.phrases import counted, joined
 from tallystick.cli.session import (
     JsonOption,
     Options,
@@ -68,7 +68,7 @@ def new(
         place = Path(made[0]["key_file"]).parent
         options.report(
             {"principals": made},
-            once_signed(missing, f"Registered {' and '.join(names)}; their keys are in {place}."),
+            once_signed(missing, f"Registered {joined(names)}; their keys are in {place}."),
             [(each["name"], each["principal"]) for each in made],
         )
         return

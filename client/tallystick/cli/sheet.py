@@ -10,13 +10,13 @@ from tallystick.statements.posting import Authority
 from tallystick.statements.statement import Flow, Statement
 from tallystick.texts.instants import LAST_NS, format_instant
 from tallystick_ledger.ids import AccountId
-from tallystick_ledger.records import Kind
+from tallystick_ledger.records import CaptureSource, Kind
 from tallystick_ledger.results import Cause
 
 _TITLES: Final = {
     "cause": "what happened",
     "counterparty": "with whom",
-    "authority": "on whose word",
+    "authority": "who set the amount",
     "source": "who counted",
     "end_state": "how holds and channels ended",
     "card": "by rate card",
@@ -24,9 +24,14 @@ _TITLES: Final = {
     "model": "by model",
 }
 _AUTHORITIES: Final = {
-    Authority.PAYER.value: "signed by the payer",
-    Authority.PAYEE.value: "claimed by the payee",
-    Authority.RULE.value: "by the ledger's rules",
+    Authority.PAYER.value: "the payer",
+    Authority.PAYEE.value: "the payee",
+    Authority.RULE.value: "the ledger's rules",
+}
+_SOURCES: Final = {
+    CaptureSource.PROVIDER_REPORTED.name: "provider reported",
+    CaptureSource.GATEWAY_COUNTED.name: "estimated by a gateway",
+    CaptureSource.ESTIMATED.name: "estimated",
 }
 _IDS: Final = frozenset({"card", "grant"})
 _TO_THE_MINUTE: Final = "%Y-%m-%d %H:%M"
@@ -99,8 +104,8 @@ class Sheet:
             )
         if by == "counterparty":
             return self.names.account(AccountId(bytes.fromhex(key)))
-        if by == "authority":
-            return _AUTHORITIES[key]
+        if by in {"authority", "source"}:
+            return (_AUTHORITIES | _SOURCES).get(key, key)
         if by == "model":
             return self.texts[bytes.fromhex(key)]
         return self.names.id(bytes.fromhex(key)) if by in _IDS else key.replace("_", " ").lower()

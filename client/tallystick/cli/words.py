@@ -44,7 +44,7 @@ from tallystick_ledger.results import Cause, Effect
 # From the side of the debit, and from that of the credit.
 EFFECTS: Final[Mapping[Cause, tuple[str, str]]] = {
     Cause.CAPTURE: ("charged", "earned"),
-    Cause.RELEASE: ("hold freed", "hold ended"),
+    Cause.RELEASE: ("hold released", "hold released"),
     Cause.EXPIRY: ("hold expired", "hold expired"),
     Cause.VOUCHER: ("charged by voucher", "earned by voucher"),
     Cause.CHANNEL_CLOSE: ("channel freed", "channel ended"),
@@ -54,7 +54,7 @@ EFFECTS: Final[Mapping[Cause, tuple[str, str]]] = {
     Cause.GRANT_RETURN: ("grant returned", "grant returned"),
     Cause.CLAW_BACK: ("grant taken back", "grant taken back"),
     Cause.GRANT: ("granted", "granted"),
-    Cause.PIN: ("reserved", "promised"),
+    Cause.PIN: ("reserved", "payer reserved"),
     Cause.NETTING: ("set off", "set off"),
     Cause.NETTED: ("settled", "settled"),
     Cause.POSITION: ("due in netting", "due in netting"),

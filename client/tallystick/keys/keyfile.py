@@ -11,9 +11,11 @@ A key file is TOML with mode 0600:
 
 `seed` is the secret. `public_key` is checked against it, so that a damaged file is noticed before
 it signs. `principal` is the key's owner in the ledger. It is missing until the key is registered,
-and for the operators of the genesis, whose principals follow from the genesis. A file that others
-can read is refused. A file that contains only 64 hexadecimal digits is a bare seed, as `cluster up`
-writes it for the operator.
+and for the operators of the genesis, whose principals follow from the genesis. A file that
+contains only 64 hexadecimal digits is a bare seed, as `cluster up` writes it for the operator.
+
+A file that other users can access is refused. Group access is accepted if the process belongs to
+the file's group, because container runtimes mount secrets that way (Kubernetes' `fsGroup`).
 """
 
 import os
@@ -36,9 +38,9 @@ from tallystick_ledger.saved_text import decode_text
 
 FORMAT: Final = "tallystick-key/1"
 _BARE_SEED: Final = re.compile("[0-9a-fA-F]{64}")
+_KEY_FIELD: Final = re.compile(r"tallystick-key/|^\s*public_key\s*=", re.MULTILINE)
 _FIELDS: Final = ("format", "name", "public_key", "principal", "seed")
 _MODE: Final = 0o600
-_OTHERS: Final = stat.S_IRWXG | stat.S_IRWXO
 # A key file has about 300 bytes; a much longer one is something else.
 _MAX_BYTES: Final = 4096
 
@@ -205,16 +207,41 @@ def read_key_file(path: Path | str) -> KeyFile:
     path = Path(path)
     try:
         with path.open("rb") as file:
-            if os.fstat(file.fileno()).st_mode & _OTHERS:
-                raise ConfigurationError(
-                    f"{path} can be read by others.", advice=f"Run: chmod 600 {path}"
-                )
+            _check_permissions(path, os.fstat(file.fileno()))
             text = decode_text(file.read(_MAX_BYTES))
     except SavedTextError as error:
         raise ConfigurationError(f"{path} is not a key file: {error}.") from error
     except OSError as error:
         raise ConfigurationError(f"{path} cannot be read: {error.strerror}.") from error
     return KeyFile.decode(text, str(path))
+
+
+def is_key_file(path: Path) -> bool:
+    """Whether `path` is meant as a key file, valid or not, and is not a directory or other file."""
+    try:
+        if not path.is_file():
+            return path.exists() and not path.is_dir()  # a pipe can be read only once
+        with path.open("rb") as file:
+            text = decode_text(file.read(_MAX_BYTES))
+    except SavedTextError:
+        return False
+    except OSError:
+        return True  # `read_key_file` reports why it is unreadable
+    return bool(_BARE_SEED.fullmatch(text.strip()) or _KEY_FIELD.search(text))
+
+
+def _check_permissions(path: Path, status: os.stat_result) -> None:
+    mode = stat.S_IMODE(status.st_mode)
+    if mode & stat.S_IRWXO:
+        who = "other users"
+    elif mode & stat.S_IRWXG and status.st_gid not in {os.getegid(), *os.getgroups()}:
+        who = f"group {status.st_gid}, which this process does not belong to"
+    else:
+        return
+    raise ConfigurationError(
+        f"{path} (mode {mode:04o}) is accessible to {who}.",
+        advice=f"In Kubernetes, set fsGroup and defaultMode: 0440. Elsewhere run: chmod 600 {path}",
+    )
 
 
 def _hex(fields: dict[str, object], name: str, length: int, where: str) -> bytes:

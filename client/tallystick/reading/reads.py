@@ -477,7 +477,8 @@ def id_parts(ids: Sequence[bytes], limit: int = limits.MAX_IDS_PER_READ) -> Iter
     """
     for each in ids:
         if len(each) != ID_BYTES:
-            raise InvalidArgument(f"{each!r} is no id of 16 bytes.")
+            shown = repr(each) if type(each) is not bytes else each.hex()
+            raise InvalidArgument(f"Invalid id: {shown}. Expected 16 bytes.")
     for start in range(0, len(ids), limit):
         yield b"".join(ids[start : start + limit])
 

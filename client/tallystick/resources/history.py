@@ -246,5 +246,5 @@ class History(Resource):
 
 def _checked(account: AccountId) -> AccountId:
     if len(account) != ID_BYTES:
-        raise InvalidArgument(f"{account!r} is no id of 16 bytes.")
+        raise InvalidArgument(f"Invalid account id: {account.hex()}. Expected 16 bytes.")
     return account

@@ -8,6 +8,7 @@ from typing import Annotated, Final, TypeVar
 from pydantic import AfterValidator, BaseModel, ConfigDict, ValidationError
 
 from tallystick.errors import ConfigurationError
+from tallystick_ledger.settings import unknown_setting_hint
 
 _ADDRESS: Final = re.compile(r"(\[[0-9a-fA-F:.]+\]|[^:/\[\]]+):([0-9]{1,5})")
 _MAX_PORT: Final = 65_535
@@ -24,19 +25,29 @@ Address = Annotated[str, AfterValidator(_address)]
 
 
 def listen(address: str, who: str, advice: str) -> tuple[socket.socket, str]:
-    """Opens the port at an `Address`; returns it, and its URL.
+    """Opens a listening socket at an `Address`; returns the socket and its URL.
+
+    `[::]` accepts both IPv6 and IPv4. Accepted connections inherit `TCP_NODELAY`.
 
     Raises:
         ConfigurationError: The address is taken, or not this machine's.
     """
     host, _, port = address.rpartition(":")
     family = socket.AF_INET6 if host.startswith("[") else socket.AF_INET
+    bare_host = host.strip("[]")
+    is_wildcard = family == socket.AF_INET6 and not bare_host.strip(":0")
     try:
-        listening = socket.create_server((host.strip("[]"), int(port)), family=family)
+        listening = socket.create_server(
+            (bare_host, int(port)),
+            family=family,
+            dualstack_ipv6=is_wildcard and socket.has_dualstack_ipv6(),
+        )
     except OSError as error:
         raise ConfigurationError(
             f"{who} cannot listen at {address}: {error.strerror}.", advice=advice
         ) from error
+    # asyncio sets this only on sockets created with IPPROTO_TCP, and create_server passes 0.
+    listening.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     return listening, f"http://{host}:{listening.getsockname()[1]}"
 
 
@@ -65,6 +76,12 @@ def checked(kind: type[_S], fields: Mapping[str, object], where: str) -> _S:
     except ValidationError as error:
         problem = min(error.errors(), key=lambda each: each["type"] == "missing")
         place = ".".join(map(str, problem["loc"]))
-        what = problem["msg"].removeprefix("Value error, ")
-        said = f"{place}: {what}" if place else what
-        raise ConfigurationError(f"{where}: {said}.") from error
+        if problem["type"] == "extra_forbidden":
+            message = f"unknown setting {place}{unknown_setting_hint(kind, problem)}"
+        elif problem["type"] == "missing":
+            message = f"missing setting {place}"
+        else:
+            reason = problem["msg"].removeprefix("Value error, ")
+            message = f"{place}: {reason}" if place else reason
+        end = "" if message.endswith("?") else "."
+        raise ConfigurationError(f"{where}: {message}{end}") from error

@@ -76,7 +76,7 @@ class Reserve(Record):
         destination=destination_at(80),
     )
     BOOKED = Booking.PENDING
-    SAID: ClassVar[Said] = {"": "reserved", "payee": "promised"}
+    SAID: ClassVar[Said] = {"": "reserved", "payee": "payer reserved"}
     SIGNERS = BY_EITHER_SIDE
     ACCOUNTS = ("payer_account", "payee_account")
     HISTORY_TAG = 5
