@@ -30,7 +30,7 @@ CORE_SOURCES := setup.py $(wildcard core/Cargo.*) $(shell find core/src -name '*
 QUICK_SIGNING = $(shell printf 'cargo 1.89\n%s\n' "$$(cargo --version)" | \
 	sort -CV && echo ,quick-signing)
 
-PROTO_SOURCES := $(wildcard proto/tallystick/v1/*.proto)
+PROTO_SOURCES := $(wildcard proto/tallystick_proto/v1/*.proto)
 PROTO_OUT ?= proto
 
 # cargo would look for the job server of a parallel make, which it cannot reach, and complain.
@@ -64,7 +64,7 @@ help:
 	@echo "make check   format, lint, types, then all tests"
 	@echo "make lint    the first three of these"
 	@echo "make bench   the benchmark; BENCH='--nodes 3 --profile packed --seconds 20'"
-	@echo "make proto   the generated code of proto/tallystick/v1"
+	@echo "make proto   the generated code of proto/tallystick_proto/v1"
 	@echo "make layouts what Rust and the documents say of record kinds and state rows"
 	@echo "make fmt     format everything, Python and Rust"
 	@echo "make locust  locust users load three nodes; LOCUST='--users 50 --seconds 30'"
@@ -214,13 +214,12 @@ fuzz: build
 fuzz-again:
 	@$(MAKE) fuzz FUZZ_SECONDS=45 FUZZ='--native --seed 1 --inputs 15000 --jobs 2'
 
-# The virtual path makes the generated modules import each other as `tallystick_proto.v1`.
 .PHONY: proto
 proto: $(TOOLS_STAMP)
 	@$(BIN)/python -c 'import grpc_tools' 2>/dev/null || \
 		$(BIN)/pip install --quiet -c constraints.txt grpcio-tools
-	@$(BIN)/python -m grpc_tools.protoc -Itallystick_proto/v1=proto/tallystick/v1 \
-		--python_out=$(PROTO_OUT) --pyi_out=$(PROTO_OUT) $(PROTO_SOURCES)
+	@$(BIN)/python -m grpc_tools.protoc -Iproto --python_out=$(PROTO_OUT) \
+		--pyi_out=$(PROTO_OUT) --grpc_python_out=$(PROTO_OUT) $(PROTO_SOURCES)
 
 # What Rust and the documents say of record kinds, state rows and codes: all from Python.
 .PHONY: layouts

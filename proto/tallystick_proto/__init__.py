@@ -1,1 +1,1 @@
-"""Messages generated from `proto/tallystick/v1/*.proto` by `make proto`; do not edit."""
+"""The wire protocol: `.proto` files and generated code in `v1`, plus framing and TLS."""

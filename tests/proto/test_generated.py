@@ -25,8 +25,8 @@ def _read(directory: Path) -> dict[str, bytes]:
 
 def test_generated_code_is_current(repository_root: Path, tmp_path: Path) -> None:
     committed = _read(repository_root / "proto" / GENERATED)
-    sources = {path.stem for path in (repository_root / "proto/tallystick/v1").glob("*.proto")}
-    assert {f"{name}_pb2.py" for name in sources} <= committed.keys()
+    sources = {path.stem for path in (repository_root / "proto" / GENERATED).glob("*.proto")}
+    assert {f"{name}_pb2_grpc.py" for name in sources} <= committed.keys()
     stale = [
         name
         for name, content in _generate(repository_root, tmp_path / "out").items()
@@ -36,7 +36,7 @@ def test_generated_code_is_current(repository_root: Path, tmp_path: Path) -> Non
 
 
 def test_nothing_is_left_of_removed_sources(repository_root: Path) -> None:
-    sources = {path.stem for path in (repository_root / "proto/tallystick/v1").glob("*.proto")}
+    sources = {path.stem for path in (repository_root / "proto" / GENERATED).glob("*.proto")}
     generated = {name.split("_pb2")[0] for name in _read(repository_root / "proto" / GENERATED)}
     assert generated == sources
 
