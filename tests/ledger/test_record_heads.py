@@ -35,3 +35,8 @@ def test_a_head_alone_says_what_stands_in_it() -> None:
             records.decode(data[:128])
     flat = replace(PRICED, terms=None)
     assert records.decode_head(flat.encode(b"n" * 16)) == flat
+
+
+def test_head_with_cont_hash_matches_the_encoded_record() -> None:
+    data = PRICED.encode(b"n" * PRICED.nonce_bytes)
+    assert PRICED.head(b"n" * 16, PRICED.record_count - 1, cont_hash=data[80:112]) == data[:128]

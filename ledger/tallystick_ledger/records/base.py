@@ -177,11 +177,16 @@ class Record:
             RecordError: This one does not.
         """
 
-    def head(self, nonce: bytes, cont_count: int = 0) -> bytes:
-        """Returns the head's 128 bytes, without the hash over its CONTs."""
+    def head(self, nonce: bytes, cont_count: int = 0, cont_hash: bytes = b"") -> bytes:
+        """Returns the head's 128 bytes. The hash of the CONTs is zero unless it is passed."""
         whole, before = self.LAYOUT.whole, (self.KIND, self.flags, cont_count, *self._values())
         behind = (b"", nonce)[len(_BEHIND) + len(before) - len(whole.fields) :]
-        return whole.pack(*before, *behind)
+        head = whole.pack(*before, *behind)
+        if not cont_hash:
+            return head
+        # Not through the layout: a RESERVE without CONTs has its destination in these bytes.
+        require_length("cont_hash", cont_hash, limits.HASH_BYTES)
+        return head[: CONT_HASH_RANGE[0]] + cont_hash + head[CONT_HASH_RANGE[1] :]
 
     def _values(self) -> list[object]:
         """What its own fields hold, as `struct` takes it."""
