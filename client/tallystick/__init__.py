@@ -12,12 +12,10 @@ same names to `__init__.pyi`, for type checkers and editors.
 """
 
 import os
-import sys
 from importlib import import_module
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-if TYPE_CHECKING:
-    from importlib.machinery import ModuleSpec
+import tallystick_ledger  # noqa: F401 - installs the aliases of moved modules
 
 # gRPC's own handlers start its threads again in a forked child, over what the parent's left half
 # done: of children that were forked during a call every second one died or hung (grpc/grpc#43055).
@@ -109,21 +107,6 @@ _NAMES: Final = {
 _HOMES: Final = {name: module for module, names in _NAMES.items() for name in names.split()}
 
 __all__ = ["__version__", *_HOMES]  # noqa: PLE0604 - they are strings
-
-
-class _Former:
-    """Finds modules by the names that they had before."""
-
-    @staticmethod
-    def find_spec(name: str, *_: object) -> "ModuleSpec | None":
-        """Returns how to load a module; None for those of others."""
-        if not name.startswith("tallystick."):
-            return None
-        spec: ModuleSpec | None = import_module("tallystick.former").find(name)
-        return spec
-
-
-sys.meta_path.append(_Former)
 
 
 def __getattr__(name: str) -> object:

@@ -4,3 +4,7 @@ Pure Python without I/O. Nothing in this package reads a clock, draws randomness
 starts a thread: the same bytes go in and the same bytes come out on every machine, which is what
 lets nodes, clients and auditors check one another.
 """
+
+from tallystick_ledger import _aliases
+
+_ALIASES = _aliases.install()

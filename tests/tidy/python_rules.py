@@ -31,6 +31,7 @@ FORBIDDEN_CALLS: Final = frozenset({"breakpoint", "hash", "id", "input", "open",
 
 # (path, module): reason, for this rule and for layers. An entry that nobody needs fails its test.
 ALLOWED_IMPORTS: Final[dict[tuple[str, str], str]] = {
+    ("ledger/tallystick_ledger/_aliases.py", "sys"): "installs the import hook for moved modules",
     ("ledger/tallystick_ledger/native.py", "tallystick_core"): (
         "hashes the same trees faster where it is installed; Python does where it is not"
     ),

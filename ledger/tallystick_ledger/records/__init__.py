@@ -83,6 +83,8 @@ RECORD_TYPES: Final[dict[int, type[Record]]] = {
     for each in list(globals().values())
     if isinstance(each, type) and issubclass(each, Record) and each is not Record
 }
+# The flags that a kind may have, for the kinds that have any.
+ALLOWED_FLAGS: Final = {each.KIND: each.FLAGS for each in RECORD_TYPES.values() if each.FLAGS}
 # Kinds whose last 16 bytes belong to their layout, because they hold a signature.
 KINDS_WITHOUT_NONCE: Final = frozenset(
     kind for kind, record in RECORD_TYPES.items() if not record.LAYOUT.nonce_bytes

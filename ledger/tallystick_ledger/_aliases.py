@@ -1,0 +1,118 @@
+"""Import hook that keeps moved modules, classes and functions available at their old paths.
+
+`_aliases.txt` lists the moves. An alias is the same object as its target, so `isinstance`,
+`mock.patch` and unpickling work through either path. Targets are imported on first use.
+
+The hook is in this package because every other package imports it. A package that has aliases
+imports `tallystick_ledger` in its `__init__.py`, so that the hook is installed before Python looks
+for a submodule.
+"""
+
+import pkgutil
+import sys
+from collections.abc import Sequence
+from importlib import import_module
+from importlib.machinery import ModuleSpec
+from importlib.util import find_spec
+from types import CodeType, ModuleType
+from typing import Any
+
+
+class AliasFinder:
+    """A `sys.meta_path` finder for one alias table.
+
+    Attributes:
+        modules: New path of each moved module or package.
+        names: New location of each moved name, as `module:name`, by module and old name.
+    """
+
+    def __init__(self, table: str) -> None:
+        """Parses a table in the format of `_aliases.txt`."""
+        rows = [row for line in table.splitlines() if (row := line.partition("#")[0].split())]
+        self.modules = {old: new for old, new in rows if ":" not in old}
+        self.names: dict[str, dict[str, str]] = {}
+        for old, new in rows:
+            module, _, name = old.partition(":")
+            if name:
+                self.names.setdefault(self.resolve(module), {})[name] = new
+
+    def resolve(self, module: str) -> str:
+        """Returns the current path of a module, following moves of it and of its packages."""
+        prefix = module
+        while prefix and prefix not in self.modules:
+            prefix = prefix.rpartition(".")[0]
+        return self.resolve(self.modules[prefix] + module[len(prefix) :]) if prefix else module
+
+    def find_spec(
+        self, name: str, path: Sequence[str] | None, target: ModuleType | None = None
+    ) -> ModuleSpec | None:
+        """Returns a spec for a moved module or a module with moved names, otherwise None."""
+        if (current := self.resolve(name)) != name:
+            found = find_spec(current)
+            if found is None:
+                return None
+            loader: Any = _MovedModule(found)
+            spec = ModuleSpec(name, loader, origin=found.origin)
+            spec.submodule_search_locations = found.submodule_search_locations
+            return spec
+        if name in self.names:
+            for finder in sys.meta_path:
+                if finder is not self and (found := finder.find_spec(name, path, target)):
+                    found.loader = _MovedNames(found, self.names[name])  # type: ignore[assignment]
+                    return found
+        return None
+
+
+class _MovedModule:
+    """Loader that registers an existing module under a second name."""
+
+    def __init__(self, target: ModuleSpec) -> None:
+        self._name = target.name
+        self._loader: Any = target.loader
+
+    def create_module(self, _spec: ModuleSpec) -> None:
+        """Leaves it to Python to create the placeholder that `exec_module` replaces."""
+
+    def exec_module(self, module: ModuleType) -> None:
+        sys.modules[module.__name__] = import_module(self._name)
+
+    def get_code(self, _name: str) -> CodeType | None:
+        """Supports `python -m` with the old path."""
+        code: CodeType | None = self._loader.get_code(self._name)
+        return code
+
+
+class _MovedNames:
+    """Loader that gives a module a `__getattr__` (PEP 562) for the names that it has lost."""
+
+    def __init__(self, spec: ModuleSpec, names: dict[str, str]) -> None:
+        self._spec, self._names = spec, names
+        self._loader: Any = spec.loader
+
+    def __getattr__(self, name: str) -> object:
+        return getattr(self._loader, name)
+
+    def exec_module(self, module: ModuleType) -> None:
+        self._spec.loader = module.__loader__ = self._loader
+        self._loader.exec_module(module)
+        own_getattr = vars(module).get("__getattr__")
+
+        def look_up(name: str) -> object:
+            if name in self._names:
+                return pkgutil.resolve_name(self._names[name])
+            if own_getattr is not None:
+                return own_getattr(name)
+            raise AttributeError(f"module {module.__name__!r} has no attribute {name!r}")
+
+        vars(module)["__getattr__"] = look_up
+
+
+def install() -> AliasFinder:
+    """Installs the project's table.
+
+    It goes first: otherwise Python would find the submodules of a moved package through the
+    package's `__path__`, and execute them a second time under their old names.
+    """
+    finder = AliasFinder((pkgutil.get_data(__name__, "_aliases.txt") or b"").decode())
+    sys.meta_path.insert(0, finder)
+    return finder
