@@ -50,6 +50,13 @@ class Program:
 TODAY = Program(Path(sys.executable).parent)
 
 
+def extract(commit: str, directory: Path) -> None:
+    """Writes the files of a commit to a directory."""
+    sources = subprocess.check_output(["git", "-C", ROOT, "archive", commit])
+    with tarfile.open(fileobj=io.BytesIO(sources)) as archive:
+        archive.extractall(directory, filter="data")
+
+
 def build(commit: str) -> Program:
     """Build the program of a commit, unless it is there.
 
@@ -65,10 +72,8 @@ def build(commit: str) -> Program:
     ).stdout.strip()
     directory = BUILDS / name
     if not directory.exists():
-        sources = subprocess.run([*git, "archive", name], check=True, stdout=subprocess.PIPE).stdout
         partial = directory.with_suffix(".partial")
-        with tarfile.open(fileobj=io.BytesIO(sources)) as archive:
-            archive.extractall(partial, filter="data")
+        extract(name, partial)
         partial.rename(directory)
     subprocess.run(["make", "build"], check=True, cwd=directory, env=os.environ | QUICK_BUILD)
     return Program(directory / ".venv" / "bin")

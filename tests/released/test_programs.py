@@ -1,0 +1,59 @@
+"""Programs that were written for earlier releases run unchanged against a current node."""
+
+import random
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+
+import grpc
+import pytest
+from tests.released.snapshot import RELEASES
+
+from tallystick_cluster.layout import ClusterLayout, create_cluster
+from tallystick_cluster.manage import start_node, stop_nodes, wait_ready
+from tallystick_cluster.statuses import DIRECT
+from tallystick_cluster.traffic import setup_traffic
+from tallystick_ledger.codes import Code
+from tallystick_proto.v1 import ledger_pb2, ledger_pb2_grpc
+
+pytestmark = pytest.mark.cluster
+
+
+@pytest.fixture(scope="module")
+def layouts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, ClusterLayout]]:
+    """A ledger for each release, because every README program creates the same unit."""
+    with ExitStack() as stack:
+        made = {}
+        for version in RELEASES:
+            directory = tmp_path_factory.mktemp("released") / "my-cluster"  # as in the READMEs
+            made[version] = create_cluster(directory, node_count=1, now_ns=time.time_ns())
+            stack.callback(stop_nodes, made[version])
+            start_node(made[version], 1)
+        for layout in made.values():
+            wait_ready(layout, 60)
+        yield made
+
+
+@pytest.mark.parametrize("version", RELEASES)
+def test_the_readme_program_runs(layouts: dict[str, ClusterLayout], version: str) -> None:
+    layout = layouts[version]
+    program = Path(__file__).with_name("readme") / f"{version}.txt"
+    printed = subprocess.check_output([sys.executable, program], cwd=layout.directory.parent)
+    assert printed.split()[1:] == [b"7250", b"2750"]
+
+
+def test_a_client_on_the_grpc_stubs_pays(layouts: dict[str, ClusterLayout]) -> None:
+    layout = layouts["0.1.0"]
+    envelope = setup_traffic(layout).envelope(random.Random(1))
+    credentials = grpc.ssl_channel_credentials(layout.ca_pem)
+    with grpc.secure_channel(layout.endpoints[0], credentials, options=DIRECT) as channel:
+        stub = ledger_pb2_grpc.LedgerStub(channel)
+        response = stub.Submit(ledger_pb2.SubmitRequest(envelopes=envelope), timeout=30)
+        status = stub.GetStatus(ledger_pb2.GetStatusRequest(), timeout=30)
+    assert int.from_bytes(response.outcomes[:2], "little") == Code.OK
+    assert int.from_bytes(response.results[:2], "little") == Code.OK
+    assert len(response.outcomes) == 32
+    assert status.ledger_id == layout.ledger_id

@@ -1,0 +1,77 @@
+"""Everything that a release made public still works. docs/public-api.md says what is public."""
+
+import pytest
+from tests.released import interfaces, python_api, snapshot
+
+CALL = "async (self, amount, *, final=False)"
+
+
+@pytest.fixture(scope="module")
+def current() -> dict[str, str]:
+    return dict(interfaces.entries())
+
+
+def problem(key: str, released: str, current: dict[str, str]) -> str:
+    kind, _, name = key.partition(" ")
+    if kind == "python":
+        return python_api.problem(name, released)
+    if kind in {"metric", "route"}:
+        return interfaces.server_problem(*name.split())
+    return interfaces.problem(current.get(key), released)
+
+
+@pytest.mark.parametrize("version", snapshot.RELEASES)
+def test_the_api_of_the_release_still_works(version, current):
+    released = snapshot.read(version)
+    kinds = {key.split()[0] for key in released}
+    assert kinds >= {"python", "command", "rpc", "message", "settings", "metric"}
+    broken = [
+        f"{key} {found}"
+        for key, value in released.items()
+        if (found := problem(key, value, current))
+    ]
+    assert not broken, "\n".join(broken)
+
+
+@pytest.mark.parametrize(
+    ("key", "released"),
+    [
+        ("python tallystick.nowhere:Client", ""),
+        ("python tallystick:TooEarly", ""),
+        ("python tallystick:Client.accounts.rob", ""),
+        ("python tallystick:TooLate", "extends tallystick:NotFound"),
+        ("python tallystick:Code.OK", "= 7"),
+        ("python tallystick:Record.head", "(self, nonce, padding=0)"),
+        ("command transfer twice", ""),
+        ("command transfer", "!arg1 !arg2 !arg3 --slowly"),
+        ("command transfer", "arg1"),
+        ("rpc tallystick.v1.Ledger.Submit", "Frame->Frame"),
+        ("message tallystick.v1.SubmitRequest", "envelopes=2:12"),
+        ("settings profile", "colour"),
+        ("metric node tallystick_moon_phase", ""),
+        ("route gateway /v1/moon", ""),
+    ],
+)
+def test_a_breaking_change_is_detected(key, released, current):
+    assert problem(key, released, current)
+
+
+@pytest.mark.parametrize(
+    "changed",
+    [
+        "",
+        "(self, amount, *, final=False)",
+        "async (self, *, final=False)",
+        "async (self, *, amount, final=False)",
+        "async (self, amount)",
+        "async (self, amount, *, final=True)",
+        "async (self, amount, *, final=False, more)",
+    ],
+)
+def test_an_incompatible_signature_is_detected(changed):
+    assert not python_api.accepts(changed, CALL)
+
+
+def test_additions_are_compatible():
+    assert python_api.accepts("async (self, amount=0, final=False, *, more=0)", CALL)
+    assert not interfaces.problem("--new= --old= --json !--new=|--old=", "--old= !--old=")
