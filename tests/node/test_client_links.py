@@ -188,8 +188,8 @@ async def test_each_message_of_a_link_is_late_by_its_own_time() -> None:
     assert [each.exception().code() for each in answers] == [broken, late, late]
 
 
-@pytest.mark.parametrize("case", ["alone", "company", "factory", "cancelled", "defect"])
-def test_an_envelope_leaves_at_once_if_nothing_could_come_between(case: str) -> None:
+@pytest.mark.parametrize("case", ["sent", "cancelled", "defect"])
+def test_an_envelope_is_sent_in_the_next_loop_iteration(case: str) -> None:
     pool, sent, reported = NodePool(["127.0.0.1:1"], None), list[bytes](), list[object]()
     submitter = Submitter(pool, None, Environment(), 60)
 
@@ -200,14 +200,10 @@ def test_an_envelope_leaves_at_once_if_nothing_could_come_between(case: str) -> 
         link.connection_made(SimpleNamespace(write=write, abort=bool, is_closing=bool))
         pool.target._link = link
         await asyncio.sleep(0.01)
-        if case == "company":
-            loop.call_soon(int)
-        elif case == "factory":
-            loop.set_task_factory(lambda _, work, **named: asyncio.Task(work, loop=loop, **named))
-        elif case == "cancelled":
+        if case == "cancelled":
             asyncio.current_task().cancel()
         answer = submitter.begin(Stored(bytes(384), bytes(16), bytes(16), 0, 1), 0.05)
-        assert len(sent) == (case == "alone")
+        assert not sent
         with pytest.raises(asyncio.CancelledError if case == "cancelled" else OutcomeUnknown):
             await answer
         await asyncio.sleep(0.01)
@@ -215,7 +211,7 @@ def test_an_envelope_leaves_at_once_if_nothing_could_come_between(case: str) -> 
 
     with asyncio.Runner(loop_factory=asyncio.SelectorEventLoop) as runner:
         runner.run(send())
-    assert len(sent) == (case in {"alone", "company", "factory"})
+    assert len(sent) == (case == "sent")
     assert reported == [TypeError] * (case == "defect")
 
 

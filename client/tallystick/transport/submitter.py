@@ -4,7 +4,7 @@ Theory of operation
 -------------------
 Envelopes wait in one queue. While fewer than `MESSAGES_IN_FLIGHT` messages are unanswered, as many
 envelopes as fit into 1 MiB are signed and sent together. There is no timer: a single envelope is
-sent once the loop's current turn has nothing else to do, and those that arrive while all messages
+sent in the event loop's next iteration, and those that arrive while all messages
 are unanswered are sent together when one is answered. So the transfers of 64 concurrent callers
 need only a few messages, and messages grow with the load. Signing begins while the queue fills
 (`EarlySigning`).
@@ -96,18 +96,7 @@ class Submitter(Delivery[Receipt]):
         give_up_at = self.give_up_at(stored, deadline_s)
         if self._queued_bytes >= limits.MAX_QUEUED_BYTES:
             return self._enqueue_later(stored, give_up_at)
-        is_alone = not (self._pump_is_due or self._deliveries) and _is_last_of_turn()
-        # Without a link a task sends it, which must not overtake a deadline that has passed.
-        if not is_alone or self._pool.linked_target(stored.size_bytes) is None:
-            return self.enqueue(stored, give_up_at)
-        future = self._add(stored, give_up_at)
-        try:
-            self._pump()
-        except (KeyboardInterrupt, SystemExit):
-            raise
-        except BaseException as error:  # noqa: BLE001 - the future tells whether it may have left
-            future.get_loop().call_exception_handler({"message": "sending", "exception": error})
-        return future
+        return self.enqueue(stored, give_up_at)
 
     def enqueue(self, stored: Sendable, give_up_at: float) -> asyncio.Future[Receipt]:
         """Queues the envelope; returns a future with the result or error of `submit`.
@@ -116,12 +105,6 @@ class Submitter(Delivery[Receipt]):
             stored: The envelope.
             give_up_at: When to give up, by the event loop's clock.
         """
-        future = self._add(stored, give_up_at)
-        if not self._pump_is_due:
-            self._schedule_pump()
-        return future
-
-    def _add(self, stored: Sendable, give_up_at: float) -> asyncio.Future[Receipt]:
         future: asyncio.Future[Receipt] = asyncio.Future()
         waiting = Waiting(stored, future, give_up_at, is_lone=self._pool.is_lone)
         if self._closed:
@@ -133,6 +116,7 @@ class Submitter(Delivery[Receipt]):
         if self._queued_bytes >= limits.MAX_QUEUED_BYTES:
             self._room.clear()
         self._alarm.watch(give_up_at)
+        self._schedule_pump()
         return future
 
     async def room(self) -> None:
@@ -267,19 +251,6 @@ class Submitter(Delivery[Receipt]):
         elif verdict is not None:
             waiting.doubt = step.node_failed = True
             waiting.cause = f"{source} refused it, and no other node confirms that"
-
-
-def _is_last_of_turn() -> bool:
-    """Whether the event loop has nothing else to run, and the caller is not being cancelled.
-
-    Only asyncio's own loops show that, and they do not promise to. A factory's tasks may be eager:
-    they begin while who makes them still runs.
-    """
-    loop = asyncio.get_running_loop()
-    if getattr(loop, "_ready", True) or loop.get_task_factory() is not None:
-        return False
-    task = asyncio.current_task(loop)
-    return task is not None and not task.cancelling()
 
 
 def _send(batch: list[Waiting[Receipt]]) -> bytes:
