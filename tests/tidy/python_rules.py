@@ -99,7 +99,7 @@ _NODE: Final = frozenset(
 _CLUSTER: Final = frozenset({"psutil", "rich", "typer"})
 THIRD_PARTY: Final[dict[str, frozenset[str]]] = {
     "tallystick_ledger": frozenset({"nacl"}),
-    "tallystick": _SDK | {"pyarrow"},  # the extra `export`, loaded where it is used
+    "tallystick": _SDK | {"h11", "pyarrow"},  # pyarrow is an extra, loaded where it is used
     "tallystick_node": _SDK | _NODE,
     "tallystick_cluster": _SDK | _NODE | _CLUSTER | {"pytest"},  # which reads `testing` itself
 }

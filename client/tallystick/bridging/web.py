@@ -6,17 +6,16 @@ TLS goes by the authorities of the system, or by `SSL_CERT_FILE`.
 
 import asyncio
 import os
-import re
 import ssl
 from functools import cache
 from http import HTTPStatus
 from typing import Final
 from urllib.parse import urlsplit
 
-_STATUS: Final = re.compile(rb"HTTP/1\.[01] ([0-9]{3})[ \r]")
-_LENGTH: Final = re.compile(rb"\r\ncontent-length:[ \t]*([0-9]{1,18})[ \t]*\r\n")
-_CHUNKED: Final = re.compile(rb"\r\ntransfer-encoding:[ \t]*chunked")
+import h11
+
 _HEAD_BYTES: Final = 16 << 10
+_READ_BYTES: Final = 4 << 10
 _NOT_NOW: Final = frozenset({429, 500, 502, 503, 504})
 
 
@@ -48,7 +47,7 @@ async def get(url: str, max_bytes: int, within_s: float) -> str:
         ) from error
     except EOFError as error:
         raise BadAnswerError("breaks its answer off", may_pass=True) from error
-    except (ValueError, asyncio.LimitOverrunError) as error:
+    except (ValueError, h11.ProtocolError) as error:
         raise BadAnswerError("does not answer with text over HTTP") from error
 
 
@@ -56,39 +55,53 @@ async def _get(url: str, max_bytes: int) -> bytes:
     parts = urlsplit(url)
     tls = _tls() if parts.scheme == "https" else None
     port = parts.port or (443 if tls else 80)
-    reader, writer = await asyncio.open_connection(parts.hostname, port, ssl=tls, limit=_HEAD_BYTES)
+    reader, writer = await asyncio.open_connection(parts.hostname, port, ssl=tls)
     try:
-        request = f"GET {parts.path} HTTP/1.1\r\nHost: {parts.netloc}\r\nConnection: close\r\n\r\n"
-        writer.write(request.encode())
-        head = await reader.readuntil(b"\r\n\r\n")
-        found = _STATUS.match(head)
-        if found is None:
-            raise ValueError("no status line")
-        if (status := int(found[1])) != HTTPStatus.OK:
-            raise BadAnswerError(f"answers with HTTP status {status}", may_pass=status in _NOT_NOW)
-        return await _body(reader, head.lower(), max_bytes)
+        connection = h11.Connection(h11.CLIENT, max_incomplete_event_size=_HEAD_BYTES)
+        headers = [("Host", parts.netloc), ("Connection", "close")]
+        writer.write(connection.send(h11.Request(method="GET", target=parts.path, headers=headers)))
+        connection.send(h11.EndOfMessage())
+        return await _read_response(connection, reader, max_bytes)
     finally:
         writer.transport.abort()
 
 
-async def _body(reader: asyncio.StreamReader, head: bytes, max_bytes: int) -> bytes:
-    body = bytearray()
+async def _read_response(
+    connection: h11.Connection, reader: asyncio.StreamReader, max_bytes: int
+) -> bytes:
+    """Returns the body of a 200 response.
 
-    def fitting(count: int) -> int:
-        if not 0 <= count <= max_bytes - len(body):
+    Raises:
+        BadAnswerError: The status is not 200, or the body is larger than `max_bytes`.
+        EOFError: The server closed the connection before the end of the response.
+        h11.ProtocolError: The response is not valid HTTP/1.1.
+    """
+    body, announced_bytes = bytearray(), 0
+    while not isinstance(event := await _next_event(connection, reader), h11.EndOfMessage):
+        if isinstance(event, h11.Data):
+            body += event.data
+        elif isinstance(event, h11.Response | h11.InformationalResponse):
+            if (status := event.status_code) != HTTPStatus.OK:
+                reason = f"answers with HTTP status {status}"
+                raise BadAnswerError(reason, may_pass=status in _NOT_NOW)
+            announced_bytes = int(dict(event.headers).get(b"content-length", 0))
+        if max(len(body), announced_bytes) > max_bytes:
             raise BadAnswerError(f"answers with more than {max_bytes:,} bytes")
-        return count
-
-    if _CHUNKED.search(head):
-        while count := int((await reader.readuntil(b"\r\n")).partition(b";")[0], 16):
-            body += (await reader.readexactly(fitting(count) + 2))[:-2]
-    elif length := _LENGTH.search(head):
-        body += await reader.readexactly(fitting(int(length[1])))
-    else:
-        while part := await reader.read(_HEAD_BYTES):
-            fitting(len(part))
-            body += part
     return bytes(body)
+
+
+async def _next_event(connection: h11.Connection, reader: asyncio.StreamReader) -> object:
+    is_closed = False
+    try:
+        while (event := connection.next_event()) is h11.NEED_DATA:
+            data = await reader.read(_READ_BYTES)
+            is_closed = not data
+            connection.receive_data(data)
+    except h11.RemoteProtocolError as error:
+        if is_closed:
+            raise EOFError from error
+        raise
+    return event
 
 
 @cache
