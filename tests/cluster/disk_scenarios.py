@@ -14,10 +14,10 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 import grpc
+from tests.campaign.clients import RawClient, under_load
 from tests.cluster.nodes import Nodes, until
 
-from tallystick_cluster.campaign.clients import RawClient, under_load
-from tallystick_cluster.campaign.witness import Witness
+from tallystick_cluster.demo.witness import Witness
 from tallystick_cluster.traffic import UNDECIDED, Traffic, setup_traffic
 from tallystick_ledger.codes import Code
 from tallystick_node.failure import ExitCode

@@ -13,12 +13,12 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import grpc
 from grpc import aio
+from tests.campaign.clients import RawClient, under_load
+from tests.campaign.run import settle
 
 from tallystick import AsyncClient, Signer
-from tallystick_cluster.campaign.clients import RawClient, under_load
-from tallystick_cluster.campaign.run import settle
-from tallystick_cluster.campaign.stores import compare, read_holdings
-from tallystick_cluster.campaign.witness import Witness
+from tallystick_cluster.demo.stores import compare, read_holdings
+from tallystick_cluster.demo.witness import Witness
 from tallystick_cluster.layout import ClusterLayout, create_cluster
 from tallystick_cluster.manage import LOG_FILE, ask_status, start_node, stop_nodes, wait_ready
 from tallystick_cluster.traffic import Traffic, submitter

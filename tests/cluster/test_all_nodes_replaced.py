@@ -6,15 +6,15 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
+from tests.campaign.clients import SdkClient, under_load
+from tests.campaign.run import settle
 from tests.client.whole_command import tallystick
 from tests.cluster.nodes import Nodes
 
 from tallystick import Client, Signer
 from tallystick.profile import write_profile
-from tallystick_cluster.campaign.clients import SdkClient, under_load
-from tallystick_cluster.campaign.run import settle
-from tallystick_cluster.campaign.stores import compare, read_holdings
-from tallystick_cluster.campaign.witness import Told, Witness
+from tallystick_cluster.demo.stores import compare, read_holdings
+from tallystick_cluster.demo.witness import Told, Witness
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import stop_nodes
 from tallystick_cluster.membership import add_node, remove_node

@@ -7,8 +7,8 @@ from dataclasses import replace
 
 import pytest
 
-from tallystick_cluster.campaign.stores import Holding, compare
-from tallystick_cluster.campaign.witness import Told, Witness, header_digest
+from tallystick_cluster.demo.stores import Holding, compare
+from tallystick_cluster.demo.witness import Told, Witness, header_digest
 from tallystick_ledger.codes import Code
 
 A, B, C = (bytes([letter]) * 320 for letter in b"ABC")

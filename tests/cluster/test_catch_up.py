@@ -10,11 +10,11 @@ import time
 from collections.abc import Callable
 
 import pytest
+from tests.campaign.clients import RawClient
+from tests.campaign.run import settle
 from tests.cluster.nodes import Nodes
 
-from tallystick_cluster.campaign.clients import RawClient
-from tallystick_cluster.campaign.run import settle
-from tallystick_cluster.campaign.witness import Witness
+from tallystick_cluster.demo.witness import Witness
 from tallystick_cluster.traffic import Traffic, setup_traffic
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.timeout(1800)]

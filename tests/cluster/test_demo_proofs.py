@@ -9,12 +9,12 @@ import pytest
 from tests.ledger.receipt_samples import GENESIS, note, receipt
 
 from tallystick import Receipt, Signer
-from tallystick_cluster.campaign.witness import Told as Stored
 from tallystick_cluster.data import ClientWeight, Usage
 from tallystick_cluster.demo.plan import Offer, Plan, make_plan
 from tallystick_cluster.demo.population import Party, Population
 from tallystick_cluster.demo.proofs import Evidence, Told, prove, usd
 from tallystick_cluster.demo.replay import NodeReplay
+from tallystick_cluster.demo.witness import Told as Stored
 from tallystick_ledger.checkpoints import Checkpoint
 from tallystick_ledger.ids import (
     AccountId,

@@ -1,6 +1,6 @@
 """Nodes die by SIGKILL under load, thirty times and then all at once; nothing acknowledged is lost.
 
-What is checked, and how, stands in tallystick_cluster/campaign. That it would be seen if something
+What is checked, and how, stands in tests/campaign. That it would be seen if something
 were lost is shown in test_campaign.py.
 """
 
@@ -8,8 +8,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-
-from tallystick_cluster.campaign.run import ClientKind, Findings, run_campaign
+from tests.campaign.run import ClientKind, Findings, run_campaign
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.timeout(1800)]
 

@@ -6,6 +6,9 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from tests.campaign.changes import run_changes
+from tests.campaign.clients import SdkClient, under_load
+from tests.campaign.run import settle
 from tests.cluster.nodes import Nodes, until
 from typer.testing import CliRunner
 
@@ -13,11 +16,8 @@ from tallystick import Client, SigningKey
 from tallystick.cli import app
 from tallystick_cluster import membership
 from tallystick_cluster.agreed import who_runs
-from tallystick_cluster.campaign.changes import run_changes
-from tallystick_cluster.campaign.clients import SdkClient, under_load
-from tallystick_cluster.campaign.run import settle
-from tallystick_cluster.campaign.stores import compare, read_holdings
-from tallystick_cluster.campaign.witness import Witness
+from tallystick_cluster.demo.stores import compare, read_holdings
+from tallystick_cluster.demo.witness import Witness
 from tallystick_cluster.errors import CalledOffError, ClusterError
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import log_tail, stop_nodes, wait_ready
@@ -78,7 +78,7 @@ def test_a_node_that_was_invited_and_not_started_is_taken_up_again(
 def test_nodes_are_killed_while_others_join_and_leave(
     tmp_path: Path, record_property: Callable[[str, object], None]
 ) -> None:
-    """`python -m tallystick_cluster.campaign --changes --kills 20` kills twenty times."""
+    """`python -m tests.campaign --changes --kills 20` kills twenty times."""
     findings = run_changes(tmp_path / "cluster", kills=2, seed=18)
     print(findings.as_json())
     record_property("changes", findings.as_json())

@@ -15,7 +15,7 @@ from tests.cluster.nodes import Nodes, until_async
 
 from tallystick import AsyncClient, Signer
 from tallystick.errors import ConnectionFailed
-from tallystick_cluster.campaign.witness import Told, Witness
+from tallystick_cluster.demo.witness import Told, Witness
 from tallystick_cluster.population import fresh_id, sealed
 from tallystick_cluster.traffic import Party, Traffic, setup_traffic
 from tallystick_ledger.codes import Code

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from tests.cluster.nodes import Nodes, until
 
-from tallystick_cluster.campaign.witness import Witness
+from tallystick_cluster.demo.witness import Witness
 from tallystick_cluster.traffic import setup_traffic
 from tallystick_node.consensus.actions import AlarmKind
 from tallystick_node.consensus.older_copy import ORIGINAL_FILE

@@ -11,7 +11,7 @@ from tests.cluster.nodes import Nodes, until
 from typer.testing import CliRunner, Result
 
 from tallystick.cli import app
-from tallystick_cluster.campaign.witness import Witness
+from tallystick_cluster.demo.witness import Witness
 from tallystick_cluster.layout import CLUSTER_FILE, ClusterLayout
 from tallystick_cluster.manage import kill_node, stop_nodes, wait_ready
 from tallystick_cluster.traffic import setup_traffic

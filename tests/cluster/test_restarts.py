@@ -15,8 +15,8 @@ from tests.cluster.nodes import CALL_TIMEOUT_S, Nodes, forget
 
 from tallystick import Signer
 from tallystick.errors import ConnectionFailed
-from tallystick_cluster.campaign.stores import open_store
-from tallystick_cluster.campaign.witness import Witness
+from tallystick_cluster.demo.stores import open_store
+from tallystick_cluster.demo.witness import Witness
 from tallystick_cluster.traffic import Party, Traffic, setup_traffic
 from tallystick_ledger.block import Block
 from tallystick_ledger.ids import EnvelopeId

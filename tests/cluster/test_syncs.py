@@ -12,7 +12,7 @@ import random
 import pytest
 from tests.cluster.nodes import Nodes
 
-from tallystick_cluster.campaign.witness import Witness
+from tallystick_cluster.demo.witness import Witness
 from tallystick_cluster.traffic import setup_traffic
 from tallystick_ledger.codes import Code
 

@@ -19,7 +19,7 @@ from grpc import aio
 from tests.cluster.nodes import Nodes
 
 from tallystick.results import OUTCOME
-from tallystick_cluster.campaign.witness import Told, Witness
+from tallystick_cluster.demo.witness import Told, Witness
 from tallystick_cluster.population import fresh_id, sealed
 from tallystick_cluster.traffic import UNDECIDED, Party, Traffic
 from tallystick_ledger.codes import Code

@@ -26,13 +26,13 @@ from dataclasses import dataclass
 from pathlib import Path
 from threading import Condition, Thread
 
+from tests.campaign.run import settle
 from tests.cluster.nodes import until
 from tests.released import payer
 from tests.released.programs import ROOT, TODAY, Program, build
 
-from tallystick_cluster.campaign.run import settle
-from tallystick_cluster.campaign.stores import compare, read_holdings
-from tallystick_cluster.campaign.witness import Witness
+from tallystick_cluster.demo.stores import compare, read_holdings
+from tallystick_cluster.demo.witness import Witness
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import node_states, start_node, stop_nodes, wait_ready
 from tallystick_ledger import rules

@@ -12,8 +12,8 @@ from dataclasses import dataclass, field
 
 from tallystick_core import Applied, Kernel
 
-from tallystick_cluster.campaign.stores import all_stores, executed_by
-from tallystick_cluster.campaign.witness import Told
+from tallystick_cluster.demo.stores import all_stores, executed_by
+from tallystick_cluster.demo.witness import Told
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_ledger import limits
 from tallystick_ledger.envelope import Envelope

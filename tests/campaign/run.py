@@ -10,10 +10,11 @@ from enum import StrEnum
 from pathlib import Path
 from typing import Final
 
-from tallystick_cluster.campaign.clients import RawClient, SdkClient, under_load
-from tallystick_cluster.campaign.nemesis import Kills, Nemesis
-from tallystick_cluster.campaign.stores import compare, read_holdings
-from tallystick_cluster.campaign.witness import Witness
+from tests.campaign.clients import RawClient, SdkClient, under_load
+from tests.campaign.nemesis import Kills, Nemesis
+
+from tallystick_cluster.demo.stores import compare, read_holdings
+from tallystick_cluster.demo.witness import Witness
 from tallystick_cluster.errors import NotReadyError
 from tallystick_cluster.layout import ClusterLayout, create_cluster
 from tallystick_cluster.manage import (
@@ -139,7 +140,7 @@ async def _load_and_kill(
 ) -> tuple[Kills, int]:
     """The part of the campaign in which nodes die; returns the kills and what was looked up."""
     traffic = await asyncio.to_thread(setup_traffic, layout)
-    generator = random.Random(seed)  # noqa: S311 - choices to repeat, no secret
+    generator = random.Random(seed)
     nemesis = Nemesis(layout, witness, generator, between=between)
     sender = (
         RawClient(layout, witness)

@@ -18,7 +18,7 @@ from grpc import aio
 from tallystick.async_client import AsyncClient
 from tallystick.errors import Refused
 from tallystick.results import OUTCOME, Receipt
-from tallystick_cluster.campaign.witness import Told, Witness
+from tallystick_cluster.demo.witness import Told, Witness
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.statuses import DIRECT
 from tallystick_cluster.traffic import UNDECIDED, Traffic, async_submitter
@@ -198,6 +198,6 @@ async def under_load(
 
     async with asyncio.TaskGroup() as group:
         for number in range(workers):
-            group.create_task(work(random.Random(seed * 1_000 + number)))  # noqa: S311
+            group.create_task(work(random.Random(seed * 1_000 + number)))
         yield load
         running = False

@@ -21,11 +21,12 @@ from itertools import product
 from pathlib import Path
 from typing import Final
 
+from tests.campaign.clients import SdkClient, under_load
+from tests.campaign.nemesis import AWAY_S, READY_TIMEOUT_S, Kills, recovery
+from tests.campaign.run import Findings, judge, settle
+
 from tallystick.errors import TallystickError
-from tallystick_cluster.campaign.clients import SdkClient, under_load
-from tallystick_cluster.campaign.nemesis import AWAY_S, READY_TIMEOUT_S, Kills, recovery
-from tallystick_cluster.campaign.run import Findings, judge, settle
-from tallystick_cluster.campaign.witness import Witness
+from tallystick_cluster.demo.witness import Witness
 from tallystick_cluster.errors import ClusterError, NodeStateError
 from tallystick_cluster.layout import ClusterLayout, NodeAddress, create_cluster
 from tallystick_cluster.manage import (
@@ -88,7 +89,7 @@ async def _change_and_kill(
     """Changes the nodes, and kills some; returns the kills and how many receipts were looked up."""
     traffic = await asyncio.to_thread(setup_traffic, layout)
     client = SdkClient(layout, traffic, witness)
-    generator = random.Random(seed)  # noqa: S311 - choices to repeat, no secret
+    generator = random.Random(seed)
     moments = [list(product(range(steps + 1), VICTIMS)) for steps in (JOINING, LEAVING)]
     for each in moments:
         generator.shuffle(each)

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from tallystick_core import Applied, Kernel
 
 from tallystick.results import OUTCOME
-from tallystick_cluster.campaign.witness import Told, Witness, header_digest
+from tallystick_cluster.demo.witness import Told, Witness, header_digest
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_ledger.block import Block
 from tallystick_ledger.codes import Code

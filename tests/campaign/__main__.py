@@ -1,4 +1,22 @@
-"""Runs a campaign and prints its figures; exit code 1 if anything is off."""
+"""A kill campaign: nodes of a loaded cluster die by SIGKILL, and nothing acknowledged is lost.
+
+    python -m tests.campaign --kills 30
+
+Theory of operation. Workers (clients.py) submit envelopes of one transfer each and send the same
+bytes again, to any node, until they are decided. A witness (demo/witness.py) keeps all answers
+outside the nodes, and the workers send some decided envelopes once more on purpose. Meanwhile the
+nemesis (nemesis.py) waits for a number of acknowledgements, kills a node at a random moment (every
+second time the leader, at the end all at once), sometimes once more while it recovers, and starts
+it again. At the end all nodes are stopped, and their stores must show (demo/stores.py):
+
+1. every acknowledged envelope was executed exactly once in every node's log, with the sequence
+   number, timestamp and results that the client received;
+2. all nodes have the same log, and replaying each gives the state digest that all nodes reported;
+3. no client ever received two different outcomes for one id;
+4. an envelope first sent after an acknowledgement has a higher sequence number than it.
+
+Nothing is refused in this traffic, so a refusal is a fault as well.
+"""
 
 import argparse
 import logging
@@ -7,14 +25,14 @@ import sys
 import tempfile
 from pathlib import Path
 
-from tallystick_cluster.campaign.changes import run_changes
-from tallystick_cluster.campaign.run import ClientKind, run_campaign
+from tests.campaign.changes import run_changes
+from tests.campaign.run import ClientKind, run_campaign
 
 
 def main() -> int:
     """Runs a campaign; returns the process's exit code."""
     parser = argparse.ArgumentParser(
-        prog="python -m tallystick_cluster.campaign",
+        prog="python -m tests.campaign",
         description="Kill nodes of a loaded cluster; nothing acknowledged may be lost.",
     )
     parser.add_argument("--kills", type=int, default=30)

@@ -8,8 +8,9 @@ from collections import Counter
 from dataclasses import dataclass, field
 from typing import Final
 
-from tallystick_cluster.campaign.clients import THINK_S, THINK_WHILE_STARTING_S, Load
-from tallystick_cluster.campaign.witness import Witness
+from tests.campaign.clients import THINK_S, THINK_WHILE_STARTING_S, Load
+
+from tallystick_cluster.demo.witness import Witness
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import kill_node, start_node, wait_ready
 
