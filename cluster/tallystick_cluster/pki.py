@@ -393,19 +393,6 @@ def write_node_credentials(directory: Path, credentials: NodeCredentials) -> Non
     sync_directory(directory)
 
 
-def read_node_credentials(directory: Path) -> NodeCredentials:
-    """Read what `write_node_credentials` wrote.
-
-    Raises:
-        OSError: a file is missing or cannot be read.
-    """
-    return NodeCredentials(
-        ca_certificate_pem=(directory / CA_CERTIFICATE_FILE).read_bytes(),
-        certificate_pem=(directory / NODE_CERTIFICATE_FILE).read_bytes(),
-        key_pem=(directory / NODE_KEY_FILE).read_bytes(),
-    )
-
-
 def _write_private(path: Path, content: bytes) -> None:
     path.parent.mkdir(mode=_DIRECTORY_MODE, parents=True, exist_ok=True)
     # The mode is set at creation: there is no moment at which others could read the key.

@@ -9,7 +9,6 @@ import os
 import random
 import statistics
 import time
-from array import array
 from collections.abc import Iterable
 from contextlib import ExitStack
 from dataclasses import dataclass
@@ -24,7 +23,6 @@ from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import node_states
 from tallystick_cluster.population import fresh_id, plan_population, sealed
 from tallystick_cluster.statuses import DIRECT
-from tallystick_ledger.bulk import transfers
 from tallystick_ledger.codes import Code
 from tallystick_ledger.envelope import HEADER
 from tallystick_ledger.ids import (
@@ -35,7 +33,7 @@ from tallystick_ledger.ids import (
     UnitId,
 )
 from tallystick_ledger.keys import SigningKey
-from tallystick_ledger.limits import MAX_RECORDS, NONCE_BYTES
+from tallystick_ledger.limits import NONCE_BYTES
 from tallystick_ledger.records import (
     Transfer,
 )
@@ -88,18 +86,6 @@ class Traffic:
         amount = Amount(generator.randint(1, MAX_TRANSFER))
         record = Transfer(payer.account, payee.account, amount).encode(os.urandom(NONCE_BYTES))
         return sealed(self.ledger_id, payer.key, fresh_id(), record)
-
-    def bulk_envelope(self, generator: random.Random) -> bytes:
-        """One signed envelope of 1 MiB: as many transfers from one party to another as fit."""
-        payer, payee = generator.sample(self.parties, 2)
-        amounts = array("Q", generator.choices(range(1, MAX_TRANSFER), k=MAX_RECORDS))
-        records = transfers(
-            payer.account * MAX_RECORDS,
-            payee.account * MAX_RECORDS,
-            amounts,
-            os.urandom(NONCE_BYTES * MAX_RECORDS),
-        )
-        return sealed(self.ledger_id, payer.key, fresh_id(), records)
 
 
 def setup_traffic(layout: ClusterLayout) -> Traffic:

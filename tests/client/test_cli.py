@@ -23,7 +23,7 @@ from tallystick.cli.groups import entries, load
 from tallystick.cli.output import CommandFailed
 from tallystick.errors import ConfigurationError
 from tallystick.keys.keyfile import read_key_file
-from tallystick_cluster.commands.audit import signed_roots
+from tallystick_cluster.commands.audit import read_signed, roots_of
 from tallystick_ledger.ids import AccountId, Amount, ClaimId, TimestampNs
 from tallystick_ledger.members_file import History
 from tallystick_ledger.state_rows import ClaimRow, ClaimStatus
@@ -554,9 +554,10 @@ def test_an_audit_is_told_of_two_signed_logs(tmp_path: Path) -> None:
     files = [tmp_path / name for name in ("one", "same", "other")]
     for file, root in zip(files, (b"\x01", b"\x01", b"\x02"), strict=True):
         file.write_text(note((5, root * 32)).encode())
-    assert signed_roots(files[:2], History.from_genesis(GENESIS)) == {5: b"\x01" * 32}
+    history = History.from_genesis(GENESIS)
+    assert roots_of(read_signed(files[:2], history)) == {5: b"\x01" * 32}
     with pytest.raises(CommandFailed, match="nodes have signed two logs"):
-        signed_roots(files, History.from_genesis(GENESIS))
+        roots_of(read_signed(files, history))
 
 
 def test_keys_and_genesis_from_scratch(run: Run) -> None:

@@ -12,7 +12,7 @@ from tests.ledger.test_members_file import LEARNER, Ledger, Story, genesis_of, s
 from tallystick import ConfigurationError, Introduction, InvalidArgument, RouteOffer, SigningKey
 from tallystick.bridging import introductions, offers, signed_texts
 from tallystick.bridging.introductions import make_introduction
-from tallystick.bridging.known import Known, known_ledgers
+from tallystick.bridging.known import Known, known_histories
 from tallystick.profile import write_profile
 from tallystick.texts.book import FILE_NAME, AccountEntry, Book, UnitEntry
 from tallystick_ledger.members_file import MembersFile
@@ -157,9 +157,10 @@ def test_agents_are_here_and_payees_elsewhere(home: Path) -> None:
 def test_a_ledger_is_known_with_its_nodes(story: Story, home: Path) -> None:
     ledger, file, *_ = story
     Known(home).add("a@old", made(ledger.genesis))
-    assert known_ledgers(home) == [("old", ledger.genesis, None)]
+    ((name, history),) = known_histories(home).items()
+    assert (name, history.genesis, len(history.rosters)) == ("old", ledger.genesis, 1)
     Known(home).add("b@old", made(file))
-    assert known_ledgers(home) == [("old", ledger.genesis, file.verify(ledger.genesis).newest)]
+    assert known_histories(home)["old"].newest == file.verify(ledger.genesis).newest
 
 
 def test_former_nodes_cannot_introduce_another_past(story: Story, home: Path) -> None:

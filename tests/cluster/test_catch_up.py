@@ -4,9 +4,11 @@ That is more than a leader keeps in memory for its followers: it has to read its
 """
 
 import asyncio
+import os
 import random
 import signal
 import time
+from array import array
 from collections.abc import Callable
 
 import pytest
@@ -15,7 +17,10 @@ from tests.campaign.run import settle
 from tests.cluster.nodes import Nodes
 
 from tallystick_cluster.demo.witness import Witness
-from tallystick_cluster.traffic import Traffic, setup_traffic
+from tallystick_cluster.population import fresh_id, sealed
+from tallystick_cluster.traffic import MAX_TRANSFER, Traffic, setup_traffic
+from tallystick_ledger.bulk import transfers
+from tallystick_ledger.limits import MAX_RECORDS, NONCE_BYTES
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.timeout(1800)]
 
@@ -26,6 +31,19 @@ IN_FLIGHT = 64
 CATCH_UP_S = 300.0
 
 
+def _bulk_envelope(traffic: Traffic, generator: random.Random) -> bytes:
+    """One signed envelope of 1 MiB: as many transfers from one party to another as fit."""
+    payer, payee = generator.sample(traffic.parties, 2)
+    amounts = array("Q", generator.choices(range(1, MAX_TRANSFER), k=MAX_RECORDS))
+    records = transfers(
+        payer.account * MAX_RECORDS,
+        payee.account * MAX_RECORDS,
+        amounts,
+        os.urandom(NONCE_BYTES * MAX_RECORDS),
+    )
+    return sealed(traffic.ledger_id, payer.key, fresh_id(), records)
+
+
 async def _send(nodes: Nodes, traffic: Traffic, witness: Witness) -> None:
     """Have all envelopes acknowledged, a few at a time."""
     client = RawClient(nodes.layout, witness)
@@ -34,7 +52,7 @@ async def _send(nodes: Nodes, traffic: Traffic, witness: Witness) -> None:
 
     async def work() -> None:
         for _ in left:
-            envelope = await asyncio.to_thread(traffic.bulk_envelope, generator)
+            envelope = await asyncio.to_thread(_bulk_envelope, traffic, generator)
             assert await client.decide(envelope, witness.newest)
 
     try:

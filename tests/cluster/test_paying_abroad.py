@@ -35,7 +35,7 @@ from tallystick import (
     limits,
 )
 from tallystick.bridging.introductions import make_introduction
-from tallystick.bridging.known import Known, known_ledgers
+from tallystick.bridging.known import Known, known_histories
 from tallystick.bridging.offers import sign_offers
 from tallystick_ledger.crossings import verify_crossing
 from tallystick_ledger.records import Reserve, ReturnReason
@@ -294,8 +294,8 @@ def test_nodes_of_the_other_ledger_change(tmp_path: Path) -> None:
             send(alice, via="swift")
         world.swift.answers = {}
         assert alice.bridges.outcome(raised.value.hold, "alice.usd").amount == AMOUNT
-        ((_, _, roster),) = known_ledgers(world.south)
-        assert set(roster.voters) == {2}
+        (history,) = known_histories(world.south).values()
+        assert set(history.newest.voters) == {2}
 
 
 def test_the_command_shows_the_terms_and_writes_both_receipts(world: World) -> None:

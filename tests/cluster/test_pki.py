@@ -18,6 +18,7 @@ import grpc
 import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
+from tests.cluster.credentials import read_node_credentials
 
 from tallystick_cluster import pki
 
@@ -212,7 +213,7 @@ def test_files_are_private_and_come_back_whole(
     pki.write_ca(tmp_path / "ca", ca)
     pki.write_node_credentials(tmp_path / "node", node)
     assert pki.read_ca(tmp_path / "ca") == ca
-    assert pki.read_node_credentials(tmp_path / "node") == node
+    assert read_node_credentials(tmp_path / "node") == node
     files = [path for path in tmp_path.rglob("*") if path.is_file()]
     assert len(files) == 5
     assert {stat.S_IMODE(path.stat().st_mode) for path in files} == {0o600}

@@ -2,6 +2,7 @@
 
 import grpc
 from grpc import aio
+from tests.cluster.credentials import read_node_credentials
 from tests.hostile.arena import Arena
 
 from tallystick_cluster import pki
@@ -11,7 +12,7 @@ from tallystick_node.peers.wire import Hello
 
 def credentials_of(arena: Arena, raft_id: int) -> pki.NodeCredentials:
     """What lies in a node's directory: whoever has it is that node."""
-    return pki.read_node_credentials(arena.nodes.directory(raft_id) / "identity")
+    return read_node_credentials(arena.nodes.directory(raft_id) / "identity")
 
 
 def hello_of(arena: Arena, raft_id: int) -> Hello:

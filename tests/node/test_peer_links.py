@@ -13,6 +13,7 @@ from dataclasses import replace
 import pytest
 import pytest_asyncio
 from structlog.testing import capture_logs
+from tests.cluster.credentials import read_node_credentials
 from tests.node.links import Caller
 from tests.node.replica_tools import Cluster
 
@@ -189,7 +190,7 @@ async def test_a_peer_names_nobody_in_the_place_of_another(cluster, monkeypatch)
     monkeypatch.setattr(transport.Transport, "ask_vitals", told)
     await links.ask_vitals(liar.raft_id)
     identify = links._open_lanes.identify
-    assert identify(pki.read_node_credentials(folder).certificate_pem) == other.raft_id
+    assert identify(read_node_credentials(folder).certificate_pem) == other.raft_id
     assert identify(stranger.certificate_pem) == 99  # it may have joined, and lead
     left = {each: roster.members[each] for each in (node.raft_id, other.raft_id)}
     gone = {liar.raft_id: roster.members[liar.raft_id]}
@@ -201,7 +202,7 @@ async def test_a_peer_names_nobody_in_the_place_of_another(cluster, monkeypatch)
 def caller(cluster, raft_id, credentials=None):
     """Whoever has a node's certificate, or another one."""
     folder = cluster.directory / f"node-{raft_id}" / "identity"
-    own = credentials or pki.read_node_credentials(folder)
+    own = credentials or read_node_credentials(folder)
     return a_caller(cluster, own, raft_id)
 
 

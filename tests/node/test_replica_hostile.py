@@ -11,6 +11,7 @@ import grpc
 import pytest
 import pytest_asyncio
 from grpc import aio
+from tests.cluster.credentials import read_node_credentials
 from tests.node.replica_tools import Cluster, Node, force_propose
 
 from tallystick_cluster import pki
@@ -260,7 +261,7 @@ async def _send(
 
 
 def _credentials(cluster: Cluster, raft_id: int) -> pki.NodeCredentials:
-    return pki.read_node_credentials(cluster.directory / f"node-{raft_id}" / "identity")
+    return read_node_credentials(cluster.directory / f"node-{raft_id}" / "identity")
 
 
 def _hello(cluster: Cluster, raft_id: int) -> Hello:

@@ -20,10 +20,8 @@ from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.texts.book import Book, require_name
 from tallystick.texts.members_files import keep, read_kept
 from tallystick.texts.text_files import locked, read_text, write_text
-from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.ids import LedgerId
 from tallystick_ledger.members_file import History, MembersFile, file_name
-from tallystick_ledger.roster import Roster
 from tallystick_ledger.saved_documents import did_you_mean
 
 DIRECTORY: Final = "introductions"
@@ -222,14 +220,6 @@ def known_histories(where: Book | Path) -> dict[str, History]:
         if len(history.steps) > len(found.setdefault(_ledger_of(name), history).steps):
             found[_ledger_of(name)] = history
     return found
-
-
-def known_ledgers(where: Book | Path) -> list[tuple[str, Genesis, Roster | None]]:
-    """Like `known_histories`, with the newest roster; None if the nodes have never changed."""
-    return [
-        (name, history.genesis, history.newest if len(history.rosters) > 1 else None)
-        for name, history in known_histories(where).items()
-    ]
 
 
 def share_a_name(one: LedgerId, other: LedgerId) -> bool:

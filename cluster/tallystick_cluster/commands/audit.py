@@ -294,11 +294,6 @@ def open_store(directory: Path) -> Iterator[Store]:
         store.close()
 
 
-def signed_roots(paths: Iterable[Path], history: History) -> dict[int, bytes]:
-    """Roots that nodes have signed, by size; errors are those of `read_signed` and `roots_of`."""
-    return roots_of(read_signed(paths, history))
-
-
 def roots_of(signed: Iterable[Signed]) -> dict[int, bytes]:
     """Roots that nodes have signed, by size.
 
