@@ -303,9 +303,9 @@ class FakeNode:
             wire.SERVICE,
             {
                 name: self._authenticator().unary(
-                    f"/{wire.SERVICE}/{name}", request, self._counted(work)
+                    f"/{wire.SERVICE}/{name}", getattr(pb, f"{name}Request"), self._counted(work)
                 )
-                for name, (request, work) in self._rows().methods().items()
+                for name, work in self._rows().methods().items()
             }
             | {
                 "Submit": grpc.unary_unary_rpc_method_handler(

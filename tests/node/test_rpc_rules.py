@@ -8,7 +8,9 @@ from grpc import aio
 from grpc_health.v1 import health_pb2
 from grpc_reflection.v1alpha import reflection_pb2
 
+from tallystick_node.app import Node
 from tallystick_node.clients.access import RULES
+from tallystick_node.clients.checks import ReadService
 from tallystick_node.clients.port import client_server
 from tallystick_node.fairness import ConnectionBook
 from tallystick_proto.v1 import ledger_pb2, peer_pb2
@@ -26,6 +28,14 @@ def declared() -> set[str]:
 
 def test_each_declared_rpc_has_a_rule() -> None:
     assert set(RULES) == declared()
+
+
+def test_each_read_rpc_has_exactly_one_method() -> None:
+    assert Node  # importing it defines all services
+    ours = [each for each in ReadService.__subclasses__() if "tallystick_node" in each.__module__]
+    served = [name for each in ours for name in object.__new__(each).methods()]
+    declared = ledger_pb2.DESCRIPTOR.services_by_name["Ledger"].methods_by_name
+    assert sorted([*served, "Submit", "SubmitStream"]) == sorted(declared)
 
 
 async def test_a_method_without_a_rule_is_not_served(monkeypatch: pytest.MonkeyPatch) -> None:

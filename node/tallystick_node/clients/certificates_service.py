@@ -6,7 +6,7 @@ from dataclasses import dataclass
 import grpc
 
 from tallystick_node.clients.authentication import Caller, RawContext, abort
-from tallystick_node.clients.checks import ReadService
+from tallystick_node.clients.checks import ReadService, Work
 from tallystick_node.fairness import host_of
 from tallystick_node.limits import MAX_CERTIFICATE_BYTES, MAX_OFFERED_CERTIFICATES
 from tallystick_node.peers.offers import Offers
@@ -27,6 +27,10 @@ class CertificatesService(ReadService):
     offers: Offers
     proofs: Proofs
     named: Callable[[], Collection[bytes]]
+
+    def methods(self) -> dict[str, Work]:
+        """Returns the methods by RPC name."""
+        return {"OfferCertificates": self.offer_certificates}
 
     async def offer_certificates(
         self, request: pb.OfferCertificatesRequest, caller: Caller, context: RawContext

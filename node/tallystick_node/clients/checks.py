@@ -1,12 +1,10 @@
 """What the services for reads share: their base, checking ids, waiting for a state."""
 
-import re
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Final, TypeAlias, TypeVar
 
 import grpc
-from google.protobuf.message import Message
 from tallystick_core import Kernel
 
 from tallystick_ledger.limits import ID_BYTES
@@ -27,17 +25,12 @@ from tallystick_proto.v1 import ledger_pb2 as pb
 Answer = TypeVar("Answer")
 Work: TypeAlias = Callable[..., Any]
 
-# Submit and SubmitStream take raw bytes: see ledger_service.py.
-_READS: Final = [
-    rpc
-    for rpc in pb.DESCRIPTOR.services_by_name["Ledger"].methods
-    if not rpc.name.startswith("Submit")
-]
+_RPCS: Final = pb.DESCRIPTOR.services_by_name["Ledger"].methods_by_name
 
 
 @dataclass(frozen=True)
 class ReadService:
-    """A part of the RPCs of ledger.proto: `GetRows` is the method `get_rows`. One instance a node.
+    """Serves the RPCs of ledger.proto that `methods` lists. A node has one of each subclass.
 
     Attributes:
         reads: Waits for state and finds envelopes.
@@ -49,24 +42,18 @@ class ReadService:
     authenticator: Authenticator
     kernel: Kernel
 
-    def methods(self) -> dict[str, tuple[type[Message], Work]]:
-        """Request and method of each read that this service answers, by the RPC's name."""
-        found = {}
-        for rpc in _READS:
-            work = getattr(self, re.sub(r"(?<=.)([A-Z])", r"_\1", rpc.name).lower(), None)
-            if work is not None:
-                found[rpc.name] = (getattr(pb, rpc.input_type.name), work)
-        return found
+    def methods(self) -> dict[str, Work]:
+        """Returns the method that serves each of this service's read RPCs, by RPC name."""
+        raise NotImplementedError
 
     def handlers(self) -> dict[str, Handler]:
-        """A handler for each RPC that this service answers."""
-        streams = {rpc.name for rpc in _READS if rpc.server_streaming}
-        return {
-            name: (
-                self.authenticator.unary_stream if name in streams else self.authenticator.unary
-            )(f"/{wire.SERVICE}/{name}", request, work)
-            for name, (request, work) in self.methods().items()
-        }
+        """Returns an authenticating gRPC handler for each of `methods`."""
+        found = {}
+        for name, work in self.methods().items():
+            rpc, authenticator = _RPCS[name], self.authenticator
+            wrap = authenticator.unary_stream if rpc.server_streaming else authenticator.unary
+            found[name] = wrap(f"/{wire.SERVICE}/{name}", getattr(pb, rpc.input_type.name), work)
+        return found
 
     def handler(self) -> grpc.GenericRpcHandler:
         """The RPCs for ``Server.add_generic_rpc_handlers``."""

@@ -20,7 +20,7 @@ import grpc
 from tallystick_ledger.limits import ID_BYTES, MAX_U16
 from tallystick_node.clients import access
 from tallystick_node.clients.authentication import Caller, RawContext, abort
-from tallystick_node.clients.checks import ReadService, wait_for_state
+from tallystick_node.clients.checks import ReadService, Work, wait_for_state
 from tallystick_node.limits import (
     DEFAULT_PAGE_RECORDS,
     MAX_PAGE_RECORDS,
@@ -43,6 +43,10 @@ class HistoryService(ReadService):
 
     history: HistoryReads
     _watches: Places = field(default_factory=Places, init=False)
+
+    def methods(self) -> dict[str, Work]:
+        """Returns the methods by RPC name."""
+        return {"ListRecords": self.list_records, "Watch": self.watch}
 
     async def list_records(
         self, request: pb.ListRecordsRequest, caller: Caller, context: RawContext

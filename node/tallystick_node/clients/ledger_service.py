@@ -26,7 +26,7 @@ from tallystick_ledger.records import Scope
 from tallystick_ledger.state_rows import KeyRow, Table
 from tallystick_node.clients import access
 from tallystick_node.clients.authentication import Caller, Handler, RawContext, abort
-from tallystick_node.clients.checks import ReadService, envelope_message, wait_for_state
+from tallystick_node.clients.checks import ReadService, Work, envelope_message, wait_for_state
 from tallystick_node.clients.links import ClientLinks
 from tallystick_node.clients.port import write
 from tallystick_node.limits import STREAM_IDLE_S, STREAM_WINDOW
@@ -66,6 +66,10 @@ class LedgerService(ReadService):
     digests: StateDigests
     lookups: SharedThreads
     nodes: Callable[[], bytes]
+
+    def methods(self) -> dict[str, Work]:
+        """Returns the methods by RPC name."""
+        return {"GetEnvelope": self.get_envelope, "GetStatus": self.get_status}
 
     # -- writes ----------------------------------------------------------------------------------
 

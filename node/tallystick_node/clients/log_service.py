@@ -13,7 +13,7 @@ import structlog
 
 from tallystick_node.clients import access
 from tallystick_node.clients.authentication import Caller, RawContext, abort
-from tallystick_node.clients.checks import ReadService
+from tallystick_node.clients.checks import ReadService, Work
 from tallystick_node.errors import DamagedLogError
 from tallystick_node.limits import MAX_PAGE_BYTES
 from tallystick_node.reading.shared_threads import SharedThreads
@@ -29,6 +29,10 @@ class LogService(ReadService):
 
     store: Store
     lookups: SharedThreads
+
+    def methods(self) -> dict[str, Work]:
+        """Returns the methods by RPC name."""
+        return {"GetBlocks": self.get_blocks}
 
     async def get_blocks(
         self, request: pb.GetBlocksRequest, caller: Caller, context: RawContext

@@ -14,7 +14,7 @@ from tallystick_ledger.limits import ID_BYTES
 from tallystick_ledger.state_rows import CardRow, Table
 from tallystick_node.clients.access import Sight
 from tallystick_node.clients.authentication import Caller, RawContext, abort
-from tallystick_node.clients.checks import ReadService, check_ids, wait_for_state
+from tallystick_node.clients.checks import ReadService, Work, check_ids, wait_for_state
 from tallystick_node.limits import (
     DEFAULT_PAGE_RECORDS,
     MAX_PAGE_RECORDS,
@@ -38,6 +38,15 @@ class MarketService(ReadService):
     """The RPCs of cards and names."""
 
     store: Store
+
+    def methods(self) -> dict[str, Work]:
+        """Returns the methods by RPC name."""
+        return {
+            "ListCards": self.list_cards,
+            "ListPrices": self.list_prices,
+            "GetNames": self.get_names,
+            "ListNames": self.list_names,
+        }
 
     async def list_cards(
         self, request: pb.ListCardsRequest, caller: Caller, context: RawContext

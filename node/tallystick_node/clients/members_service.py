@@ -7,7 +7,7 @@ answers there has to show the certificate of that node.
 from dataclasses import dataclass
 
 from tallystick_node.clients.authentication import Caller, RawContext
-from tallystick_node.clients.checks import ReadService
+from tallystick_node.clients.checks import ReadService, Work
 from tallystick_node.fairness import host_of
 from tallystick_node.reading.proved_steps import ProvedSteps
 from tallystick_proto.v1 import ledger_pb2 as pb
@@ -22,6 +22,10 @@ class MembersService(ReadService):
     """
 
     steps: ProvedSteps
+
+    def methods(self) -> dict[str, Work]:
+        """Returns the methods by RPC name."""
+        return {"GetMembers": self.get_members}
 
     async def get_members(
         self, request: pb.GetMembersRequest, caller: Caller, context: RawContext

@@ -16,7 +16,7 @@ from tallystick_ledger.limits import ID_BYTES, KEY_BYTES, MAX_OPERATORS
 from tallystick_ledger.state_rows import OrderRow
 from tallystick_node.clients import access
 from tallystick_node.clients.authentication import Caller, RawContext, abort
-from tallystick_node.clients.checks import ReadService, envelope_message, wait_for_state
+from tallystick_node.clients.checks import ReadService, Work, envelope_message, wait_for_state
 from tallystick_node.clients.lost_nodes import LostNodes
 from tallystick_node.limits import (
     DEFAULT_PAGE_RECORDS,
@@ -44,6 +44,15 @@ class OversightService(ReadService):
     lookups: SharedThreads
     raft_id: int
     lost_nodes: LostNodes
+
+    def methods(self) -> dict[str, Work]:
+        """Returns the methods by RPC name."""
+        return {
+            "ListReads": self.list_reads,
+            "ListOperatorActs": self.list_operator_acts,
+            "GetOrders": self.get_orders,
+            "NameLost": self.name_lost,
+        }
 
     async def list_reads(
         self, request: pb.ListReadsRequest, caller: Caller, context: RawContext

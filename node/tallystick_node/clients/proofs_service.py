@@ -17,7 +17,7 @@ from tallystick_ledger.checkpoints import Checkpoint
 from tallystick_ledger.limits import ID_BYTES
 from tallystick_node.clients.access import Sight
 from tallystick_node.clients.authentication import Caller, RawContext, abort
-from tallystick_node.clients.checks import ReadService, wait_for_state
+from tallystick_node.clients.checks import ReadService, Work, wait_for_state
 from tallystick_node.errors import DamagedLogError
 from tallystick_node.fairness import host_of
 from tallystick_node.reading.history_pages import HistoryReads, Listing, shows_record
@@ -38,6 +38,10 @@ class ProofService(ReadService):
     proofs: Proofs
     steps: ProvedSteps
     restorations: bytes
+
+    def methods(self) -> dict[str, Work]:
+        """Returns the methods by RPC name."""
+        return {"GetCheckpoint": self.get_checkpoint, "GetReceipt": self.get_receipt}
 
     async def get_checkpoint(
         self, request: pb.GetCheckpointRequest, caller: Caller, context: RawContext

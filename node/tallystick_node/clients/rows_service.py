@@ -162,13 +162,18 @@ class RowService(ReadService):
         found = dict(zip(_NETTING, parts, strict=True))
         return pb.GetNettingResponse(**found, next_sequence=before)
 
-    def methods(self) -> dict[str, tuple[type[Message], Work]]:
-        """As those of every service, and the older RPCs."""
-        found = super().methods()
+    def methods(self) -> dict[str, Work]:
+        """Returns the methods by RPC name. RPCs that read one table share two methods."""
+        found: dict[str, Work] = {
+            "GetRows": self.get_rows,
+            "GetHolds": self.get_holds,
+            "GetKeys": self.get_keys,
+            "GetLimits": self.get_limits,
+            "GetNetting": self.get_netting,
+        }
         for read, tables in ((self._by_ids, _BY_IDS), (self._of_principal, _OF_PRINCIPAL)):
             for name, table in tables.items():
-                request, response = getattr(pb, f"{name}Request"), getattr(pb, f"{name}Response")
-                found[name] = (request, partial(read, table, response))
+                found[name] = partial(read, table, getattr(pb, f"{name}Response"))
         return found
 
     async def _by_ids(
