@@ -229,7 +229,7 @@ class Node:
         self.kernel, applied, self.history = await loop.run_in_executor(
             None, partial(recover, identity.genesis_bytes, self.store, machine=machine)
         )
-        self.roster = self._roster_at(applied)
+        self.roster = self._recovered_roster()
         self._warn_of_strangers()
         self.lost_nodes.roster = self.roster
         recovered, operators = self.kernel.status(), _who_decides(self.kernel)
@@ -246,6 +246,7 @@ class Node:
                 recovered.next_sequence, recovered.min_next_timestamp_ns, recovered.log_version
             ),
             metrics=self.metrics,
+            sign_checkpoint=self._sign_checkpoint,
             machine=machine,
             connections=self._connections,
             operators=operators,
@@ -286,9 +287,8 @@ class Node:
         ]
         log.info("serving", address=self.config.listen_client, raft_id=self.config.raft_id)
 
-    def _roster_at(self, applied_index: int) -> Roster:
-        """Who the nodes are as of what the kernel has applied."""
-        del applied_index
+    def _recovered_roster(self) -> Roster:
+        """Returns the membership after the replay at startup."""
         return self.config.roster(self.genesis, self.kernel.nodes())
 
     def _warn_of_strangers(self) -> None:
@@ -321,7 +321,7 @@ class Node:
 
     def _make_applier(self, applied_index: int) -> Applier:
         """Makes what applies committed entries, from the one behind this index on."""
-        applier = Applier(
+        return Applier(
             kernel=self.kernel,
             store=self.store,
             history=self.history,
@@ -337,8 +337,6 @@ class Node:
             is_awaited=lambda: self.reads.is_waiting or self.replica.role is not Role.FOLLOWER,
             is_next=lambda: self.replica.may_propose and not self.replica.uncommitted_entries,
         )
-        self.reads.on_wait = applier.hurry
-        return applier
 
     def _make_pipeline(self) -> None:
         """Makes the path of new envelopes."""
@@ -361,7 +359,11 @@ class Node:
     def _make_readers(self, applied_index: int) -> None:
         """Makes what answers questions about the state and the past."""
         self.reads = Reads(
-            kernel=self.kernel, store=self.store, source=self.replica, applied_index=applied_index
+            kernel=self.kernel,
+            store=self.store,
+            source=self.replica,
+            applied_index=applied_index,
+            on_wait=self._on_read_waits,
         )
         self.history_reads = HistoryReads(
             kernel=self.kernel, store=self.store, history=self.history
@@ -389,7 +391,6 @@ class Node:
             roster=lambda: self.roster,
             ask=self.replica.links.ask_note,
         )
-        self.replica.links.signed = self.steps.signed
         self.offers = Offers(self.identity)
         self.lookups = SharedThreads(ENVELOPE_READERS, "envelopes")
         self.originals = EarlierAnswers(
@@ -518,6 +519,14 @@ class Node:
         No block can be dated before log time, so ids and their ends are measured by it, too.
         """
         return max(self._machine.clock_ns(), self.replica.tip.min_next_timestamp_ns)
+
+    # The replica and the reads are built first, but call these only after `replica.start()`.
+
+    async def _sign_checkpoint(self, size: int) -> bytes:
+        return await self.steps.signed(size)
+
+    def _on_read_waits(self) -> None:
+        self.applier.hurry()
 
     def _on_new_nodes(self, rows: bytes) -> None:
         """A block has changed the table of nodes; it counts as applied a moment later."""

@@ -72,6 +72,9 @@ class Node(Machine):
     def identity(self) -> NodeIdentity:
         return NodeIdentity.load(self.directory, self.raft_id)
 
+    async def sign_checkpoint(self, size: int) -> bytes:
+        return b"of %d" % size
+
     async def start(self) -> None:
         identity = self.identity
         store = Store.open(self.directory / "db", identity)
@@ -90,6 +93,7 @@ class Node(Machine):
             applied_index=store.commit_index,
             applied_tip=tip,
             metrics=self.metrics,
+            sign_checkpoint=self.sign_checkpoint,
             machine=self,
             end_process=lambda part, error, code: self.ended.append((part, error, int(code))),
         )

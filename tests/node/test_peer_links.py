@@ -144,11 +144,6 @@ async def test_nodes_that_know_no_links_are_talked_to_by_streams(cluster, monkey
 async def test_a_peer_signs_a_checkpoint_for_another(cluster):
     await cluster.start()
     asking, asked = cluster.up[:2]
-
-    async def signed(size):
-        return b"of %d" % size
-
-    asked.running.links.signed = signed
     await cluster.until(lambda: asking.running.links.is_connected(asked.raft_id))
     ask = asking.running.links.ask_note
     answers = await asyncio.gather(*(ask(asked.raft_id, size) for size in (7, 7)))

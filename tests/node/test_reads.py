@@ -39,9 +39,14 @@ async def test_a_read_that_a_block_came_into_is_made_again(row_count: int) -> No
 
 
 async def test_a_read_that_waits_is_known_and_leaves_nothing_behind():
-    reads = Reads(kernel=Kernel(blocks=0), store=None, source=None, applied_index=0)
     hurried = []
-    reads.on_wait = lambda: hurried.append(reads.is_waiting)
+    reads = Reads(
+        kernel=Kernel(blocks=0),
+        store=None,
+        source=None,
+        applied_index=0,
+        on_wait=lambda: hurried.append(reads.is_waiting),
+    )
     patient = asyncio.create_task(reads.wait_for_sequence(2**40, 10))
     for _ in range(20):
         with pytest.raises(ReadTimeoutError):

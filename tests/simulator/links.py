@@ -46,6 +46,7 @@ class SimLinks:
         inlet: Inlet,
         events: LinkEvents,
         vitals: Callable[[], Vitals],
+        sign_checkpoint: object,
     ) -> None:
         """Makes them.
 
@@ -60,6 +61,7 @@ class SimLinks:
             inlet: Takes frames.
             events: What the node is told.
             vitals: What it tells.
+            sign_checkpoint: Not used: simulated peers do not ask for checkpoints.
         """
         self._switch = switch
         self._raft_id = identity.raft_id
@@ -72,7 +74,7 @@ class SimLinks:
         self._inlet = inlet
         self._events = events
         self._vitals = vitals
-        del config
+        del config, sign_checkpoint
         process = Process.current()
         if process is None:
             raise RuntimeError("links belong to a process")

@@ -45,12 +45,12 @@ class _Observed(Node):
 
     sim: "SimNode"
 
-    def _roster_at(self, applied_index: int) -> Roster:
+    def _recovered_roster(self) -> Roster:
         """By the whole log, where nodes can join."""
         ledger = self.sim.simulation.ledger
-        self.sim.membership = Membership(super()._roster_at(applied_index), ledger.voters)
+        self.sim.membership = Membership(super()._recovered_roster(), ledger.voters)
         if ledger.may_grow:
-            for index, payload in self.store.payloads(1, applied_index + 1):
+            for index, payload in self.store.payloads(1, self.store.commit_index + 1):
                 self.sim.membership.applied(index, payload)
         self.roster = self.sim.membership.newest
         return self.roster

@@ -20,7 +20,7 @@ up for, so that a process that was paused does not believe that time has passed 
 """
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
 import structlog
@@ -118,6 +118,7 @@ class Replica:
         applied_index: int,
         applied_tip: ChainTip,
         metrics: NodeMetrics,
+        sign_checkpoint: Callable[[int], Awaitable[bytes]],
         machine: Machine = THIS_MACHINE,
         connections: type[Connections] = Connections,
         operators: Operators = NO_OPERATORS,
@@ -133,6 +134,7 @@ class Replica:
             applied_index: what the kernel has applied: exactly `store.commit_index`.
             applied_tip: the kernel's next sequence number and smallest timestamp there.
             metrics: of this node.
+            sign_checkpoint: returns a signed checkpoint for a tree size, for peers that ask.
             machine: clocks, chance and workers.
             connections: what leads to the other nodes.
             operators: of the ledger, who let a node come back that has lost its directory.
@@ -184,6 +186,7 @@ class Replica:
             Inlet(self._deliver, self._wait_for_room),
             LinkEvents(self._on_unreachable, self._on_refused, self.fitness.disowned_by),
             self.fitness.vitals,
+            sign_checkpoint,
         )
         gauges = metrics.replica
         gauges.last_index.set_function(lambda: self._consensus.last_index)

@@ -28,13 +28,7 @@ _log = structlog.get_logger(__name__)
 
 
 class Connections(Transport):
-    """Both, by TLS. Belongs to the event loop.
-
-    Attributes:
-        signed: returns a signed checkpoint of the log with this size, for peers that ask.
-    """
-
-    signed: Callable[[int], Awaitable[bytes]]
+    """Both, by TLS. Belongs to the event loop."""
 
     def __init__(
         self,
@@ -47,6 +41,7 @@ class Connections(Transport):
         inlet: Inlet,
         events: LinkEvents,
         vitals: Callable[[], Vitals],
+        sign_checkpoint: Callable[[int], Awaitable[bytes]],
     ) -> None:
         """Make them; `open` opens them.
 
@@ -60,6 +55,7 @@ class Connections(Transport):
             inlet: where frames go.
             events: what is reported.
             vitals: says how this node is.
+            sign_checkpoint: returns a signed checkpoint for a tree size, for peers that ask.
         """
         self._address = config.listen_peer
         self._config, self._identity, self._vitals = config, identity, vitals
@@ -85,7 +81,7 @@ class Connections(Transport):
             inlet,
             store.payload,
             self._tell_vitals,
-            self._sign,
+            sign_checkpoint,
             self._recoveries,
         )
         self._connect()
@@ -144,9 +140,6 @@ class Connections(Transport):
 
     def _tell_vitals(self) -> Vitals:
         return replace(self._vitals(), nodes=self._roster.rows if self._roster.number else b"")
-
-    async def _sign(self, size: int) -> bytes:
-        return await self.signed(size)
 
     def _connect(self) -> None:
         roster, own = self._roster, self._identity.raft_id

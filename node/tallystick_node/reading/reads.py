@@ -80,9 +80,15 @@ class Reads:
     """
 
     def __init__(
-        self, *, kernel: Kernel, store: Store, source: ReadIndexSource, applied_index: int
+        self,
+        *,
+        kernel: Kernel,
+        store: Store,
+        source: ReadIndexSource,
+        applied_index: int,
+        on_wait: Callable[[], None] = lambda: None,
     ) -> None:
-        self.on_wait: Callable[[], None] = lambda: None
+        self.on_wait = on_wait
         self._kernel = kernel
         self._store = store
         self._source = source
