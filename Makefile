@@ -156,6 +156,14 @@ test-faults: build
 	@$(BIN)/pytest $(if $(PARALLEL),$(PARALLEL) -n 2) -m faults tests/faults \
 		$(if $(REPORTS),--junitxml=$(REPORTS)/faults.xml) $(PYTEST_FLAGS)
 
+# Tests against other projects' data, which is not in the repository: tests/external/README.md.
+.PHONY: test-external
+test-external: build
+	@test -d "$${EXTERNAL_DATA:-}" || { \
+		echo "Set EXTERNAL_DATA to the folder with the data: tests/external/README.md" >&2; exit 1; }
+	@$(BIN)/pytest tests/external \
+		$(if $(REPORTS),--junitxml=$(REPORTS)/external.xml) $(PYTEST_FLAGS)
+
 # The tests in Rust; then the specification judges what the kernel was given of the kept corpus.
 .PHONY: test-core
 test-core: build

@@ -123,7 +123,9 @@ def pytest_make_collect_report(
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    """Does not import modules without a test of the one marker that is asked for."""
+    """Leaves out modules without the requested marker, and the external suite without its data."""
+    if collection_path == ROOT / "tests/external" and not os.environ.get("EXTERNAL_DATA"):
+        return True
     marker = config.option.markexpr
     if marker not in {"thorough", "install", "faults"} or collection_path.suffix != ".py":
         return None

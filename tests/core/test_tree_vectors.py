@@ -1,10 +1,6 @@
-"""The native tree against RFC 6962 vectors, and against the plain Python tree."""
+"""The native tree against the RFC 6962 reference root, and against the plain Python tree."""
 
-import base64
-import json
-import tarfile
-from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 import pytest
 from hypothesis import given
@@ -18,9 +14,7 @@ from tallystick_core import (
 
 from tallystick_ledger import merkle
 
-EXTERNAL: Final = Path(__file__).resolve().parent.parent / "vectors" / "external"
-ARCHIVE: Final = EXTERNAL / "merkle-rfc6962" / "testdata.tar.gz"
-# The eight leaves over which the archive's proofs were made.
+# The eight leaves of the Certificate Transparency reference tree.
 REFERENCE_LEAVES: Final = (
     "",
     "00",
@@ -31,39 +25,6 @@ REFERENCE_LEAVES: Final = (
     "5051525354555657",
     "606162636465666768696a6b6c6d6e6f",
 )
-
-
-def inclusion_cases() -> list[Any]:
-    cases = []
-    with tarfile.open(ARCHIVE) as archive:
-        for member in archive:
-            if member.name.startswith("testdata/inclusion/") and member.name.endswith(".json"):
-                content = archive.extractfile(member)
-                assert content is not None
-                name = member.name.removeprefix("testdata/inclusion/").removesuffix(".json")
-                cases.append(pytest.param(json.load(content), id=name))
-    return cases
-
-
-def test_all_inclusion_vectors_are_here() -> None:
-    wanted = [param.values[0]["wantErr"] for param in inclusion_cases()]
-    assert len(wanted) == 98
-    assert wanted.count(False) >= 6
-
-
-@pytest.mark.parametrize("case", inclusion_cases())
-def test_inclusion(case: dict[str, Any]) -> None:
-    leaf_hash, root = base64.b64decode(case["leafHash"]), base64.b64decode(case["root"])
-    steps = [base64.b64decode(step) for step in case["proof"] or []]
-    if any(len(step) != 32 for step in steps):
-        assert case["wantErr"]  # our paths are packed: a step of another length cannot be said
-        return
-    path = b"".join(steps)
-    try:
-        holds = tree_verify_inclusion(leaf_hash, case["leafIdx"], case["treeSize"], path, root)
-    except ValueError:
-        holds = False  # not even hashes
-    assert holds is not case["wantErr"]
 
 
 def test_the_reference_root_over_leaves_of_many_lengths() -> None:

@@ -1,11 +1,7 @@
 """Trees by their definition, frontiers, and proofs: of what is true, and of nothing else."""
 
-import base64
 import hashlib
-import json
-import tarfile
-from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 import pytest
 import tallystick_core
@@ -15,13 +11,6 @@ from hypothesis import strategies as st
 from tallystick_ledger import merkle
 from tallystick_ledger.errors import FieldError, ProofError
 
-ARCHIVE: Final = (
-    Path(__file__).resolve().parents[1]
-    / "vectors"
-    / "external"
-    / "merkle-rfc6962"
-    / "testdata.tar.gz"
-)
 MAX_SIZE: Final = 33
 
 
@@ -143,59 +132,3 @@ def test_no_such_leaf(index: int) -> None:
 def test_no_such_old_tree(old_size: int) -> None:
     with pytest.raises(FieldError):
         merkle.consistency_proof(hashes(3), old_size)
-
-
-def archive_cases(directory: str) -> list[Any]:
-    cases = []
-    with tarfile.open(ARCHIVE) as archive:
-        for member in archive:
-            if member.name.startswith(f"testdata/{directory}/") and member.isfile():
-                content = archive.extractfile(member)
-                assert content is not None
-                name = member.name.removeprefix(f"testdata/{directory}/")
-                cases.append(pytest.param(json.load(content), id=name.removesuffix(".json")))
-    return cases
-
-
-def _decoded(values: list[str] | None) -> list[bytes]:
-    return [base64.b64decode(value) for value in values or []]
-
-
-def test_the_archive_is_whole() -> None:
-    assert (len(archive_cases("inclusion")), len(archive_cases("consistency"))) == (98, 98)
-
-
-@pytest.mark.parametrize("case", archive_cases("inclusion"))
-def test_public_inclusion_vectors(case: dict[str, Any]) -> None:
-    value, root = _decoded([case["leafHash"], case["root"]])
-
-    def check() -> None:
-        merkle.verify_inclusion(
-            value, case["leafIdx"], case["treeSize"], _decoded(case["proof"]), root
-        )
-
-    if case["wantErr"]:
-        with pytest.raises(ProofError):
-            check()
-    else:
-        check()
-
-
-# The two roots are a text of 12 bytes; a root has 32 here.
-STRICTER_CASE: Final = "don't care 2"
-
-
-@pytest.mark.parametrize("case", archive_cases("consistency"))
-def test_public_consistency_vectors(case: dict[str, Any]) -> None:
-    old_root, new_root = _decoded([case["root1"], case["root2"]])
-
-    def check() -> None:
-        merkle.verify_consistency(
-            case["size1"], old_root, case["size2"], new_root, _decoded(case["proof"])
-        )
-
-    if case["wantErr"] or old_root == STRICTER_CASE.encode():
-        with pytest.raises(ProofError):
-            check()
-    else:
-        check()

@@ -1,9 +1,7 @@
-"""Signed notes: the published examples, and what must not pass for one."""
+"""Signed notes: signing, parsing, and malformed input."""
 
-import json
 from contextlib import suppress
-from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 import pytest
 from hypothesis import given
@@ -14,8 +12,6 @@ from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.limits import MAX_NOTE_CHARACTERS
 from tallystick_ledger.notes import KeyType, Note, NoteKey, NoteSignature
 
-EXTERNAL: Final = Path(__file__).resolve().parents[1] / "vectors" / "external" / "c2sp-notes"
-CASES: Final = json.loads((EXTERNAL / "signed_notes.json").read_text("utf-8"))
 TEXT: Final = "example.org/log\n1\nnothing\n"
 SIGNING_KEY: Final = SigningKey(b"\x01" * 32)
 OTHER_KEY: Final = SigningKey(b"\x02" * 32)
@@ -27,19 +23,6 @@ def key(key_type: KeyType = KeyType.ED25519, signing_key: SigningKey = SIGNING_K
 
 def signed(*key_types: KeyType) -> Note:
     return Note(TEXT, tuple(key(kind).sign(TEXT, SIGNING_KEY, 1_700_000_000) for kind in key_types))
-
-
-@pytest.mark.parametrize("case", CASES, ids=lambda case: case["id"])
-def test_published_notes(case: dict[str, Any]) -> None:
-    note = Note.parse(case["note"])
-    assert note.encode() == case["note"]
-    if case["vkey"] is None:
-        return
-    known = NoteKey.parse(case["vkey"])
-    assert known.encode() == case["vkey"]
-    assert note.signers([known]) == {known}
-    with pytest.raises(ProofError, match="is not good"):
-        Note("x" + note.text, note.signatures).signers([known])
 
 
 @pytest.mark.parametrize("kind", KeyType)

@@ -7,7 +7,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from tests.client.prices.test_conformance import EXPECTED, READ
+from tests.external.test_usage_prices import EXPECTED, READ
 
 from tallystick.cli.prices import app
 from tallystick.prices import Action, Book, import_book, parse_usage

@@ -1,11 +1,7 @@
 """Whatever may cost something and is not read is refused, by the name of its field."""
 
 import copy
-import gzip
-import json
-import random
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -37,10 +33,8 @@ def _objects(value: object, path: str = "") -> Iterator[tuple[str, Body]]:
             yield from _objects(each, f"{path}[{place}]")
 
 
-def test_a_new_count_anywhere_in_a_real_usage_object_is_refused(repository_root: Path) -> None:
-    path = repository_root / "tests/vectors/external/genai-prices/usages.json.gz"
-    bodies = [each["body"] for each in json.loads(gzip.decompress(path.read_bytes()))]
-    chosen = random.Random(5).sample(bodies, 60) + [body for _, body, *_ in READ]
+def plant_new_counts(chosen: list[Body]) -> int:
+    """Adds an unknown count to each object in turn, expects a rejection, and returns how often."""
     planted = 0
     for original in chosen:
         try:
@@ -57,7 +51,11 @@ def test_a_new_count_anywhere_in_a_real_usage_object_is_refused(repository_root:
             assert f"{where}.novel_tokens" in str(caught.value)
             assert read_usage(body, free=[caught.value.field]) == read_usage(original)
             planted += 1
-    assert planted > 100
+    return planted
+
+
+def test_a_new_count_anywhere_in_a_usage_object_is_refused() -> None:
+    assert plant_new_counts([body for _, body, *_ in READ]) > 20
 
 
 REFUSED = [

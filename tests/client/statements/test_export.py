@@ -11,7 +11,6 @@ from typing import Any
 import duckdb
 import pyarrow.dataset
 import pytest
-from tests.client.statements.focus_model import CURRENCIES, MODEL, Row, Verdict, check, summary
 from tests.client.statements.histories import random_ledger
 from tests.client.statements.test_projection import END_NS, project
 
@@ -22,7 +21,6 @@ from tallystick.statements.table import Exported
 from tallystick.statements.usage import Usage
 from tallystick_ledger.ids import AccountId, PrincipalId, SequenceNumber, TimestampNs
 
-SUPPORTED = frozenset({"ACCOUNT_NAMING_SUPPORTED", "SUB_ACCOUNT_SUPPORTED"})
 MIDYEAR_NS = 1_782_864_000_123_456_789  # 2026-07-01T00:00:00Z
 POSTING = Posting(
     SequenceNumber(7),
@@ -159,7 +157,7 @@ def test_without_pyarrow_the_extra_is_named(
         table.write_parquet(tmp_path, [exported(POSTING)])
 
 
-def focus_rows(tmp_path: Path, *postings: Posting) -> list[Row]:
+def focus_rows(tmp_path: Path, *postings: Posting) -> list[dict[str, str | None]]:
     path = tmp_path / "focus.csv"
     names = bytes.hex, lambda _: "Example Ltd", {b"\x0e" * 16: "m-large"}.__getitem__
     focus.write_focus(path, [exported(*postings)], *names, "Inference")
@@ -167,7 +165,7 @@ def focus_rows(tmp_path: Path, *postings: Posting) -> list[Row]:
         return [{key: value or None for key, value in row.items()} for row in csv.DictReader(file)]
 
 
-def test_charges_satisfy_the_focus_requirement_model(tmp_path: Path) -> None:
+def focus_rows_of_every_cause(tmp_path: Path) -> list[dict[str, str | None]]:
     voucher = replace(POSTING, cause="VOUCHER", authority=Authority.PAYER, source="", amount=10**9)
     meter = replace(POSTING, cause="METER", model=b"\x0e" * 16)
     transfer = replace(POSTING, cause="TRANSFER")
@@ -175,45 +173,16 @@ def test_charges_satisfy_the_focus_requirement_model(tmp_path: Path) -> None:
     back = replace(received, cause="REFUND", authority=Authority.PAYER, origin=b"", source="")
     given = replace(back, side=Side.DEBIT)
     again = replace(back, cause="REPRICE", amount=10**8)
-    rows = focus_rows(tmp_path, POSTING, voucher, transfer, received, back, given, meter, again)
+    return focus_rows(tmp_path, POSTING, voucher, transfer, received, back, given, meter, again)
+
+
+def test_focus_rows_are_charges_and_corrections(tmp_path: Path) -> None:
+    rows = focus_rows_of_every_cause(tmp_path)
     costs = ["1.23456789", "1.0", "-1.23456789", "1.23456789", "-0.1"]
     assert [row["BilledCost"] for row in rows] == costs
     classes = [None, None, "Correction", None, "Correction"]
     assert [row["ChargeClass"] for row in rows] == classes
     assert [row["x_Model"] for row in rows] == [None, None, None, "m-large", None]
-    verdicts = check(focus.COLUMNS, rows, SUPPORTED)
-    print(summary(verdicts))
-    assert len(verdicts) == len(MODEL["ModelRules"]) == 621
-    assert [name for name, verdict in verdicts.items() if verdict is Verdict.BROKEN] == []
-    counts = Counter(verdicts.values())
-    assert counts[Verdict.HOLDS] >= 80, summary(verdicts)
-    taken = {name for name, verdict in verdicts.items() if verdict is Verdict.ADVICE}
-    assert taken == {"CostAndUsage-D-033-O"}  # InvoiceId: the ledger writes no invoices
-
-
-@pytest.mark.parametrize(
-    ("column", "value"),
-    [
-        ("BilledCost", None),
-        ("BilledCost", "1"),
-        ("BilledCost", "$1.0"),
-        ("BillingCurrency", "TOK"),
-        ("BillingAccountId", "1234"),
-        ("ChargeCategory", "Fee"),
-        ("ChargePeriodStart", "2026-07-01 00:00:00"),
-        ("PricingUnit", None),
-        ("SubAccountName", None),
-        ("ServiceCategory", "Networking"),
-    ],
-)
-def test_the_checker_finds_what_is_wrong(tmp_path: Path, column: str, value: str | None) -> None:
-    (row,) = focus_rows(tmp_path, POSTING)
-    verdicts = check(focus.COLUMNS, [{**row, column: value}], SUPPORTED)
-    broken = {name for name, verdict in verdicts.items() if verdict is Verdict.BROKEN}
-    assert any(name.startswith((column, "ServiceSubcategory")) for name in broken)
-    without = [each for each in focus.COLUMNS if each != column]
-    absent = check(without, [row], SUPPORTED)
-    assert any(verdict is Verdict.BROKEN for verdict in absent.values())
 
 
 def test_charge_and_billing_periods(tmp_path: Path) -> None:
@@ -229,7 +198,6 @@ def test_charge_and_billing_periods(tmp_path: Path) -> None:
 
 
 def test_focus_takes_national_currencies_only(tmp_path: Path) -> None:
-    assert focus.CURRENCIES == CURRENCIES
     with pytest.raises(InvalidArgument, match="TOK is none"):
         focus.write_focus(
             tmp_path / "focus.csv",

@@ -1,6 +1,6 @@
 """Real usage bodies against the prices that the data set gives for them, before rounding.
 
-`tests/vectors/external/genai-prices/usages.json.gz` lists 798 bodies, and for each the providers
+The data set `usages.json` of the project genai-prices lists 798 bodies, and for each the providers
 whose readers found something in it, with the exact price where its own code could tell one. The
 test reads each body with our adapters and prices it from the book at an instant after the last
 start date on which the data set relies (July 2026, noon UTC, the usual hours of DeepSeek).
@@ -13,18 +13,30 @@ the conversation, and those of an advisor, stand beside the totals: for the firs
 the price out of the data set's own, the second are refused.
 """
 
-import gzip
-import json
+import random
 from collections import Counter
 from collections.abc import Iterator
 from fractions import Fraction
-from pathlib import Path
 from typing import Any
 
 import pytest
+from tests.client.prices.test_guard import plant_new_counts
+from tests.client.prices.test_ledger import names_of
+from tests.external import data
 
-from tallystick.prices import Book, Dialect, Group, UnknownModel, Unpriced, UsageRefused
+from tallystick.prices import (
+    Book,
+    Dialect,
+    Group,
+    PriceError,
+    UnknownModel,
+    Unpriced,
+    Usage,
+    UsageRefused,
+)
 from tallystick.prices.adapters import detect, read_usage
+from tallystick.prices.card import Served
+from tallystick.prices.ledger import ledger_card
 
 Json = dict[str, Any]
 
@@ -71,10 +83,8 @@ READ = {
 
 
 @pytest.fixture(scope="module")
-def bodies(repository_root: Path) -> list[Json]:
-    path = repository_root / "tests/vectors/external/genai-prices/usages.json.gz"
-    loaded: list[Json] = json.loads(gzip.decompress(path.read_bytes()))
-    return loaded
+def bodies() -> list[Json]:
+    return data.usages()
 
 
 def _priced(bodies: list[Json]) -> Iterator[tuple[Json, Json]]:
@@ -140,3 +150,46 @@ def test_each_body_is_read_or_refused_for_a_reason(bodies: list[Json]) -> None:
     print(dict(outcomes.most_common()))
     assert outcomes.total() == len(bodies) == 798
     assert outcomes == READ
+
+
+def test_a_new_count_anywhere_in_a_real_usage_object_is_refused(bodies: list[Json]) -> None:
+    assert plant_new_counts([each["body"] for each in random.Random(5).sample(bodies, 60)]) > 50
+
+
+def test_both_price_functions_agree_on_real_bodies(genai_filled: Book, bodies: list[Json]) -> None:
+    outcomes: Counter[str] = Counter()
+    for each in bodies:
+        providers = {found["provider_id"] for found in each["extracted"][0]["extractors"]}
+        try:
+            reading = read_usage(each["body"])
+        except PriceError:
+            continue
+        for provider in sorted(providers):
+            model = each.get("model") or reading.model
+            outcomes[_compared(genai_filled, provider, model, reading.usage)] += 1
+    print(dict(outcomes))
+    assert set(outcomes) <= {"equal", "unknown", "unpriced by both"}
+    assert outcomes["equal"] > 500
+
+
+def _compared(book: Book, provider: str, model: str, usage: Usage) -> str:
+    try:
+        found = book.find(provider, model)
+    except PriceError:
+        return "unknown"
+    cards = [each for each in book.cards if each.provider == found.provider]
+    card = next(each for each in cards if found.model in each.models)
+    names = names_of(card)
+    served = Served(found.model, AT_NS)
+    translated = ledger_card(card, names, models=[found.model])
+    try:
+        ours: int | None = card.price(usage, served).amount_nano
+    except Unpriced:
+        ours = None
+    try:
+        theirs: int | None = translated.price(usage, served, names)
+    except Unpriced:
+        theirs = None
+    if ours is None and theirs is None:
+        return "unpriced by both"
+    return "equal" if ours == theirs else f"{provider} {model} {usage}: {ours}, {theirs}"

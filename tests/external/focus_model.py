@@ -1,4 +1,4 @@
-"""Interprets the FOCUS 1.2 requirement model (`focus/`), as far as it is mechanical.
+"""Interprets the FOCUS 1.2 requirement model, as far as it is mechanical.
 
 Each of its 621 rules ends in exactly one `Verdict`; none is left out. What the model itself calls
 dynamic has no check in it and needs a person; optional features are told apart by the applicability
@@ -6,20 +6,20 @@ criteria that the data claims to support.
 """
 
 import csv
-import gzip
 import json
 import re
 from collections import Counter
 from collections.abc import Callable, Sequence
 from decimal import Decimal
 from enum import StrEnum
-from pathlib import Path
 from typing import Any
 
-DATA = Path(__file__).parent / "focus"
-MODEL: dict[str, Any] = json.loads(gzip.decompress((DATA / "model-1.2.json.gz").read_bytes()))
+from tests.external.data import path, read_json
+
+MODEL: dict[str, Any] = read_json("data/focus/model-1.2.json.gz")
 CURRENCIES = frozenset(
-    row["currency_codes"] for row in csv.DictReader((DATA / "currency_codes.csv").open())
+    row["currency_codes"]
+    for row in csv.DictReader(path("data/focus/currency_codes.csv").read_text().splitlines())
 )
 
 Row = dict[str, str | None]
