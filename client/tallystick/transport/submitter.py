@@ -4,10 +4,9 @@ Theory of operation
 -------------------
 Envelopes wait in one queue. While fewer than `MESSAGES_IN_FLIGHT` messages are unanswered, as many
 envelopes as fit into 1 MiB are signed and sent together. There is no timer: a single envelope is
-sent in the event loop's next iteration, and those that arrive while all messages
-are unanswered are sent together when one is answered. So the transfers of 64 concurrent callers
-need only a few messages, and messages grow with the load. Signing begins while the queue fills
-(`EarlySigning`).
+sent in the event loop's next iteration, and those that arrive while all messages are unanswered are
+sent together when one is answered. So the transfers of 64 concurrent callers need only a few
+messages, and messages grow with the load. Signing begins while the queue fills (`EarlySigning`).
 
 A message that a link takes is sent at once, and mostly the answer says that all of it was executed.
 Any other message, or answer, gets a task that delivers it, see `delivery.py`. Before a caller gets
