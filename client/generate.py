@@ -54,7 +54,7 @@ def _blocking_groups() -> Iterator[str]:
     groups: dict[str, type] = {
         name: vars(group)["_kind"] for name, group in vars(AsyncClient)["_groups"].items()
     }
-    own = {kind for kind in groups.values() if not hasattr(_module(kind), _twin(kind))}
+    own = {kind for kind in groups.values() if _twin(kind) not in vars(_module(kind))}
     for kind in sorted(groups.values(), key=lambda kind: kind.__module__):
         names = kind.__name__ if kind in own else f"{_twin(kind)}, {kind.__name__}"
         yield f"from {kind.__module__} import {names}\n"
