@@ -28,6 +28,8 @@ MAX_EXPONENT: Final = 64
 MAX_PATTERN_CHARACTERS: Final = 200
 MAX_PATTERN_REPETITIONS: Final = 1
 MAX_MODEL_CHARACTERS: Final = 200
+# A column heading of a price list. A row with a longer cell is not the header.
+MAX_LABEL_CHARACTERS: Final = 200
 # Rules inside rules (`or`, `and`). Real ones nest three deep.
 MAX_RULE_DEPTH: Final = 16
 

@@ -25,6 +25,7 @@ from tallystick_ledger.errors import SavedTextError
 from tallystick_ledger.saved_text import decode_text
 
 _GZIP: Final = b"\x1f\x8b"
+_SPREADSHEETS: Final = (b"PK\x03\x04", b"\xd0\xcf\x11\xe0")
 
 
 class Bundled(Enum):
@@ -76,6 +77,11 @@ def import_book(
     Raises:
         BookUnreadable: It is no price list.
     """
+    if content.startswith(_SPREADSHEETS):
+        raise BookUnreadable(
+            "This price list cannot be read: it is a spreadsheet (xlsx, xls or ods) or a ZIP file.",
+            advice='Open it and save it as "CSV UTF-8".',
+        )
     try:
         text = decode_text(content)
         if is_table(text):

@@ -4,9 +4,11 @@
     acme-large;1,50;6             input = 1.50
                                   output = 6
 
-Prices are for a million tokens. A table says nothing about its seller, and may say nothing about
-its unit of account: `Seller` does. Unlike a public price book it is read whole or not at all,
-since its owner is there to correct it. Whatever has two meanings is an error with its line.
+Prices are per million tokens, unless a title, heading, unit column, note or the price itself
+declares another scale (see `table_units`); then they are converted exactly. A table does not name
+its seller, and may not name its currency: `Seller` does. Unlike a public price book it is read
+whole or not at all, since its owner is there to correct it. Anything ambiguous is an error with its
+line number.
 
 Numbers are read like all amounts (`tallystick.texts.amounts`), with one more rule: where a table
 has decimal commas, or semicolons between its cells, `1.500` may be fifteen hundred. A zero is no
@@ -21,37 +23,54 @@ import hashlib
 import io
 import re
 import unicodedata
-from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass, field
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any, Final
 
 from tallystick.errors import InvalidArgument
 from tallystick.prices.book import Book
 from tallystick.prices.card import Card
-from tallystick.prices.drafts import TOKENS, Draft, doubt_of, nearest_priced
+from tallystick.prices.drafts import Draft, doubt_of, nearest_priced
 from tallystick.prices.errors import LineRefused
 from tallystick.prices.ledger import BOOK_EXPONENT
+from tallystick.prices.limits import MAX_LABEL_CHARACTERS
 from tallystick.prices.lines import LineFlag, PriceLine
 from tallystick.prices.literals import Literal, parse_number
-from tallystick.prices.meters import BY_LABEL, DOCUMENTED, Meter
+from tallystick.prices.meters import DOCUMENTED, Meter
 from tallystick.prices.report import Action, ImportReport
+from tallystick.prices.table_headings import Heading, Role, parse_heading
+from tallystick.prices.table_units import (
+    CENTS,
+    DOLLAR,
+    MILLION,
+    YEN_SIGN,
+    Currency,
+    Units,
+    label_units,
+    note_units,
+    price_units,
+    title_units,
+)
 from tallystick.texts.amounts import format_amount, parse_amount
 from tallystick_ledger.errors import SavedTextError
-from tallystick_ledger.saved_documents import did_you_mean, parse_toml, toml_error
+from tallystick_ledger.saved_documents import parse_toml, toml_error
 
 NAME: Final = "table"
-_MODEL: Final = "model"
-_FREE: Final = "free"
+_FREE: Final = frozenset({"free", "免费"})
+_DASHES: Final = frozenset({"-", "--", "\N{EN DASH}", "\N{EM DASH}", "\N{EM DASH}" * 2, "/"})
+_NOT_APPLICABLE: Final = frozenset({"n/a", "na", "不支持", "无"})
 _DELIMITERS: Final = ",;\t|"
-_METERS: Final = {label: meter for label, meter in BY_LABEL.items() if meter.group in TOKENS}
-_HEADINGS: Final = {**_METERS, "cached_input": Meter.CACHE_READ}
-_REMARKS: Final = frozenset({"", "note", "notes", "remark", "remarks", "comment", "comments"})
-_TOTALS: Final = frozenset({"total", "totals", "sum"})
-# Words of a heading that say no more than this page does: "Input price per 1M tokens".
-_PER_MILLION: Final = frozenset({"1m", "million", "mtok"})
-_NEEDLESS: Final = frozenset({"price", "per", "for", "a"}) | _PER_MILLION
-_UNIT: Final = re.compile("[A-Z]{3}")
+_TOTALS: Final = frozenset({"total", "totals", "sum", "summe", "合计", "总计"})
+_FOOTNOTE: Final = re.compile(r"(?i)[*#]|notes?\b|source\b|注|备注")
+_TOML_COMMENT: Final = re.compile(r"""(?:[^#"']|"(?:[^"\\]|\\.)*"|'[^']*')*#(.*)""")
+# For each supported scale, the decimals of a price that make it nano-units per million tokens.
+_EXPONENTS: Final = {10**power: BOOK_EXPONENT + 6 - power for power in range(10)}
+_STATE_SCALE: Final = (
+    "prices are per million tokens by default, so state the scale of each price in its heading, "
+    "as in 'input per 1K tokens' or 'input per 1M tokens'"
+)
+_MAGNITUDE: Final = re.compile(r"[0-9] ?[KME]\b|[0-9]E[0-9]")  # 3K is not 3 of a unit K
 _SYMBOL: Final = re.compile("[A-Z][A-Z0-9._-]*")
 _DECIMAL_COMMA: Final = re.compile(r"\D*[0-9. ]*(?:\b0,[0-9]+|,[0-9]{1,2}|,[0-9]{4,})\D*")
 _MAYBE_THOUSANDS: Final = re.compile(r"\D*[1-9][0-9]{0,2}\.[0-9]{3}\D*")
@@ -78,6 +97,14 @@ class Seller:
 
 
 @dataclass(frozen=True, slots=True)
+class _Label:
+    """The units found in one place of the file, and a function that builds an error about it."""
+
+    units: Units
+    error: Callable[[str], SavedTextError]
+
+
+@dataclass(frozen=True, slots=True)
 class _Row:
     """A model with its prices as they are written.
 
@@ -85,31 +112,39 @@ class _Row:
         model: The model's name.
         cells: The text of each meter's price.
         complain: Makes an error out of a heading, or nothing, and what is wrong there.
+        headings: The heading of each meter's price.
+        labels: The row's notes and unit cells.
     """
 
     model: str
     cells: Mapping[Meter, str]
     complain: _Complain
+    headings: Mapping[Meter, _Label]
+    labels: Sequence[_Label] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class _Price:
+    """A price: its number, and all labels that apply to it, the most general first."""
+
+    row: _Row
+    meter: Meter
+    number: str
+    labels: Sequence[_Label]
 
 
 @dataclass(slots=True)
 class _Table:
-    """What is known of the whole table.
+    """A parsed file.
 
     Attributes:
-        unit: Its unit of account; empty while nothing names one.
         has_commas: Whether decimals seem to begin with a comma.
+        labels: Titles, footnotes and comments.
     """
 
-    unit: str = ""
     has_commas: bool = False
+    labels: list[_Label] = field(default_factory=list)
     rows: list[_Row] = field(default_factory=list)
-
-    def take_unit(self, unit: str, complain: Callable[[str], SavedTextError]) -> None:
-        """Notes the unit that a place names; all have to name the same one."""
-        if self.unit not in {"", unit}:
-            raise complain(f"is in {unit}, and others are in {self.unit}")
-        self.unit = unit
 
 
 def is_table(text: str) -> bool:
@@ -133,10 +168,13 @@ def import_table(text: str, seller: Seller | None = None) -> Book:
     table = _from_toml(text) if _is_toml(text) else _from_csv(text)
     digest = hashlib.sha256(text.encode()).hexdigest()
     report = ImportReport(NAME, digest, len(table.rows), len(table.rows), cards=1)
-    drafts = [(row, list(_drafts(row, table))) for row in table.rows]
-    unit = table.unit or seller.unit
+    prices = [(row, list(_prices(row, table))) for row in table.rows]
+    every = [price for _, of_row in prices for price in of_row]
+    _check_scales(every)
+    unit = _currency(every, seller, is_chinese="输入" in text)
     lines: list[PriceLine] = []
-    for row, read in drafts:
+    for row, of_row in prices:
+        read = [_draft(price, table, unit) for price in of_row]
         if Meter.INPUT not in row.cells:
             raise row.complain("", "has no price for input; write free if it costs nothing")
         for draft in read:
@@ -154,38 +192,142 @@ def import_table(text: str, seller: Seller | None = None) -> Book:
     return Book(NAME, (Card(seller.provider, unit, tuple(lines)),), report)
 
 
-def _drafts(row: _Row, table: _Table) -> Iterator[Draft]:
-    """Reads a row's prices."""
+def _prices(row: _Row, table: _Table) -> Iterator[_Price]:
     for meter, cell in row.cells.items():
-        if cell.casefold() == _FREE:
-            yield Draft(meter.label, cell, meter, 0)
+        units = price_units(cell)
+        if not _SCIENTIFIC.fullmatch(units.rest) and re.search("[0-9]", units.rest):
+            symbols = {(each,) for each in _SYMBOL.findall(units.rest)}  # the seller's own unit
+            rest = _SYMBOL.sub("", units.rest).strip()
+            is_number = re.fullmatch("[0-9.,' ]+", rest) and not _MAGNITUDE.search(units.rest)
+            if symbols and is_number:
+                units = replace(units, currencies=units.currencies | symbols, rest=rest)
+        own = _Label(units, partial(row.complain, meter.label))
+        yield _Price(row, meter, units.rest, (*table.labels, row.headings[meter], *row.labels, own))
+
+
+def _declared_scale(price: _Price) -> tuple[int, _Label] | None:
+    """Returns the scale of a price and the label that declares it, or None if no label does."""
+    found: tuple[int, _Label] | None = None
+    for label in price.labels:
+        for scale in sorted(label.units.scales):
+            if scale not in _EXPONENTS:
+                raise label.error(f"is {_per(scale)}; convert the prices to per million tokens")
+            if found is not None and found[0] != scale:
+                raise label.error(f"is {_per(scale)}, but also {_per(found[0])}; remove one")
+            found = scale, label
+    return found
+
+
+def _check_scales(prices: Sequence[_Price]) -> None:
+    """Refuses to use the default scale where the list suggests another one."""
+    declared = [_declared_scale(price) for price in prices]
+    unusual = next((each for each in declared if each and each[0] != MILLION), None)
+    for price, found in zip(prices, declared, strict=True):
+        if found is not None or price.number.casefold() in _FREE:
             continue
-        if table.has_commas and _MAYBE_THOUSANDS.fullmatch(cell):
-            raise row.complain(
-                meter.label,
-                f"is {cell!r}: with decimal commas elsewhere, that may be thousands; write "
-                "1500 or 1,50",
+        if unusual is not None:
+            where = f"{price.meter.label} of {price.row.model}"
+            raise unusual[1].error(
+                f"is {_per(unusual[0])}, but {where} has no scale; {_STATE_SCALE}"
             )
-        plain = _without_exponent(cell)
-        exponents = dict.fromkeys(_SYMBOL.findall(plain), BOOK_EXPONENT)
-        usual = table.unit or "USD"
-        try:
-            parsed = parse_amount(plain, exponents | {usual: BOOK_EXPONENT}, unit=usual)
-        except InvalidArgument as error:
-            why = f"is no price: {error.message.removesuffix('.')}"
-            raise row.complain(meter.label, why) from error
-        if not parsed.steps:
-            raise row.complain(meter.label, "is 0; write free if it costs nothing")
-        if parsed.symbol in exponents:
-            table.take_unit(parsed.symbol, partial(row.complain, meter.label))
-        yield Draft(meter.label, cell, meter, parsed.steps)
+        for label in price.labels:
+            for scale in sorted(label.units.mentioned_scales - {MILLION}):
+                raise label.error(f"suggests prices {_per(scale)}; {_STATE_SCALE}")
 
 
-def _without_exponent(cell: str) -> str:
+def _per(scale: int) -> str:
+    if not scale:
+        return "per something other than tokens"
+    return {1: "per token", MILLION: "per million tokens"}.get(scale, f"per {scale:,} tokens")
+
+
+def _currency(prices: Sequence[_Price], seller: Seller, *, is_chinese: bool) -> str:
+    """Returns the one currency that all labels agree on, or the seller's if they name none."""
+    labels = [label for price in prices for label in price.labels]
+    possible: Currency = ()
+    source: _Label | None = None
+    for label in labels:
+        for currency in sorted(label.units.currencies):
+            if currency == CENTS:
+                raise label.error(
+                    "is in a fraction of a currency; convert to whole units, like USD"
+                )
+            common = tuple(each for each in currency if not possible or each in possible)
+            if not common:
+                raise label.error(f"is in {currency[0]}, and others are in {possible[0]}")
+            possible, source = common, source or label
+    if source is None:
+        for label in labels:
+            for currency in sorted(label.units.mentioned_currencies):
+                if seller.unit not in currency:
+                    advice = f"state the currency in the headings, as in 'input ({seller.unit})'"
+                    raise label.error(f"mentions {currency[0]}; {advice}")
+        return seller.unit
+    return _resolve_sign(possible, source, seller, is_chinese=is_chinese)
+
+
+def _resolve_sign(possible: Currency, source: _Label, seller: Seller, *, is_chinese: bool) -> str:
+    """Picks one of the currencies that a sign such as `$` can stand for."""
+    candidates: Currency
+    if possible == DOLLAR:  # lists of USD prices are common wherever other dollars are used
+        candidates = ("USD", seller.unit) if seller.unit in DOLLAR[1:] else ("USD",)
+    elif seller.unit in possible:
+        candidates = (seller.unit,)
+    else:
+        is_yuan = possible[0] == "CNY" and (possible != YEN_SIGN or is_chinese)
+        candidates = possible[:1] if is_yuan else possible
+    if len(candidates) > 1:
+        codes = " or ".join(candidates)
+        raise source.error(f"names no unit: several currencies share such a sign; write {codes}")
+    return candidates[0]
+
+
+def _draft(price: _Price, table: _Table, unit: str) -> Draft:
+    """Converts a price to nano-units per million tokens, without rounding."""
+    meter, number = price.meter, price.number
+    cell, error = price.row.cells[meter], price.labels[-1].error
+    if number.casefold() in _FREE:
+        return Draft(meter.label, cell, meter, 0)
+    if table.has_commas and _MAYBE_THOUSANDS.fullmatch(number):
+        raise error(
+            f"is {cell!r}: with decimal commas elsewhere, that may be thousands; write 1500 or 1,50"
+        )
+    declared = _declared_scale(price)
+    exponent = _EXPONENTS[MILLION if declared is None else declared[0]]
+    try:
+        parsed = parse_amount(_without_exponent(number, exponent), {unit: exponent}, unit=unit)
+    except InvalidArgument as cause:
+        raise error(f"is no price: {cause.message.removesuffix('.')}") from cause
+    if not parsed.steps:
+        raise error("is 0; write free if it costs nothing")
+    return Draft(meter.label, cell, meter, parsed.steps)
+
+
+def _is_missing(meter: Meter, cell: str) -> bool:
+    """Whether a cell says that there is no such price. For input and output, n/a means unknown."""
+    is_optional = meter not in {Meter.INPUT, Meter.OUTPUT}
+    return not cell or cell in _DASHES or (is_optional and cell.casefold() in _NOT_APPLICABLE)
+
+
+def _unit_label(text: str, error: Callable[[str], SavedTextError]) -> _Label:
+    """Parses the value of a unit column or key, such as `usd`, `1K tokens` or `EUR/1M`."""
+    is_one_token = re.fullmatch(r"(?i)1|(?:1 )?tokens?", text)
+    units = label_units("per token" if is_one_token else text)
+    symbol = units.rest.strip(" /").upper()
+    if symbol in {"K", "M"} or re.match("[0-9]", symbol):
+        units = label_units(f"per {text}" if "tok" in text.lower() else f"per {text} tokens")
+    elif not units.is_only_units and not units.currencies and _SYMBOL.fullmatch(symbol):
+        units = Units(units.scales, frozenset({(symbol,)}))
+    if not units.is_only_units or not (units.scales or units.currencies):
+        raise error(f"is an unknown unit: {text!r}; write a currency or scale, like USD per 1M")
+    return _Label(units, error)
+
+
+def _without_exponent(cell: str, exponent: int) -> str:
     """Writes a number such as 5E-05 with all its digits; leaves others alone."""
     found = parse_number(Literal(cell.replace(",", "."))) if _SCIENTIFIC.fullmatch(cell) else None
-    steps = None if found is None else found.scaled(BOOK_EXPONENT)
-    return cell if steps is None else format_amount(steps, "", BOOK_EXPONENT)
+    steps = None if found is None else found.scaled(exponent)
+    return cell if steps is None else format_amount(steps, "", exponent)
 
 
 def _lines(model: str, drafts: list[Draft]) -> Iterator[PriceLine]:
@@ -213,29 +355,54 @@ def _is_toml(text: str) -> bool:
 
 
 def _from_toml(text: str) -> _Table:
-    table = _Table()
+    table = _Table(labels=list(_toml_comments(text)))
     for model, prices in parse_toml(text, parse_float=str).items():
-        if model == "unit" and isinstance(prices, str):
-            table.unit = prices
+        if model in {"unit", "currency", "per"} and isinstance(prices, str | int):
+            table.labels.append(
+                _unit_label(str(prices).strip(), partial(toml_error, text, [model]))
+            )
             continue
         if not isinstance(prices, dict):
             raise toml_error(text, [model], "is no model; write a [section] for each, or unit")
-        cells = {}
-        for heading, price in prices.items():
-            place = [model, heading]
-            if isinstance(price, dict):
-                name = f'["{model}.{heading}"]'
-                raise toml_error(text, place, f"has a point in its name; write {name}")
-            meter = _HEADINGS.get(heading)
-            if meter is None or meter in cells:
-                raise toml_error(text, place, _unknown(heading, is_twice=meter is not None))
-            cells[meter] = _toml_number(text, place, price)
-        table.rows.append(_Row(model, cells, _complain_toml(text, model)))
-        if not cells:
-            raise toml_error(text, [model], "has no price")
+        table.rows.append(_toml_row(text, model, prices))
     if not table.rows:
         raise SavedTextError("it has no model")
     return table
+
+
+def _toml_row(text: str, model: str, values: Mapping[str, object]) -> _Row:
+    cells, headings, labels = dict[Meter, str](), dict[Meter, _Label](), list[_Label]()
+    for key, value in values.items():
+        error, heading = partial(toml_error, text, [model, key]), parse_heading(key)
+        if isinstance(value, dict):
+            raise error(f'has a point in its name; write ["{model}.{key}"]')
+        if heading.meter in headings:
+            raise error("has the same meaning as another one")
+        if heading.meter is not None:
+            headings[heading.meter] = _Label(heading.units, error)
+            cell = _toml_number(text, [model, key], value)
+            if not cell or not _is_missing(heading.meter, cell):
+                cells[heading.meter] = cell
+        elif heading.role is Role.UNIT:
+            labels.append(_unit_label(str(value).strip(), error))
+        elif heading.role is Role.NOTE:
+            labels.append(_Label(note_units(str(value)), error))
+        elif heading.role is not Role.IGNORED:
+            raise error(heading.advice)
+    if not cells:
+        raise toml_error(text, [model], "has no price")
+    return _Row(model, cells, _complain_toml(text, model), headings, labels)
+
+
+def _toml_comments(text: str) -> Iterator[_Label]:
+    """Yields comments at the top as titles. What a later comment applies to is unclear."""
+    is_top = True
+    for number, line in enumerate(text.split("\n"), start=1):
+        is_top = is_top and not re.match(r"\s*\[|[^#]*[{.]", line)
+        if comment := _TOML_COMMENT.match(line):
+            units = title_units(comment[1])
+            error = partial(_complain_csv(number), "the comment")
+            yield _Label(units if is_top else units.as_mentions(), error)
 
 
 def _toml_number(text: str, place: list[str], value: Any) -> str:  # noqa: ANN401 - out of TOML
@@ -252,57 +419,112 @@ def _complain_toml(text: str, model: str) -> _Complain:
 
 
 def _from_csv(text: str) -> _Table:
-    delimiter, head, names = _find_head(text)
+    delimiter, head, headings = _find_head(text)
     table = _Table(has_commas=delimiter == ";")
-    columns = _columns(names, head, table)
-    model = [_heading(name)[0] for name in names].index(_MODEL)
+    rows = [(line, row) for line, row in _csv_rows(text, delimiter) if any(row) and line != head]
+    body = [(line, row) for line, row in rows if line > head]
+    titles = [(line, row) for line, row in rows if line < head]
+    if body and _is_unit_row(body[0][1]):  # the second line of two-line headings
+        below = zip(headings, [*body.pop(0)[1], *[""] * len(headings)], strict=False)
+        headings = [parse_heading(f"{each.text} {unit}".strip()) for each, unit in below]
+    while body and _is_footnote(body[-1][1]):
+        titles.append(body.pop())
+    for line, row in titles:
+        title = delimiter.join(row).strip(delimiter)  # "per 1,000 tokens" may be unquoted
+        place = f"the {'title' if line < head else 'footnote'} {title!r}"
+        table.labels.append(_Label(title_units(title), partial(_complain_csv(line), place)))
+    model, columns = _columns(headings, head, table, [row for _, row in body])
     seen: dict[str, int] = {}
-    for line, row in _csv_rows(text, delimiter):
-        if line <= head or not any(row):
-            continue
+    for line, row in body:
         complain = _complain_csv(line)
-        if any(row[len(names) :]):
-            count = f"has {len(row)} cells, and the headings are {len(names)}"
+        if any(row[len(headings) :]):
+            count = f"has {len(row)} cells, and the headings are {len(headings)}"
             raise complain("", f"{count}; put quotation marks around a cell with {delimiter!r}")
-        cells = [*row, *[""] * (len(names) - len(row))]
-        prices = {meter: cells[column] for column, meter in columns.items() if cells[column]}
-        if not cells[model] or not prices:
-            raise complain("", f"has no {'price' if cells[model] else 'model'}")
-        if cells[model].casefold() in _TOTALS:
+        cells = list(zip(headings, [*row, *[""] * len(headings)], strict=False))
+        name = cells[model][1]
+        prices = {
+            heading.meter: cell
+            for heading, cell in cells
+            if heading.meter is not None and not _is_missing(heading.meter, cell)
+        }
+        if not name or not prices:
+            raise complain("", f"has no {'price' if name else 'model'}")
+        if name.casefold() in _TOTALS:
             raise complain("", "is a total, and no model; delete it")
-        if cells[model] in seen:
-            raise complain("", f"prices {cells[model]} again, after line {seen[cells[model]]}")
-        seen[cells[model]] = line
-        table.rows.append(_Row(cells[model], prices, complain))
-        table.has_commas |= any(map(_DECIMAL_COMMA.fullmatch, prices.values()))
+        if name in seen:
+            raise complain("", f"prices {name} again, after line {seen[name]}")
+        seen[name] = line
+        table.rows.append(_Row(name, prices, complain, columns, list(_row_labels(cells, complain))))
+        numbers = (price_units(cell).rest for cell in prices.values())
+        table.has_commas |= any(map(_DECIMAL_COMMA.fullmatch, numbers))
     if not table.rows:
         raise SavedTextError("it has no model below its headings", head)
     return table
 
 
-def _columns(names: list[str], line: int, table: _Table) -> dict[int, Meter]:
-    """Returns what the columns with prices count; notes a unit in their headings."""
-    columns: dict[int, Meter] = {}
-    for column, name in enumerate(names):
-        heading, unit = _heading(name)
-        if heading == _MODEL or heading in _REMARKS:
-            continue
-        complain = _complain_csv(line)
-        meter = _HEADINGS.get(heading)
-        if meter is None or meter in columns.values():
-            raise complain(f"the column {name!r}", _unknown(heading, is_twice=meter is not None))
-        columns[column] = meter
-        if unit:
-            table.take_unit(unit, partial(complain, f"the column {name!r}"))
-    return columns
+def _is_unit_row(row: Sequence[str]) -> bool:
+    units = [label_units(cell) for cell in row if cell]
+    return all(each.is_only_units and (each.scales or each.currencies) for each in units)
 
 
-def _find_head(text: str) -> tuple[str, int, list[str]]:
+def _is_footnote(row: Sequence[str]) -> bool:
+    """Whether a row at the end of the table is a remark, and not a model that lacks prices."""
+    cells = [cell for cell in row if cell]
+    if len(cells) > 1:
+        return False
+    units = title_units(cells[0])
+    has_units = (units.scales or units.currencies) and not re.fullmatch(r"[!-~]+", cells[0])
+    return bool(has_units or _FOOTNOTE.match(cells[0]))
+
+
+def _row_labels(cells: Sequence[tuple[Heading, str]], complain: _Complain) -> Iterator[_Label]:
+    for heading, cell in cells:
+        error = partial(complain, f"the cell {cell!r}")
+        if heading.role is Role.UNIT and cell and cell not in _DASHES:
+            yield _unit_label(cell, error)
+        elif heading.role is Role.NOTE:
+            yield _Label(note_units(cell), error)
+        elif heading.role is not Role.PRICE and re.search(r"(?i)\sper\s|\(per\s|每", cell):
+            yield _Label(title_units(cell).as_mentions(), error)
+
+
+def _columns(
+    headings: Sequence[Heading], line: int, table: _Table, rows: Sequence[Sequence[str]]
+) -> tuple[int, dict[Meter, _Label]]:
+    """Returns the index of the model column and the price headings; adds others to the titles."""
+    model = min((each for each in headings if each.role is Role.MODEL), key=lambda each: each.rank)
+    columns: dict[Meter, _Label] = {}
+    for index, heading in enumerate(headings):
+        error = partial(_complain_csv(line), f"the column {heading.text!r}")
+        if heading.role is Role.UNKNOWN:
+            raise error(heading.advice)
+        is_second_model = heading.role is Role.MODEL and heading is not model
+        if heading.meter in columns or (is_second_model and heading.rank == model.rank):
+            raise error("has the same meaning as another one")
+        if heading.meter is not None:
+            columns[heading.meter] = _Label(heading.units, error)
+        elif heading.role is not Role.IGNORED:
+            is_title = heading is model or not any(any(row[index : index + 1]) for row in rows)
+            units = heading.units if is_title else heading.units.as_mentions()
+            table.labels.append(_Label(units, error))
+    return headings.index(model), columns
+
+
+def _find_head(text: str) -> tuple[str, int, list[Heading]]:
     """Finds the delimiter, and the line and cells of the headings; titles may stand above."""
+    without_prices = None
     for delimiter in _DELIMITERS:
         for line, cells in _csv_rows(text, delimiter, strict=False):
-            if len(cells) > 1 and _MODEL in map(str.casefold, cells):
-                return delimiter, line, cells
+            if sum(map(bool, cells)) < 2 or max(map(len, cells)) > MAX_LABEL_CHARACTERS:
+                continue
+            headings = [parse_heading(cell) for cell in cells]
+            roles = {heading.role for heading in headings}
+            if roles >= {Role.MODEL, Role.PRICE}:
+                return delimiter, line, headings
+            if Role.MODEL in roles:
+                without_prices = without_prices or (delimiter, line, headings)
+    if without_prices is not None:
+        return without_prices
     raise SavedTextError(
         "it is neither a price book in JSON nor a table with the headings model, input and output"
     )
@@ -320,24 +542,5 @@ def _csv_rows(text: str, delimiter: str, *, strict: bool = True) -> Iterator[tup
         ) from error
 
 
-def _heading(text: str) -> tuple[str, str]:
-    """Returns a heading without needless words, and the unit in it, if there is one."""
-    words = re.findall(r"\w+|[^\w\s()/,.:-]", text.replace("_", " "))
-    units = [word for word in words if _UNIT.fullmatch(word)]
-    rest = [word.casefold() for word in words if word not in units]
-    if _PER_MILLION & set(rest):
-        rest = [word for word in rest if word not in {"token", "tokens"}]
-    return "_".join(word for word in rest if word not in _NEEDLESS), "".join(units)
-
-
 def _complain_csv(line: int) -> _Complain:
     return lambda heading, why: SavedTextError(f"{heading or 'the row'} {why}", line)
-
-
-def _unknown(heading: str, *, is_twice: bool) -> str:
-    if is_twice:
-        return "has the same meaning as another one"
-    if any(unicodedata.category(each) == "Sc" for each in heading):
-        return "names no unit: several currencies share such a sign; write USD"
-    near = did_you_mean(heading, _METERS)
-    return f"is no kind of token{near or '; `tallystick prices meters` lists them'}"
