@@ -52,6 +52,7 @@ _NAMES: Final = {
     """,
     "tallystick.keys.exchanges": "ExchangeQuote make_exchange_quote",
     "tallystick.resources.grants": "GrantState",
+    "tallystick.references": "reference_number",
     "tallystick.reading.repeated": "ReferenceUse RepeatedReference",
     "tallystick.reading.history": "HistoryFilter HistoryRecord Outcome RecordPage",
     "tallystick.holding.reservation": "Hold Reservation",

@@ -148,6 +148,7 @@ from tallystick.reading.repeated import RepeatedReference as RepeatedReference
 from tallystick.reading.trail import AuditRead as AuditRead
 from tallystick.reading.trail import OperatorAct as OperatorAct
 from tallystick.reading.trail import ReadsPage as ReadsPage
+from tallystick.references import reference_number as reference_number
 from tallystick.resources.channels import Channel as Channel
 from tallystick.resources.channels import Redeemed as Redeemed
 from tallystick.resources.grants import GrantState as GrantState

@@ -2,11 +2,15 @@
 
 import json
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from tests.client.test_cli import Run, cluster, market, run
 
-from tallystick import Client
+from tallystick import CaptureSource, Client, parse_usage
+from tallystick.cli.cited import record_of
+from tallystick.cli.session import session
+from tallystick.cli.usage_names import FILE_NAME, cached_usage, look_up_usage
 from tallystick.errors import InvalidArgument
 
 __all__ = ["cluster", "market", "run"]  # fixtures
@@ -41,6 +45,7 @@ def charged(run: Run, monkeypatch: pytest.MonkeyPatch) -> str:
 
 def test_both_sides_read_what_a_charge_was_for(run: Run, charged: str) -> None:
     assert f"for {TOLD}" in run("show", charged, "-k", "bob").out
+    assert f"-0.000243 USD\tshop, for {TOLD}" in run("show", charged, "-k", "alice").out
     for account, key in (("till", "alice"), ("shop", "bob")):
         lines = run("history", account, "-k", key).out.splitlines()
         assert [f"for {TOLD}" in line for line in lines if "CAPTURE" in line].count(True) == 1
@@ -94,3 +99,74 @@ def test_an_unknown_provider_is_named(charged: str) -> None:
         listing = client.market("input=1", providers=["shop"])
     with pytest.raises(InvalidArgument, match="No provider has registered the name 'shop'"):
         listing.cheapest()
+
+
+@pytest.fixture
+def estimated(run: Run, charged: str) -> str:
+    """A second charge of 0.000015 USD, for 10 estimated input tokens; the number of its record."""
+    card = run("show", charged, "-k", "bob", "--json").json["effects"][0]["card"]
+    terms = ("--card", card, "--model", "m-large", "--tier", "standard")
+    hold = run("reserve", "till", "shop", "0.01", "USD", *terms, "-k", "alice", "--json").json
+    with Client.from_profile(Path(), key="bob") as client:
+        priced = client.holds.capture_usage(
+            bytes.fromhex(hold["hold"]),
+            parse_usage("input=10"),
+            final=True,
+            source=CaptureSource.GATEWAY_COUNTED,
+        )
+    return str(priced.receipt.sequence)
+
+
+def test_only_estimates_are_marked(run: Run, charged: str, estimated: str) -> None:
+    for key in ("alice", "bob"):
+        assert "estimated usage" in run("show", estimated, "-k", key).out
+        assert "estimate" not in run("show", charged, "-k", key).out
+    assert run("show", estimated, "-k", "bob", "--json").json["records"][0]["estimated"]
+    lines = run("history", "till", "-k", "alice").out.splitlines()
+    assert {line.split()[0] for line in lines if "estimated usage" in line} == {estimated}
+    records = run("history", "till", "-k", "alice", "--json").json["records"]
+    assert [str(each["sequence"]) for each in records if each["estimated"]] == [estimated]
+
+
+@pytest.mark.usefixtures("estimated")
+def test_buyer_and_seller_see_the_same_bill(run: Run) -> None:
+    views = [("till", "bob"), ("till", "alice"), ("alice", "alice")]
+    reports = [run("bill", name, "-k", key, "--json").json for name, key in views]
+    assert [each["view"] for each in reports] == ["seller", "buyer", "buyer"]
+    assert reports[0]["bills"] == reports[1]["bills"] == reports[2]["bills"]
+    (bill,) = reports[0]["bills"]
+    assert (bill["total"], bill["estimated_charges"]) == ("258000", 1)
+    assert bill["estimated_amount"] == "15000"
+    for name, key in views:
+        ending = "0.000258 USD. Includes 1 estimated charge (0.000015 USD).\n"
+        assert run("bill", name, "-k", key).out.endswith(ending)
+    for seller in ((), ("shop",)):
+        hint = "you were charged 0.000258 USD: tallystick bill alice"
+        assert hint in run("bill", *seller, "-k", "alice").out
+
+
+def test_a_charge_is_explained_after_its_hold_is_forgotten(run: Run, charged: str, monkeypatch):
+    monkeypatch.setattr("tallystick.cli.bill.Bills.learn", lambda *_: None)
+    for key in ("alice", "bob"):
+        assert f"for {TOLD}" in run("show", charged, "-k", key).out
+    assert run("show", charged, "-k", "alice", "--json").json["description"] == TOLD
+
+
+def test_the_usage_of_a_receipt_has_names_offline_once_they_are_cached(estimated: str) -> None:
+    with session(None, Path("alice")) as opened:
+        account = opened.book.account("till")
+        entry = record_of(opened, account, int(estimated))
+        # The fake node signs no checkpoints, so this stands in for a signed receipt.
+        receipt = SimpleNamespace(
+            record=entry.data + entry.conts,
+            sequence=entry.sequence,
+            timestamp_ns=entry.timestamp_ns,
+        )
+        assert cached_usage(Path(), receipt, "origin").text.startswith("10 of meter ")
+        online = look_up_usage(opened, account, receipt, "origin")
+    assert online.text == "m-large: 10 input at 1.50 USD a million"
+    offline = cached_usage(Path(), receipt, "origin")
+    assert (offline.text, offline.data) == ("m-large: 10 input", online.data)
+    assert cached_usage(Path(), receipt, "another ledger").data["model"] is None
+    Path(FILE_NAME).write_text("damaged")
+    assert cached_usage(Path(), receipt, "origin").data["meters"][0]["quantity"] == "10"

@@ -54,6 +54,8 @@ def test_a_record_of_somebody_else_is_no_missing_record(run: Run, paid: str) -> 
     del paid
     assert run("show", "7", "-k", "bob", "--json").json == {"presence": "NOT_YOURS"}
     assert "Record 7 is not yours" in run("show", "7", "-k", "bob").out
+    assert run("show", "8", "-k", "bob", "--json").json["presence"] == "NOT_YOURS"
+    assert "+12.50 USD\ttill, reference 7" in run("show", "8", "-k", "bob").out
     assert run("show", "99", "-k", "bob", "--json").json == {"presence": "NOT_YET"}
     assert "The ledger has no record 99 yet." in run("show", "99", "-k", "bob").out
 

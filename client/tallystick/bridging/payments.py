@@ -77,7 +77,7 @@ class BegunPayment:
     expires_at_ns: TimestampNs
     route: Route | None = None
 
-    def taking(self, reference: int) -> ReferenceTaken:
+    def taking(self, reference: int | str) -> ReferenceTaken:
         """Returns the error for another payment that wants this one's reference."""
         return ReferenceTaken(
             f"Reference {reference} was used for another payee or amount, in the payment of hold "

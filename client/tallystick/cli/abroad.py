@@ -58,7 +58,7 @@ def transfer(
     sides: tuple[str, str],
     words: Sequence[str],
     terms: Terms,
-    reference: int,
+    reference: str,
     *,
     unique: bool,
 ) -> None:
@@ -163,7 +163,7 @@ def _amounts(
 
 
 def _require_same(
-    first: BegunPayment, payee: Introduction, steps: int, reference: int, *, spend: bool
+    first: BegunPayment, payee: Introduction, steps: int, reference: str, *, spend: bool
 ) -> None:
     """Requires that the command asks for the payment that the reference began."""
     amount = first.destination.amount

@@ -3,7 +3,7 @@
 import time
 from collections.abc import Mapping
 from datetime import date
-from typing import Annotated, Any
+from typing import Annotated, Any, Literal
 
 import typer
 
@@ -19,11 +19,12 @@ from tallystick.cli.period import (
     projection,
     texts_of,
 )
+from tallystick.cli.phrases import counted
 from tallystick.cli.session import Options
 from tallystick.cli.words import Names
 from tallystick.errors import InvalidArgument
 from tallystick.prices.meters import BY_LABEL
-from tallystick.statements.bills import Bill, bills_of
+from tallystick.statements.bills import Bill, bills_of, purchases_of
 from tallystick.statements.follow import compare
 from tallystick.texts.instants import in_zone, parse_zone
 from tallystick_ledger.ids import AccountId
@@ -46,14 +47,18 @@ def bill(
     zone: ZoneOption = "UTC",
     rebuild: RebuildOption = False,
 ) -> None:
-    """Print a customer's bill, or the month's total by customer. Signed by the seller's key (-k).
+    """Print a customer's bill, or the month's total by customer.
 
-    It covers the accounts of the seller that are in the address book.
+    With a seller's key (-k), it shows what that seller charged. With a customer's own name and key,
+    it shows what all sellers charged that customer. It covers the key's accounts that are in the
+    address book.
     """
     month = month or in_zone(time.time_ns(), parse_zone(zone)).strftime("%Y-%m")
     period = period_of(*_bounds(month), zone)
     with options.session() as opened:
-        accounts = accounts_of(opened, None, opened.client.signer.principal.hex())
+        principal = opened.client.signer.principal
+        own_name = opened.book.principal_name(principal)
+        accounts = accounts_of(opened, None, principal.hex())
         with projection(opened, accounts, rebuild=rebuild) as kept:
             if compare(opened.client, kept, accounts).differing:
                 raise CommandFailed(
@@ -64,9 +69,17 @@ def bill(
                 payers.update(kept.sponsored(each).items())
             own = set().union(*(kept.given(each) for each in accounts))
             found = bills_of(exported_of(opened, kept, accounts, period), period.zone, payers, own)
-        if customer:
-            wanted = _accounts(opened, customer)
-            found = {key: each for key, each in found.items() if key[0] in wanted}
+            paying = [each for each in accounts if each not in own]
+            wanted = set(paying) if customer == own_name else _accounts(opened, customer)
+            if customer:
+                found = {key: each for key, each in found.items() if key[0] in wanted}
+            named = [each for each in paying if each in wanted]
+            is_buyer = bool(named) and (customer == own_name or not found)
+            purchases: _Bills = {}
+            if is_buyer or not found:
+                exported = exported_of(opened, kept, named or paying, period)
+                purchases = purchases_of(exported, period.zone)
+        found = purchases if is_buyer else found
         names = Names.of(opened)
         models = {model for each in found.values() for model in each.models}
         meters = {
@@ -74,10 +87,23 @@ def bill(
         }
         texts = texts_of(opened, models | meters)
     title = f"{customer or 'all customers'}, {month}, {zone}"
-    data = {"month": month, "time_zone": zone, "bills": _data(found, names, texts)}
-    totals = ", ".join(_totals(found)) or "nothing"
+    data = {
+        "month": month,
+        "time_zone": zone,
+        "view": "buyer" if is_buyer else "seller",
+        "bills": _data(found, names, texts),
+    }
+    summary = f"{title}: {_total(found, 'total') or 'nothing'}."
+    if estimates := sum(each.estimates for each in found.values()):
+        amount = _total(found, "estimated")
+        summary += f" Includes {counted(estimates, 'estimated charge')} ({amount})."
+    if purchases and not is_buyer:
+        summary += (
+            f" As a customer, you were charged {_total(purchases, 'total')}: "
+            f"tallystick bill {own_name} --month {month}"
+        )
     table = _by_model(found, texts) if customer else _by_customer(found, names)
-    options.print(Report(data, f"{title}: {totals}.", table=table))
+    options.print(Report(data, summary, table=table))
 
 
 def _bounds(month: str) -> tuple[str, str]:
@@ -91,6 +117,8 @@ def _bounds(month: str) -> tuple[str, str]:
 
 def _accounts(opened: Session, customer: str) -> set[AccountId]:
     """Returns the accounts that a customer's name means: `acme` has `acme.USD` and the like."""
+    if not customer:
+        return set()
     known = opened.book.accounts.items()
     found = {entry.id for name, entry in known if name.rpartition(".")[0] == customer}
     return found or {opened.book.account(customer)}
@@ -117,6 +145,8 @@ def _by_model(bills: _Bills, texts: Mapping[bytes, str]) -> Table:
             used = ", ".join(
                 f"{made.used[meter]:,} {text}" for meter, text in _meters(made.used, texts)
             )
+            if made.estimates:
+                used = f"{used} ({counted(made.estimates, 'estimated charge')})".lstrip()
             if made.charged or made.charges:
                 name = texts[model] if model else "other charges"
                 rows.append((name, f"{made.charges:,}", used, format_amount(made.charged, *unit)))
@@ -135,11 +165,12 @@ def _amounts(bill: Bill) -> tuple[int, int, int, int]:
     return bill.charged, bill.discount, bill.given_back, bill.total
 
 
-def _totals(bills: _Bills) -> list[str]:
+def _total(bills: _Bills, amount: Literal["total", "estimated"]) -> str:
+    """Formats the sum of one amount of all bills, for each unit."""
     sums: dict[tuple[str, int], int] = {}
     for (_, unit), each in bills.items():
-        sums[unit] = sums.get(unit, 0) + each.total
-    return [format_amount(steps, *unit) for unit, steps in sorted(sums.items())]
+        sums[unit] = sums.get(unit, 0) + getattr(each, amount)
+    return ", ".join(format_amount(steps, *unit) for unit, steps in sorted(sums.items()))
 
 
 def _data(bills: _Bills, names: Names, texts: Mapping[bytes, str]) -> list[dict[str, Any]]:
@@ -149,6 +180,8 @@ def _data(bills: _Bills, names: Names, texts: Mapping[bytes, str]) -> list[dict[
             "account": customer.hex(),
             "unit": unit[0],
             "charges": each.charges,
+            "estimated_charges": each.estimates,
+            "estimated_amount": str(each.estimated),
             **dict(
                 zip(
                     ("charged", "discount", "given_back", "total"),
@@ -161,6 +194,8 @@ def _data(bills: _Bills, names: Names, texts: Mapping[bytes, str]) -> list[dict[
                     "model": texts[model] if model else None,
                     "charges": made.charges,
                     "charged": str(made.charged),
+                    "estimated_charges": made.estimates,
+                    "estimated_amount": str(made.estimated),
                     "used": {
                         text: str(made.used[meter]) for meter, text in _meters(made.used, texts)
                     },

@@ -70,7 +70,7 @@ def open_(
         str,
         typer.Option(help="Use the key of this channel, open or closed, instead of a new one."),
     ] = "",
-    reference: ReferenceOption = 0,
+    reference: ReferenceOption = "0",
     unique: UniqueOption = False,
 ) -> None:
     """Deposit AMOUNT of your account for vouchers.

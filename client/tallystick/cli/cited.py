@@ -6,18 +6,25 @@ paid. So this searches the histories of all accounts in the address book.
 """
 
 from collections.abc import Iterator, Sequence
+from itertools import islice
 from typing import Final
 
 from tallystick.cli.opened import Session
-from tallystick.cli.posted import first_of, posted_at
+from tallystick.cli.posted import afterwards, first_of, posted_at, readable_record
 from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import Signer
-from tallystick.reading.history import HistoryRecord
+from tallystick.limits import MAX_PAGE_RECORDS
+from tallystick.reading.history import HistoryFilter, HistoryRecord, Outcome
+from tallystick.reading.repeated import KINDS
 from tallystick_ledger.ids import AccountId, SequenceNumber, TimestampNs
 from tallystick_ledger.records import Capture, Meter, Raw, Record, ServedUsage, Transfer
 from tallystick_ledger.results import Cause, Effect
+from tallystick_ledger.state_rows import AccountRow
 
 _PAYING: Final = frozenset({Cause.CAPTURE, Cause.VOUCHER, Cause.METER})
+# Searches read histories one by one, so these keep a command quick on a large ledger.
+_MAX_SEARCHED_ACCOUNTS: Final = 100
+_MAX_SEARCHED_RECORDS: Final = 20_000
 
 
 def cited_account(
@@ -45,7 +52,7 @@ def cited_account(
         return next(_owned(opened, named, signer), None)
     noted = [entry.id for entry in opened.book.accounts.values()]
     for account in _owned(opened, noted, signer):
-        found = _record_of(opened, account, number, signer)
+        found = record_of(opened, account, number, signer)
         record = None if found is None else found.record
         effects = () if found is None else found.effects
         if record is not None and account in _side(record, effects, of_payee=of_payee):
@@ -62,7 +69,7 @@ def charge_at(
         InvalidArgument: It is no capture or METER with a usage.
     """
     signer = opened.client.signer
-    found = _record_of(opened, account, SequenceNumber(sequence), signer)
+    found = record_of(opened, account, SequenceNumber(sequence), signer)
     record = None if found is None else found.record
     usage = record.usage if isinstance(record, Capture | Meter) else None
     if found is None or not isinstance(record, Capture | Meter) or usage is None:
@@ -73,14 +80,65 @@ def charge_at(
     return record, usage, found.timestamp_ns
 
 
+def find_own_record(opened: Session, sequence: int) -> tuple[AccountId, HistoryRecord] | None:
+    """Finds a record in the histories of the signer's accounts, such as a charge by a seller.
+
+    Raises:
+        AccessDenied: The signer's key reads no accounts.
+        ConfigurationError: There is no signer.
+    """
+    for account in _own_accounts(opened):
+        found = record_of(opened, account, SequenceNumber(sequence), opened.client.signer)
+        if found is not None:
+            return account, found
+    return None
+
+
+def find_earlier_use(
+    opened: Session, refused: Record, accounts: Sequence[AccountId]
+) -> HistoryRecord | None:
+    """Finds the signer's latest record that used the unique reference of a refused record.
+
+    Args:
+        opened: The session whose signer was refused.
+        refused: The record that was refused with REFERENCE_USED.
+        accounts: Searched before the signer's other accounts.
+    """
+    client, reference = opened.client, getattr(refused, "reference", 0)
+    keys = {client.signer.public_key, *(row.key for row in afterwards(client.keys, []))}
+    kinds = tuple(kind for kind in KINDS if kind >> 8 == refused.GROUP)
+    wanted = HistoryFilter(kinds, Outcome.EXECUTED)
+    entries = (
+        entry
+        for account in dict.fromkeys([*accounts, *_own_accounts(opened)])
+        for entry in client.history(
+            account, wanted=wanted, page_size=MAX_PAGE_RECORDS, signer=client.signer
+        )
+    )
+    for entry in islice(entries, _MAX_SEARCHED_RECORDS):
+        record = readable_record(entry) if entry.ok and entry.signer in keys else None
+        if getattr(record, "unique", False) and getattr(record, "reference", 0) == reference:
+            return entry
+    return None
+
+
+def _own_accounts(opened: Session) -> list[AccountId]:
+    """Returns the signer's accounts, starting with those in the address book."""
+    signer = opened.client.signer
+    noted = _owned(opened, [entry.id for entry in opened.book.accounts.values()], signer)
+    rows = islice(opened.client.rows(AccountRow, signer=signer), _MAX_SEARCHED_ACCOUNTS)
+    listed = afterwards(lambda: [row.account for row in rows if row.owner == signer.principal], [])
+    return list(dict.fromkeys([*noted, *listed]))
+
+
 def _owned(opened: Session, accounts: list[AccountId], signer: Signer) -> Iterator[AccountId]:
     for row in opened.client.accounts.get_many(accounts, signer=signer):
         if row is not None and row.owner == signer.principal:
             yield row.account
 
 
-def _record_of(
-    opened: Session, account: AccountId, sequence: SequenceNumber, signer: Signer
+def record_of(
+    opened: Session, account: AccountId, sequence: SequenceNumber, signer: Signer | None = None
 ) -> HistoryRecord | None:
     """Reads one record of an account's history."""
     newest = first_of(opened.client.history(account, page_size=1, signer=signer))

@@ -57,7 +57,7 @@ def refund(
     cited: _Cited,
     amount: AmountArgument,
     reason: _Reason = "other",
-    reference: ReferenceOption = 0,
+    reference: ReferenceOption = "0",
     unique: UniqueOption = False,
 ) -> None:
     """Return some or all of what a record paid you. Signed by the payee."""

@@ -26,7 +26,7 @@ def exchange(
     receiver: Annotated[str, typer.Argument(help="Your account that the maker pays: name or id.")],
     amount: AmountArgument,
     quote: Annotated[str, typer.Option(help="The quote, as `quote exchange` printed it.")],
-    reference: ReferenceOption = 0,
+    reference: ReferenceOption = "0",
     unique: UniqueOption = False,
 ) -> None:
     """Pay AMOUNT to the maker of a quote and receive another unit: both or neither."""

@@ -71,7 +71,7 @@ def make(
     exclusivity: Annotated[
         str, typer.Option(help="A key that no other live grant to the grantee may have; hex.")
     ] = "",
-    reference: ReferenceOption = 0,
+    reference: ReferenceOption = "0",
     unique: UniqueOption = False,
 ) -> None:
     """Set AMOUNT aside for a principal. It pays a share of what the principal is charged."""

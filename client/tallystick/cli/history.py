@@ -5,9 +5,10 @@ programs, sequence number, time, kind and result, before the same words. `--raw`
 """
 
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from datetime import tzinfo
+from functools import partial
 from itertools import islice
 from typing import Annotated, Any
 
@@ -17,19 +18,30 @@ from tallystick.cli.bill import Bills
 from tallystick.cli.opened import Session
 from tallystick.cli.output import Table, print_json
 from tallystick.cli.period import ZoneOption, period_of
-from tallystick.cli.posted import afterwards
+from tallystick.cli.phrases import counted
+from tallystick.cli.posted import readable_record
+from tallystick.cli.record_fields import RawOption, plain_effect, plain_fields, text_of
 from tallystick.cli.session import Options
-from tallystick.cli.show import RawOption, plain_effect, plain_fields, text_of
-from tallystick.cli.words import Names, Phrase, effect_phrase_to, grounds, record_phrase_to, refused
+from tallystick.cli.words import (
+    ESTIMATE,
+    Names,
+    Phrase,
+    effect_phrase_to,
+    grounds,
+    is_estimate,
+    record_phrase_to,
+    refused,
+)
 from tallystick.errors import InvalidArgument
 from tallystick.limits import MAX_PAGE_RECORDS
 from tallystick.reading.history import HistoryFilter, HistoryRecord, Outcome
+from tallystick.references import reference_number
 from tallystick.statements.posting import OF_RECORDS
 from tallystick.texts.instants import format_instant
 from tallystick_ledger.codes import Code
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.ids import AccountId
-from tallystick_ledger.records import Kind, Raw, Record
+from tallystick_ledger.records import Kind
 from tallystick_ledger.results import Cause
 from tallystick_ledger.saved_documents import did_you_mean
 
@@ -56,6 +68,9 @@ def history(
     counterparty: Annotated[
         str, typer.Option(help="Only records that also touched this account.")
     ] = "",
+    reference: Annotated[
+        str | None, typer.Option(help="Only records with this reference, a number or a text.")
+    ] = None,
     since: Annotated[
         str, typer.Option(metavar="DATE", help="The start: 2026-12-01 or 2026-12-01T18:00.")
     ] = "",
@@ -73,6 +88,7 @@ def history(
     An amount with a sign changed the balance. With `--follow --json` each line is an object.
     """
     period = period_of(since, until, zone)
+    matches = partial(_has_reference, None if reference is None else reference_number(reference))
     with options.session(owner=account) as opened:
         account_id = opened.book.account(account)
         other = opened.book.account(counterparty) if counterparty else None
@@ -87,34 +103,44 @@ def history(
         names = Names.of(opened)
         writer = RecordWriter(account_id, names, period.zone, is_raw=raw, bills=Bills(opened))
         if follow:
-            _follow(opened, writer, wanted, as_json=options.as_json)
+            _follow(opened, writer, wanted, matches, as_json=options.as_json)
             return
         found = opened.client.history(
             account_id,
             wanted=wanted,
             oldest_first=oldest,
-            page_size=min(limit + 1, MAX_PAGE_RECORDS),
+            page_size=MAX_PAGE_RECORDS if reference else min(limit + 1, MAX_PAGE_RECORDS),
             with_conts=True,
         )
-        records = list(islice(found, min(limit + 1, sys.maxsize)))
+        records = list(islice(filter(matches, found), min(limit + 1, sys.maxsize)))
         has_more = len(records) > limit
         records = records[:limit]
-        said = f"{len(records)} record{'' if len(records) == 1 else 's'}."
+        said = f"{counted(len(records), 'record')}."
         if has_more:
             said = f"The {'oldest' if oldest else 'newest'} {len(records)}; more with -n."
         options.report(
-            {"records": [_data(record) for record in records], "more": has_more},
+            {"records": [entry_data(record) for record in records], "more": has_more},
             said,
             table=writer.table(records),
         )
 
 
+def _has_reference(number: int | None, entry: HistoryRecord) -> bool:
+    return number is None or getattr(readable_record(entry), "reference", None) == number
+
+
 def _follow(
-    opened: Session, writer: "RecordWriter", wanted: HistoryFilter, *, as_json: bool
+    opened: Session,
+    writer: "RecordWriter",
+    wanted: HistoryFilter,
+    matches: Callable[[HistoryRecord], bool],
+    *,
+    as_json: bool,
 ) -> None:
-    for record in opened.client.history.watch(writer.account, wanted=wanted, with_conts=True):
+    found = opened.client.history.watch(writer.account, wanted=wanted, with_conts=True)
+    for record in filter(matches, found):
         if as_json:
-            print_json(_data(record))
+            print_json(entry_data(record))
         else:
             writer.table([record]).print_lines()
 
@@ -129,7 +155,8 @@ def _named(kinds: Any, name: str, what: str) -> Any:  # noqa: ANN401 - a member 
         raise InvalidArgument(f"There is no {what} {name!r}{near}", advice=advice) from None
 
 
-def _data(record: HistoryRecord) -> dict[str, Any]:
+def entry_data(record: HistoryRecord) -> dict[str, Any]:
+    """Returns a history entry for JSON."""
     return {
         "sequence": record.sequence,
         "timestamp_ns": record.timestamp_ns,
@@ -139,6 +166,7 @@ def _data(record: HistoryRecord) -> dict[str, Any]:
         "code": record.code.name,
         "hold_expired": record.hold_expired,
         "fields": _fields(record),
+        "estimated": is_estimate(readable_record(record)),
         "effects": [plain_effect(effect) for effect in record.effects],
     }
 
@@ -192,7 +220,7 @@ class RecordWriter:
                 _RAW_COLUMNS, [row for each in records for row in _raw_rows(each, self.zone)]
             )
         if self.bills is not None:
-            self.bills.learn(_readable(each) for each in records)
+            self.bills.learn_from_history(self.account, records)
         shown: list[tuple[str, ...]] = []
         piped: list[tuple[str, ...]] = []
         for record in records:
@@ -229,9 +257,11 @@ class RecordWriter:
         why = grounds(record.record, self.names) if record.ok and record.data else ""
         bill = ""
         if self.bills is not None and record.ok:
-            bill = self.bills.describe(_readable(record), record.timestamp_ns)
+            bill = self.bills.describe(readable_record(record), record.timestamp_ns)
+        estimate = ESTIMATE if is_estimate(readable_record(record)) else ""
         for effect in effects:
-            reasons = (f"for {bill}" if bill and effect.cause in _CHARGING else "", why)
+            charge = (f"for {bill}" if bill else "", estimate) if effect.cause in _CHARGING else ()
+            reasons = (*charge, why)
             more = ", ".join(filter(None, reasons))
             phrase = replace(effect_phrase_to(self.account, effect, self.names), more=more)
             yield _Line("effect", effect.cause.name, phrase)
@@ -245,10 +275,6 @@ class RecordWriter:
             Phrase("") if decoded is None else record_phrase_to(self.account, decoded, self.names)
         )
         return phrase if record.ok else refused(phrase, record.code)
-
-
-def _readable(record: HistoryRecord) -> Record | Raw | None:
-    return afterwards(lambda: record.record, None) if record.data else None
 
 
 def _raw_rows(record: HistoryRecord, zone: tzinfo) -> Iterator[tuple[str, ...]]:

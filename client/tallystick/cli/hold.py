@@ -14,6 +14,7 @@ from tallystick.cli.opened import Owns, Session, side_of
 from tallystick.cli.output import CommandFailed, Table, age, fields_of, steps_of
 from tallystick.cli.phrases import counted
 from tallystick.cli.posted import afterwards
+from tallystick.cli.record_fields import plain_fields
 from tallystick.cli.session import (
     MAX_SECONDS,
     AmountArgument,
@@ -23,7 +24,6 @@ from tallystick.cli.session import (
     UniqueOption,
     receipt_data,
 )
-from tallystick.cli.show import plain_fields
 from tallystick.cli.usage import (
     USED_OPTION,
     AnswerOption,
@@ -153,7 +153,7 @@ def reserve(
     seconds: Annotated[
         float, typer.Option(min=1, max=MAX_SECONDS, help="The hold ends after this many seconds.")
     ] = 60.0,
-    reference: ReferenceOption = 0,
+    reference: ReferenceOption = "0",
     unique: UniqueOption = False,
     card: Annotated[str, typer.Option(help="The rate card that prices the hold.")] = "",
     quote: Annotated[str, typer.Option(help="A signed quote that prices it, not a card.")] = "",

@@ -49,7 +49,7 @@ def meter(
     tier: Annotated[str, typer.Option(help="Id of the tier that was used.")] = "",
     region: Annotated[str, typer.Option(help="Id of the region that served it.")] = "",
     mandate: Annotated[str, typer.Option(help="Id of the mandate, if the payee signs.")] = "",
-    reference: ReferenceOption = 0,
+    reference: ReferenceOption = "0",
     unique: UniqueOption = False,
 ) -> None:
     """Pay AMOUNT for a usage. The ledger checks that this is exactly what the usage costs."""

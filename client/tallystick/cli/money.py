@@ -40,7 +40,7 @@ def issue(
     to: Annotated[str, typer.Argument(help="The account that receives it: name or id.")],
     amount: AmountArgument,
     unit: _Unit = "",
-    reference: ReferenceOption = 0,
+    reference: ReferenceOption = "0",
     unique: UniqueOption = False,
 ) -> None:
     """Issue new units to an account. Signed by the unit's issuer."""
@@ -60,7 +60,7 @@ def burn(
     options: AmountOptions,
     account: Annotated[str, typer.Argument(help="Your account to take it from: name or id.")],
     amount: AmountArgument,
-    reference: ReferenceOption = 0,
+    reference: ReferenceOption = "0",
     unique: UniqueOption = False,
 ) -> None:
     """Destroy units you issued. They are taken from one of your accounts."""
@@ -101,7 +101,7 @@ def transfer(
         str, typer.Argument(help="The account that is paid: name or id, or NAME@LEDGER.")
     ],
     amount: AmountArgument,
-    reference: ReferenceOption = 0,
+    reference: ReferenceOption = "0",
     unique: UniqueOption = False,
     at_most: Annotated[
         str | None, _abroad("The highest price, with the fee: '13 USD'.", metavar="AMOUNT")

@@ -12,6 +12,7 @@ from typing import TypeVar
 from tallystick.client import Client
 from tallystick.errors import TallystickError
 from tallystick.keys.keyfile import Signer
+from tallystick.reading.history import HistoryRecord
 from tallystick.results import Receipt
 from tallystick_ledger.envelope import Envelope
 from tallystick_ledger.errors import LedgerError
@@ -83,6 +84,11 @@ def effects_of(client: Client, receipts: Iterable[Receipt]) -> list[Effect]:
         info = afterwards(read, None)
         found += () if info is None else info.effects
     return found
+
+
+def readable_record(entry: HistoryRecord) -> Record | Raw | None:
+    """Returns the record of a history entry, or None if it has none or it cannot be decoded."""
+    return afterwards(lambda: entry.record, None) if entry.data else None
 
 
 def first_of(items: Iterator[_T]) -> _T | None:

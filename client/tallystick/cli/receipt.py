@@ -2,6 +2,7 @@
 
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -9,10 +10,19 @@ import typer
 
 from tallystick.cli.ledger_files import files_of, origin_in_restored
 from tallystick.cli.output import CommandFailed, Report, fields_of, steps_of
+from tallystick.cli.posted import afterwards
+from tallystick.cli.record_fields import plain_effect, plain_fields
 from tallystick.cli.session import JsonOption, Options, ProfileOption
-from tallystick.cli.show import plain_effect, plain_fields
 from tallystick.cli.trusted import Trusted
-from tallystick.cli.words import Names, effect_phrase, record_accounts, record_phrase, refused
+from tallystick.cli.usage_names import NamedUsage, cached_usage, look_up_usage
+from tallystick.cli.words import (
+    Names,
+    effect_phrase,
+    is_estimate,
+    record_accounts,
+    record_phrase,
+    refused,
+)
 from tallystick.errors import InvalidArgument
 from tallystick.texts.instants import format_instant
 from tallystick.texts.members_files import GET_ONE
@@ -61,6 +71,10 @@ def receipt(
         names = Names.of(opened, have_ids=True)
         phrase = None if found is None else _phrase(found, names)
         history = opened.client.node_history
+        usage = None
+        if found is not None:
+            origin = Checkpoint.parse(found.checkpoint.text).origin
+            usage = afterwards(partial(look_up_usage, opened, account_id, found, origin), None)
     if found is None or phrase is None:
         raise CommandFailed(
             f"The history of {account} has no record {sequence} that this key may read.",
@@ -72,7 +86,9 @@ def receipt(
     except OSError as error:
         raise CommandFailed(f"{path} cannot be written: {error.strerror}.") from error
     endorsement = history.verify(found)
-    options.print(_report(found, phrase, endorsement, f"Written to {path}.", {"file": str(path)}))
+    options.print(
+        _report(found, phrase, endorsement, f"Written to {path}.", {"file": str(path)}, usage)
+    )
 
 
 @verify_app.command()
@@ -109,20 +125,22 @@ def verify(
 ) -> None:
     """Check a receipt, or the two of a payment between ledgers: offline, by the genesis alone.
 
-    Names of accounts and units come from your address book. Exit code 1 if a receipt does
-    not prove what it says, or if two are not one payment.
+    Names of accounts and units come from your address book, and names of models and meters from
+    earlier runs of `tallystick receipt`. Exit code 1 if a receipt does not prove what it says, or
+    if two are not one payment.
     """
     trusted = Trusted(genesis or (), profile)
     files = [file] if other is None else [file, other]
     read = [_read(each) for each in files]
     ledgers = trusted.pick([(each, origin) for each, (_, origin) in zip(files, read, strict=True)])
     among, checked = [*ledgers, *trusted.given], []
-    for path, (found, _), ledger in zip(files, read, ledgers, strict=True):
+    for path, (found, origin), ledger in zip(files, read, ledgers, strict=True):
         endorsement = _endorsed(path, found, trusted.history(ledger, among, members), quorum)
         for decisions in files_of(ledger, among, restored, origin_in_restored):
             _require_left(found, decisions, ledger)
+        usage = cached_usage(trusted.directory, found, origin)
         checked.append(
-            _Checked(path, found, endorsement, trusted.name(ledger), trusted.names(ledger))
+            _Checked(path, found, endorsement, trusted.name(ledger), trusted.names(ledger), usage)
         )
         if other is not None and (destination := checked[-1].destination):
             trusted.require_one(destination)
@@ -138,6 +156,7 @@ class _Checked:
     endorsement: Endorsement
     ledger_name: str
     names: Names
+    usage: NamedUsage | None
 
     @property
     def destination(self) -> Destination | None:
@@ -149,7 +168,9 @@ class _Checked:
 
     def report(self, summary: str, more: dict[str, Any]) -> Report:
         phrase = _phrase(self.receipt, self.names)
-        return _report(self.receipt, phrase, self.endorsement, summary, {"verified": True} | more)
+        return _report(
+            self.receipt, phrase, self.endorsement, summary, {"verified": True} | more, self.usage
+        )
 
     def facts(self, label: str, half: Half) -> list[tuple[str, str]]:
         """Its half of a payment, for people."""
@@ -293,6 +314,7 @@ def _report(
     endorsement: Endorsement,
     summary: str,
     more: dict[str, Any],
+    usage: NamedUsage | None,
 ) -> Report:
     outcome, effects = receipt.outcome.code, receipt.decoded_effects()
     kind, fields = _record(receipt.record)
@@ -301,6 +323,7 @@ def _report(
     facts = [
         ("record", f"{receipt.sequence}  {kind}  {outcome.name}"),
         *phrase,
+        *([] if usage is None else [("usage", usage.text)]),
         ("time", f"{format_instant(receipt.timestamp_ns)} UTC, by the log"),
         ("signer", signer),
         ("ledger", tree.origin),
@@ -313,6 +336,8 @@ def _report(
         "kind": kind,
         "code": outcome.name,
         "fields": fields,
+        "estimated": is_estimate(afterwards(lambda: decode(receipt.record), None)),
+        "usage": None if usage is None else usage.data,
         "effects": [plain_effect(each) for each in effects],
         "envelope_id": receipt.header.envelope_id.hex(),
         "signer": signer,

@@ -7,8 +7,11 @@ may have changed since; where it no longer explains the refusal, the code's own 
 from typing import Final
 
 from tallystick.cli import keyring
+from tallystick.cli.cited import find_earlier_use
 from tallystick.cli.opened import Session, find_signer, owner_of
+from tallystick.cli.phrases import moment
 from tallystick.cli.posted import read_back
+from tallystick.cli.words import record_accounts
 from tallystick.errors import RecordRefused, TallystickError
 from tallystick.profile import KEYS_DIRECTORY
 from tallystick_ledger.codes import Code
@@ -49,6 +52,8 @@ def explain(opened: Session, error: RecordRefused) -> None:
             _name_amounts(opened, error, posted.record)
         elif error.refusal in _OF_OTHERS:
             _name_owner(opened, error, posted.record)
+        elif error.refusal is Code.REFERENCE_USED and not isinstance(posted.record, Raw):
+            _name_earlier_use(opened, error, posted.record)
         elif error.refusal is Code.NOT_PAYEE:
             _name_payee(error, posted.record)
         elif error.refusal is Code.KEY_NOT_FOUND and isinstance(posted.record, Limit):
@@ -95,6 +100,16 @@ def _name_owner(opened: Session, error: RecordRefused, record: Record | Raw) -> 
         used = keyring.key_name(opened.directory, opened.client.signer.public_key)
         error.details += f" {name} belongs to {owner}; the key {used} cannot sign for it."
         error.advice = f"Add -k {signer.name}."
+
+
+def _name_earlier_use(opened: Session, error: RecordRefused, record: Record) -> None:
+    earlier = find_earlier_use(opened, record, record_accounts(record))
+    if earlier is not None:
+        error.details = (
+            f"This reference was already used by record {earlier.sequence}, at "
+            f"{moment(earlier.timestamp_ns)}. Nothing has changed."
+        )
+        error.advice = f"Check that it is the one you meant: tallystick show {earlier.sequence}"
 
 
 def _name_payee(error: RecordRefused, record: Record | Raw) -> None:

@@ -7,8 +7,8 @@ import typer
 from tallystick.cli.output import Table
 from tallystick.cli.period import owner_of
 from tallystick.cli.phrases import counted
+from tallystick.cli.record_fields import plain_fields, text_of
 from tallystick.cli.session import Options
-from tallystick.cli.show import plain_fields, text_of
 from tallystick.errors import InvalidArgument
 from tallystick.texts.book import Book
 from tallystick.texts.hexadecimal import bytes_of

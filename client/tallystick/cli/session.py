@@ -59,8 +59,12 @@ YesOption: TypeAlias = Annotated[
     bool, typer.Option("--yes", "-y", help="Ask no questions, as about an amount without a unit.")
 ]
 ReferenceOption: TypeAlias = Annotated[
-    int,
-    typer.Option(min=0, help="Your own number for it; with --unique, it can be used only once."),
+    str,
+    typer.Option(
+        help="Your own id for it: a number, or a text such as pi_3Nx. With --unique, it can be "
+        "used only once.",
+        show_default=False,
+    ),
 ]
 UniqueOption: TypeAlias = Annotated[
     bool,

@@ -5,56 +5,45 @@ nobody reads that a payment will never happen just because it is somebody else's
 """
 
 from collections.abc import Mapping
-from dataclasses import asdict, is_dataclass
-from enum import Enum
+from datetime import UTC
 from functools import partial
 from itertools import islice
-from typing import Annotated, Any, Final, TypeAlias
+from typing import Annotated, Any, Final
 
 import typer
 
 from tallystick.cli.bill import Bills
+from tallystick.cli.cited import find_own_record
+from tallystick.cli.history import RecordWriter, entry_data
 from tallystick.cli.opened import Owns, Session
 from tallystick.cli.output import Report, Table, describe
 from tallystick.cli.phrases import counted
-from tallystick.cli.posted import afterwards
+from tallystick.cli.posted import afterwards, readable_record
+from tallystick.cli.record_fields import RawOption, plain_effect, plain_fields, text_of
 from tallystick.cli.session import Options, receipt_data
-from tallystick.cli.words import Names, effect_phrase, record_phrase, refused
+from tallystick.cli.words import Names, effect_phrase, is_estimate, record_phrase, refused
 from tallystick.errors import AccessDenied, InvalidArgument, ProtocolError
 from tallystick.keys.keyfile import Signer
 from tallystick.reading.reads import ANYBODY, EnvelopeInfo, Presence
 from tallystick.texts.hexadecimal import digits_of, id_advice
-from tallystick.texts.sinks import TEXT_SUFFIX
 from tallystick_ledger.codes import Code
 from tallystick_ledger.envelope import Envelope
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.ids import EnvelopeId, PrincipalId, SequenceNumber, TimestampNs
 from tallystick_ledger.limits import ID_BYTES
-from tallystick_ledger.records import Kind, decode
-from tallystick_ledger.results import Effect
+from tallystick_ledger.records import Capture, Kind, decode
 
 app = typer.Typer(help="Show an envelope and what became of it.")
 
-RawOption: TypeAlias = Annotated[
-    bool, typer.Option("--raw", help="Print every field, with ids and smallest steps.")
-]
-
 _WHO_CAN: Final = (
-    "Its signer's keys and AUDIT keys can read it (-k). If it paid you, it is in the history of "
-    "your account."
+    "Its signer's keys and AUDIT keys can read it (-k). If it paid or charged you, it is in the "
+    "history of your account."
 )
 _ABSENT: Final = {
     Presence.NOT_YET: "No envelope{of} has this id yet. One may still be ordered.",
     Presence.NEVER: "No envelope{of} has this id, and none ever will.",
     Presence.NOT_YOURS: f"No envelope of yours has this id; another principal's has. {_WHO_CAN}",
 }
-# Fields of records that can exceed 2^53, besides times in nanoseconds.
-_WIDE: Final = frozenset(
-    {
-        *("amount", "maximum", "additional", "cumulative", "deposit", "limit", "price", "above"),
-        *("cap", "cap_each", "debt_limit", "maximum_debit", "beyond", "reference", "delivered"),
-    }
-)
 # Rows of a bulk envelope that people are shown; `--json` has all.
 _SHOWN: Final = 20
 
@@ -68,18 +57,42 @@ def show(
     ] = "",
     raw: RawOption = False,
 ) -> None:
-    """Show an envelope, its records and their results, by id or by sequence number."""
+    """Show an envelope, its records and their results, by id or by sequence number.
+
+    By number, it also explains what somebody else's record, such as a charge, did to your account.
+    """
     by = _parse(what)
     with options.session(owner=_reader_of(by)) as opened:
         whose = opened.book.principal(principal) if principal else None
         info, absence = _find(opened, by, whose)
         if info.presence is not Presence.FOUND:
-            report = Report({"presence": info.presence.name}, absence)
+            own = None
+            if info.presence is Presence.NOT_YOURS and isinstance(by, int):
+                own = afterwards(partial(_account_view, opened, by, is_raw=raw), None)
+            report = own or Report({"presence": info.presence.name}, absence)
         else:
             names = Names.of(opened)
             bills = {} if raw else _bills(opened, info)
             report = _report(info, names, bills, is_raw=raw)
     options.print(report)
+
+
+def _account_view(opened: Session, sequence: int, *, is_raw: bool) -> Report | None:
+    """Reports what another principal's record did to one of the signer's accounts, if anything."""
+    found = find_own_record(opened, sequence)
+    if found is None:
+        return None
+    account, entry = found
+    names, bills = Names.of(opened), Bills(opened)
+    table = RecordWriter(account, names, UTC, is_raw=is_raw, bills=bills).table([entry])
+    data = {
+        "presence": Presence.NOT_YOURS.name,  # of the envelope, which this key still cannot read
+        "account": account.hex(),
+        "record": entry_data(entry),
+        "description": bills.describe(readable_record(entry), entry.timestamp_ns) or None,
+    }
+    summary = f"Record {sequence}, from the history of your account {names.account(account)}."
+    return Report(data, summary, table=table)
 
 
 def _reader_of(by: EnvelopeId | SequenceNumber) -> Owns:
@@ -148,6 +161,11 @@ def _bills(opened: Session, info: EnvelopeInfo) -> dict[int, str]:
     records = {head.index: afterwards(partial(decode, bytes(head.data)), None) for head in heads}
     bills = Bills(opened)
     bills.learn(records.values())
+    for index, record in records.items():
+        if isinstance(record, Capture) and record.usage and bills.model(record) is None:
+            sequence = index + (0 if info.receipt is None else info.receipt.sequence)
+            if found := afterwards(partial(find_own_record, opened, sequence), None):
+                bills.learn_from_history(found[0], [found[1]])
     at_ns = TimestampNs(0 if info.receipt is None else info.receipt.timestamp_ns)
     return {index: bills.describe(record, at_ns) for index, record in records.items()}
 
@@ -254,55 +272,5 @@ def record_data(index: int, data: bytes, info: EnvelopeInfo) -> dict[str, Any]:
         "code": code,
         "detail": 0 if result is None else result.detail,
         "fields": fields,
+        "estimated": is_estimate(afterwards(partial(decode, data), None)),
     }
-
-
-def plain_effect(effect: Effect) -> dict[str, Any]:
-    """Returns an effect for JSON."""
-    return {"cause": effect.cause.name} | plain_fields(effect)
-
-
-def plain_fields(record: object) -> dict[str, Any]:
-    """Returns a record's fields for JSON."""
-    if not is_dataclass(record) or isinstance(record, type):
-        return {}
-    return _fields({name: value for name, value in asdict(record).items() if name != "cause"})
-
-
-def _fields(values: dict[str, Any]) -> dict[str, Any]:
-    """Plain values; beside each number that can exceed 2^53 its digits as text."""
-    made: dict[str, Any] = {}
-    for name, value in values.items():
-        made[name] = _value(value)
-        if name.endswith("_ns") or name in _WIDE:
-            made[f"{name}{TEXT_SUFFIX}"] = str(value)
-    return made
-
-
-def _value(value: object) -> object:
-    if isinstance(value, bytes):
-        return value.hex()
-    if isinstance(value, Enum):
-        return value.name
-    if isinstance(value, int) and not isinstance(value, bool):
-        return str(value) if value > 2**53 else value
-    if isinstance(value, dict):  # terms or a usage
-        return _fields(value)
-    if isinstance(value, tuple):
-        return [_value(each) for each in value]
-    return value
-
-
-def text_of(fields: dict[str, Any]) -> str:
-    """Returns fields for people, those that say nothing left out: none, zero, an id for none."""
-    return "  ".join(
-        f"{name}={value}"
-        for name, value in fields.items()
-        if _says_something(value) and not name.endswith(TEXT_SUFFIX)
-    )
-
-
-def _says_something(value: object) -> bool:
-    if isinstance(value, str):
-        return bool(value.strip("0"))
-    return value not in (0, False, None)

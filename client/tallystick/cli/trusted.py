@@ -26,6 +26,7 @@ class Trusted:
     """The ledgers that a user trusts.
 
     Attributes:
+        directory: That of the profile.
         given: Those that the command line names.
     """
 
@@ -36,9 +37,9 @@ class Trusted:
             ConfigurationError: A file cannot be used, or no ledger is known at all.
         """
         found = find_profile(profile)
-        self._directory = Path() if found is None else found.parent
+        self.directory = Path() if found is None else found.parent
         self.given = [read_genesis(path) for path in genesis]
-        self._introduced = known_histories(self._directory)
+        self._introduced = known_histories(self.directory)
         try:
             self._own = load_profile(profile).read_genesis()
         except ConfigurationError:
@@ -82,7 +83,7 @@ class Trusted:
         self, genesis: Genesis, among: Sequence[Genesis], members: Sequence[Path] | None
     ) -> History:
         """Returns the longest known history of a ledger's nodes; see `history_of`."""
-        found = [history_of(genesis, among, members, self._directory)]
+        found = [history_of(genesis, among, members, self.directory)]
         found += [each for each in self._introduced.values() if each.genesis == genesis]
         return max(found, key=lambda history: len(history.steps))
 
@@ -93,12 +94,12 @@ class Trusted:
 
     def names(self, genesis: Genesis) -> Names:
         """Returns the names of a ledger's accounts and units."""
-        known = Known(self._directory)
+        known = Known(self.directory)
         if not self.name(genesis) and self._own in (None, genesis):
             agents = known.agents().items()
             more = {each.account: agent for agent, each in agents if each.genesis == genesis}
-            return Names(load_book(self._directory), have_ids=True, more=more)
-        book = Book(self._directory / FILE_NAME)
+            return Names(load_book(self.directory), have_ids=True, more=more)
+        book = Book(self.directory / FILE_NAME)
         for payee, each in known.payees().items():
             if each.genesis != genesis:
                 continue

@@ -33,6 +33,7 @@ from tallystick_ledger.records import (
     Destination,
     Issue,
     Kind,
+    Meter,
     Raw,
     Record,
     Release,
@@ -97,6 +98,7 @@ _PLAIN: Final[Mapping[str, str]] = {
 }
 # An account's owner sees these even if only the effects of a record are shown.
 _GROUNDS: Final = ("cited", "reason", "reference")
+ESTIMATE: Final = "estimated usage"
 _SHORT_DIGITS: Final = 8
 
 
@@ -289,6 +291,11 @@ def grounds(record: Record | Raw | None, names: Names) -> str:
     return ", ".join((*_plain(record, _GROUNDS), *_abroad(record, names)))
 
 
+def is_estimate(record: Record | Raw | None) -> bool:
+    """Whether a record is a charge whose usage was estimated."""
+    return isinstance(record, Capture | Meter) and record.source.is_estimate
+
+
 def refused(phrase: Phrase, code: Code) -> Phrase:
     """Returns the phrase for the same thing if it was refused, with the reason."""
     rest = f"{phrase.rest}: " if phrase.rest else ""
@@ -348,6 +355,8 @@ def _more(record: Record, names: Names) -> Iterator[str]:
         if value and any(value):
             yield f"{word} {names.id(value)}"
     yield from _plain(record, _PLAIN)
+    if is_estimate(record):
+        yield ESTIMATE
     yield from _abroad(record, names)
 
 

@@ -32,6 +32,7 @@ from tallystick.errors import InvalidArgument, NoRoute, ReferenceTaken, Referenc
 from tallystick.keys.keyfile import Signer
 from tallystick.reading.history import HistoryRecord
 from tallystick.reading.open_holds import RESERVES
+from tallystick.references import reference_number
 from tallystick.resources.accounts import Accounts
 from tallystick.resources.base import Resource
 from tallystick.resources.proofs import Proofs
@@ -216,7 +217,7 @@ class Bridges(Resource):
         amount: int,
         *,
         from_account: AccountId | str,
-        reference: int = 0,
+        reference: int | str = 0,
         unique: bool = False,
         at_most: int | None = None,
         via: str = "",
@@ -254,7 +255,7 @@ class Bridges(Resource):
         amount: int,
         *,
         from_account: AccountId | str,
-        reference: int = 0,
+        reference: int | str = 0,
         unique: bool = False,
         at_most: int | None = None,
         via: str = "",
@@ -270,7 +271,7 @@ class Bridges(Resource):
             payee: Its name in the address book, such as `provider@north`.
             amount: What the payee gets; the fee comes on top.
             from_account: The account that pays.
-            reference: The caller's own number, up to 2**128 - 1; it stays on this ledger.
+            reference: Your own id, a text or a number below 2**128; it stays on this ledger.
             unique: If this payment was begun with the reference before, return that one, whatever
                 the agents say today; for 100 days, unless `client.status()` says otherwise.
             at_most: The highest price; None for any.
@@ -306,7 +307,14 @@ class Bridges(Resource):
                     route, Wish(payee, introduced, amount, False, at_most, 0, math.inf), via
                 )
             expiry, price = self._connection.time_in(route.held_s), Amount(route.price)
-            fields = account, route.offer.agent_account, price, expiry, reference, unique
+            fields = (
+                account,
+                route.offer.agent_account,
+                price,
+                expiry,
+                reference_number(reference),
+                unique,
+            )
             record = build(Reserve, *fields, destination=destination)
             made = await self._connection.create(HoldId, record, signer, time.left_s)
         except (NoRoute, ReferenceUsed) as error:
@@ -369,7 +377,7 @@ class Bridges(Resource):
     async def find(
         self,
         from_account: AccountId | str,
-        reference: int,
+        reference: int | str,
         *,
         signer: Signer | SigningKey | None = None,
     ) -> BegunPayment | None:
@@ -453,5 +461,6 @@ class Bridges(Resource):
             raise NoRoute(wish.name, {route.agent: found})
 
 
-def _having(reference: int) -> Callable[[bytes, Reserve], bool]:
-    return lambda _, record: record.unique and record.reference == reference
+def _having(reference: int | str) -> Callable[[bytes, Reserve], bool]:
+    number = reference_number(reference)
+    return lambda _, record: record.unique and record.reference == number

@@ -19,6 +19,7 @@ from tallystick.errors import InvalidArgument, OutcomeUnknown, RecordRefused
 from tallystick.errors.refusals import record_refused
 from tallystick.keys.keyfile import Signer
 from tallystick.keys.vouchers import NO_COMMITMENT, Voucher
+from tallystick.references import reference_number
 from tallystick.resources.base import Resource
 from tallystick.results import Receipt, RecordResult
 from tallystick_ledger import bulk
@@ -114,7 +115,7 @@ class Channels(Resource):
         *,
         add_key: bool = False,
         challenge_s: float = DEFAULT_CHALLENGE_S,
-        reference: int = 0,
+        reference: int | str = 0,
         unique: bool = False,
         signer: Signer | None = None,
         deadline_s: float | None = None,
@@ -128,7 +129,7 @@ class Channels(Resource):
             key: Signs the vouchers: a key of the payer with scope CHANNEL, used for nothing else.
             add_key: Whether to register the key in the same envelope; needs an OWNER key.
             challenge_s: How long the payee can still redeem after the payer closes; at least 1.
-            reference: The caller's own number, up to 2**128 - 1.
+            reference: Your own id, a text or a number below 2**128.
             unique: Refuse it if this principal has used the reference; for 100 days, unless
                 `client.status()` says otherwise.
             signer: The payer.
@@ -156,7 +157,7 @@ class Channels(Resource):
             require_amount(deposit),
             int(challenge_s * _NS_PER_S),
             key.public_key,
-            reference,
+            reference_number(reference),
             unique,
         )
 

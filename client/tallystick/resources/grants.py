@@ -17,6 +17,7 @@ from tallystick import limits
 from tallystick.draft import build, require_amount
 from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import Signer
+from tallystick.references import reference_number
 from tallystick.resources.listing import Listing
 from tallystick.results import Created, Receipt
 from tallystick.texts.named_ids import Party
@@ -103,7 +104,7 @@ class Grants(
         regions: ListId | str = _ANY,
         registrar: Party = _NOBODY,
         exclusivity: bytes = NO_ID,
-        reference: int = 0,
+        reference: int | str = 0,
         unique: bool = False,
         signer: Signer | None = None,
         deadline_s: float | None = None,
@@ -123,7 +124,7 @@ class Grants(
             regions: A list of region names, likewise.
             registrar: The principal whose statements keep it from paying relations of the grantee.
             exclusivity: 16 bytes that no other open grant to the grantee may have.
-            reference: The caller's own number, up to 2**128 - 1.
+            reference: Your own id, a text or a number below 2**128.
             unique: Refuse it if this principal has used the reference; for 100 days, unless
                 `client.status()` says otherwise.
             signer: The sponsor.
@@ -158,7 +159,7 @@ class Grants(
             self._ids.plain(ListId, regions),
             self._ids.principal(registrar),
             exclusivity,
-            reference,
+            reference_number(reference),
             unique,
         )
         return await self._connection.create(GrantId, record, signer, deadline_s)

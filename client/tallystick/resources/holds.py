@@ -43,6 +43,7 @@ from tallystick.prices.lines import STANDARD
 from tallystick.prices.usage import Usage, parse_usage
 from tallystick.reading import open_holds
 from tallystick.reading.catalogue import Catalogue
+from tallystick.references import reference_number
 from tallystick.resources.accounts import Accounts
 from tallystick.resources.base import Resource
 from tallystick.resources.history import History
@@ -99,7 +100,7 @@ class Holds(Resource):
         *,
         expires_in_s: float = DEFAULT_HOLD_S,
         expires_at_ns: TimestampNs | None = None,
-        reference: int = 0,
+        reference: int | str = 0,
         unique: bool = False,
         sizing: Sizing | None = None,
         payee: Signer | None = None,
@@ -124,7 +125,7 @@ class Holds(Resource):
             maximum: The most that can be captured, in the unit's smallest step.
             expires_in_s: Seconds until the hold expires and the rest returns; at least 1.
             expires_at_ns: The same as a time, nanoseconds since 1970; wins over `expires_in_s`.
-            reference: The caller's own number, up to 2**128 - 1.
+            reference: Your own id, a text or a number below 2**128.
             unique: Refuse it if this principal has used the reference; for 100 days, unless
                 `client.status()` says otherwise.
             sizing: Reserve less at first, and more when needed, up to `maximum`; see
@@ -178,7 +179,7 @@ class Holds(Resource):
             payee_account,
             require_amount(maximum),
             expires_at_ns or _UNKNOWN_TIME,
-            reference,
+            reference_number(reference),
             unique,
             terms,
             None if quote is None else quote.signed,

@@ -22,6 +22,7 @@ from tallystick.keys.exchanges import ExchangeQuote
 from tallystick.keys.keyfile import Signer
 from tallystick.keys.quotes import Quote
 from tallystick.plain_transfer import plain_transfer
+from tallystick.references import reference_number
 from tallystick.resources.base import Resource
 from tallystick.results import Receipt
 from tallystick_ledger import bulk
@@ -60,7 +61,7 @@ class Payments(Resource):
         credit_account: AccountId | str,
         amount: int,
         *,
-        reference: int = 0,
+        reference: int | str = 0,
         unique: bool = False,
         signer: Signer | None = None,
         deadline_s: float | None = None,
@@ -73,7 +74,7 @@ class Payments(Resource):
             debit_account: The account that pays, of the signer's principal.
             credit_account: The account that is paid.
             amount: In the unit's smallest step.
-            reference: The caller's own number, up to 2**128 - 1, such as a request id.
+            reference: Your own id, a text or a number below 2**128, such as a request id.
             unique: Refuse it if this principal has used the reference; for 100 days, unless
                 `client.status()` says otherwise.
             signer: Who signs.
@@ -91,7 +92,7 @@ class Payments(Resource):
             self._ids.account(debit_account),
             self._ids.account(credit_account),
             require_amount(amount),
-            reference,
+            reference_number(reference),
             unique,
         )
         return await self._connection.send(record, signer, deadline_s)
@@ -149,7 +150,7 @@ class Payments(Resource):
         amount: int,
         *,
         quote: ExchangeQuote,
-        reference: int = 0,
+        reference: int | str = 0,
         unique: bool = False,
         signer: Signer | None = None,
         deadline_s: float | None = None,
@@ -163,7 +164,7 @@ class Payments(Resource):
             receiving_account: The account that the maker pays, of the same principal.
             amount: What the maker gets, in the unit's smallest step.
             quote: The maker's signed offer; it is sent along.
-            reference: The caller's own number, up to 2**128 - 1.
+            reference: Your own id, a text or a number below 2**128.
             unique: Refuse it if this principal has used the reference; for 100 days, unless
                 `client.status()` says otherwise.
             signer: Accepts the quote.
@@ -188,7 +189,14 @@ class Payments(Resource):
         receiving_account = self._ids.account(receiving_account)
         taken = build(Exchange, receiving_account, quote.output_of(amount), quote.signed)
         credit_account = quote.signed.take_account
-        parts = (debit_account, credit_account, require_amount(amount), reference, unique, taken)
+        parts = (
+            debit_account,
+            credit_account,
+            require_amount(amount),
+            reference_number(reference),
+            unique,
+            taken,
+        )
         return await self._connection.send(build(Transfer, *parts), signer, deadline_s)
 
     async def meter(
@@ -202,7 +210,7 @@ class Payments(Resource):
         usage: ServedUsage,
         quote: Quote | None = None,
         source: CaptureSource = CaptureSource.PROVIDER_REPORTED,
-        reference: int = 0,
+        reference: int | str = 0,
         unique: bool = False,
         occurred_at_ns: TimestampNs = _UNKNOWN_TIME,
         end_user: bytes = NO_ID,
@@ -222,7 +230,7 @@ class Payments(Resource):
             usage: What was served, and how much of each meter.
             quote: Prices the usage instead of a card; it is sent along.
             source: Who counted the usage.
-            reference: The caller's own number, up to 2**128 - 1.
+            reference: Your own id, a text or a number below 2**128.
             unique: Refuse it if this principal has used the reference; for 100 days, unless
                 `client.status()` says otherwise.
             occurred_at_ns: When it was used, nanoseconds since 1970; 0 for unknown.
@@ -257,7 +265,7 @@ class Payments(Resource):
             self._ids.plain(NameId, model),
             usage,
             source,
-            reference,
+            reference_number(reference),
             unique,
             occurred_at_ns,
             end_user,
@@ -273,7 +281,7 @@ class Payments(Resource):
         amount: int,
         reason: CorrectionReason = CorrectionReason.OTHER,
         *,
-        reference: int = 0,
+        reference: int | str = 0,
         unique: bool = False,
         occurred_at_ns: int = 0,
         signer: Signer | None = None,
@@ -285,7 +293,7 @@ class Payments(Resource):
             cited: Sequence number of the record, at most 90 days old.
             amount: In the unit's smallest step; at most what is left of what the record paid.
             reason: Why.
-            reference: The caller's own number, up to 2**128 - 1.
+            reference: Your own id, a text or a number below 2**128.
             unique: Refuse it if this principal has used the reference; for 100 days, unless
                 `client.status()` says otherwise.
             occurred_at_ns: When the reason for it arose; 0 for unknown.
@@ -308,7 +316,7 @@ class Payments(Resource):
             SequenceNumber(cited),
             require_amount(amount),
             reason,
-            reference,
+            reference_number(reference),
             unique,
             TimestampNs(occurred_at_ns),
         )

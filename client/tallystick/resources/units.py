@@ -7,6 +7,7 @@ await client.units.issue(usd, account, 10_000)
 from tallystick.draft import build, require_amount
 from tallystick.keys.keyfile import Signer
 from tallystick.reading.history import HistoryFilter, decode_records
+from tallystick.references import reference_number
 from tallystick.resources.base import Resource
 from tallystick.results import Created, Receipt
 from tallystick.texts.named_ids import Party
@@ -66,7 +67,7 @@ class Units(Resource):
         credit_account: AccountId | str,
         amount: int,
         *,
-        reference: int = 0,
+        reference: int | str = 0,
         unique: bool = False,
         signer: Signer | None = None,
         deadline_s: float | None = None,
@@ -77,7 +78,7 @@ class Units(Resource):
             unit: The unit.
             credit_account: The account that gets the money.
             amount: In the unit's smallest step.
-            reference: The caller's own number, up to 2**128 - 1.
+            reference: Your own id, a text or a number below 2**128.
             unique: Refuse it if this principal has used the reference; for 100 days, unless
                 `client.status()` says otherwise.
             signer: The issuer.
@@ -91,7 +92,9 @@ class Units(Resource):
         """
         unit = self._ids.unit(unit)
         credit_account = self._ids.account(credit_account)
-        record = build(Issue, unit, credit_account, require_amount(amount), reference, unique)
+        record = build(
+            Issue, unit, credit_account, require_amount(amount), reference_number(reference), unique
+        )
         return await self._connection.send(record, signer, deadline_s)
 
     async def burn(
@@ -100,7 +103,7 @@ class Units(Resource):
         debit_account: AccountId | str,
         amount: int,
         *,
-        reference: int = 0,
+        reference: int | str = 0,
         unique: bool = False,
         signer: Signer | None = None,
         deadline_s: float | None = None,
@@ -111,7 +114,7 @@ class Units(Resource):
             unit: The unit.
             debit_account: An account of the signer's principal with that money.
             amount: In the unit's smallest step.
-            reference: The caller's own number, up to 2**128 - 1.
+            reference: Your own id, a text or a number below 2**128.
             unique: Refuse it if this principal has used the reference; for 100 days, unless
                 `client.status()` says otherwise.
             signer: The issuer.
@@ -127,7 +130,9 @@ class Units(Resource):
         """
         unit = self._ids.unit(unit)
         debit_account = self._ids.account(debit_account)
-        record = build(Burn, unit, debit_account, require_amount(amount), reference, unique)
+        record = build(
+            Burn, unit, debit_account, require_amount(amount), reference_number(reference), unique
+        )
         return await self._connection.send(record, signer, deadline_s)
 
     async def set_credit_limit(

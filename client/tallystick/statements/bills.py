@@ -1,4 +1,4 @@
-"""What each customer was charged in a period, by model, seen from the accounts of one seller.
+"""What each customer was charged in a period, by model, as the seller or the customer sees it.
 
 A customer's bill has all that was paid for its usage, by itself or by grants. What the seller's own
 grants paid is a discount: no money came in. What refunds, disputes and new prices gave back counts
@@ -41,6 +41,16 @@ class Bill:
         return sum(each.charged for each in self.models.values())
 
     @property
+    def estimates(self) -> int:
+        """How many of the charges are for estimated usage."""
+        return sum(each.estimates for each in self.models.values())
+
+    @property
+    def estimated(self) -> int:
+        """The part of `charged` that is for estimated usage."""
+        return sum(each.estimated for each in self.models.values())
+
+    @property
     def given_back(self) -> int:
         """What came back, of the discount, too."""
         return sum(each.given_back for each in self.models.values())
@@ -75,4 +85,18 @@ def bills_of(
             if counterparty in own_grants:
                 bill.discount += made.charged - made.given_back
             bill.models.setdefault(model, Sum()).add(made)
+    return bills
+
+
+def purchases_of(exported: Iterable[Exported], zone: tzinfo) -> dict[tuple[bytes, _Unit], Bill]:
+    """Returns what a customer's own accounts were charged by all sellers, by account and unit.
+
+    The part that grants paid is not included, because it never touches these accounts.
+    """
+    bills: dict[tuple[bytes, _Unit], Bill] = {}
+    for of in exported:
+        for (_, side, _, model), made in sums_of(of, zone).items():
+            if side is Side.DEBIT:
+                bill = bills.setdefault((of.account, (of.unit, of.exponent)), Bill())
+                bill.models.setdefault(model, Sum()).add(made)
     return bills

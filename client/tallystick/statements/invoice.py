@@ -22,8 +22,10 @@ from tallystick.statements.posting import GIVES_BACK, Posting, Side
 from tallystick.statements.rows import NOBODY, Exported, Names, Row, decimal_text
 from tallystick.statements.usage import Usage
 from tallystick.texts.instants import in_zone
+from tallystick_ledger.records import CaptureSource
 
 _CHARGES: Final = frozenset({"CAPTURE", "METER", "VOUCHER", "PAY_CLAIM"})
+_ESTIMATES: Final = frozenset(each.name for each in CaptureSource if each.is_estimate)
 _Key = tuple[date, Side, bytes, bytes]
 
 
@@ -36,18 +38,24 @@ class Sum:
         charged: What they cost, in the unit's smallest step.
         given_back: What was returned.
         used: How much of each meter.
+        estimates: How many of the charges are for estimated usage.
+        estimated: The part of `charged` that they make up.
     """
 
     charges: int = 0
     charged: int = 0
     given_back: int = 0
     used: dict[bytes, int] = field(default_factory=dict)
+    estimates: int = 0
+    estimated: int = 0
 
     def add(self, other: "Sum") -> None:
         """Adds another one."""
         self.charges += other.charges
         self.charged += other.charged
         self.given_back += other.given_back
+        self.estimates += other.estimates
+        self.estimated += other.estimated
         for meter, count in other.used.items():
             self.used[meter] = self.used.get(meter, 0) + count
 
@@ -92,6 +100,7 @@ def sums_of(of: Exported, zone: tzinfo) -> dict[_Key, Sum]:
     opposite: dict[tuple[int, int], bytes] = {}
     for _, of_record in groupby(of.postings, lambda posting: posting.sequence):
         charged: list[tuple[bool, Sum]] = []
+        is_estimate = False
         for posting in of_record:
             opposite[posting.sequence, posting.part] = posting.counterparty
             is_back = posting.cause in GIVES_BACK
@@ -104,8 +113,13 @@ def sums_of(of: Exported, zone: tzinfo) -> dict[_Key, Sum]:
             else:
                 each.charged += posting.amount
                 charged.append((bool(posting.grant), each))
+                if posting.source in _ESTIMATES:
+                    each.estimated += posting.amount
+                    is_estimate = True
         if charged:  # one charge, however many sources paid it
-            min(charged, key=itemgetter(0))[1].charges += 1
+            counted = min(charged, key=itemgetter(0))[1]
+            counted.charges += 1
+            counted.estimates += is_estimate
     for usage in of.usages:
         counterparty = _opposite(of, usage, opposite)
         each = found.setdefault(_key(usage, counterparty, zone), Sum())

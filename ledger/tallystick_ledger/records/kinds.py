@@ -244,6 +244,11 @@ class CaptureSource(IntEnum):
     GATEWAY_COUNTED = 2
     ESTIMATED = 3
 
+    @property
+    def is_estimate(self) -> bool:
+        """Whether the counts were estimated, and not reported by the model server."""
+        return self is not CaptureSource.PROVIDER_REPORTED
+
 
 class LimitTarget(IntEnum):
     """Whose spending a limit bounds."""

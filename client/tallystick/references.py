@@ -1,0 +1,42 @@
+"""Maps a payment reference, a number or a text, to the 128-bit number that the ledger stores.
+
+The mapping is stable across releases: idempotency depends on it. See docs/payments.md.
+"""
+
+import hashlib
+import re
+import unicodedata
+from typing import Final
+
+from tallystick.errors import InvalidArgument
+from tallystick_ledger.limits import MAX_U128
+
+_DOMAIN: Final = b"tallystick/reference/v1\0"
+# The spellings of an integer that `--reference` accepts: 7, 007, +7, 1_000, 7.0.
+_NUMBER: Final = re.compile(r"([+-]?)0*([0-9]{1,39}(?:_[0-9]{1,39}){0,39})(?:\.0+)?")
+# Set in every hashed reference, so that none is 0 or collides with a counter.
+_TOP_BIT: Final = 1 << 127
+
+
+def reference_number(reference: int | str) -> int:
+    """Returns the number that the ledger stores for a reference.
+
+    An integer, or a text that spells one below 2**128, is that number. Any other text, such as
+    `pi_3Nx`, is hashed. Case matters, surrounding whitespace does not.
+
+    Raises:
+        InvalidArgument: The text is empty or a negative number.
+    """
+    if not isinstance(reference, str):
+        return reference
+    text = unicodedata.normalize("NFC", reference.strip())
+    match = _NUMBER.fullmatch(text)
+    if not text or (match and match[1] == "-" and int(match[2])):
+        raise InvalidArgument(
+            f"Invalid reference: {reference!r}.",
+            advice="Use a number from 0 up, or a text such as pi_3Nx.",
+        )
+    if match and int(match[2]) <= MAX_U128:
+        return int(match[2])
+    digest = hashlib.sha256(_DOMAIN + text.encode()).digest()
+    return int.from_bytes(digest[:16], "big") | _TOP_BIT
