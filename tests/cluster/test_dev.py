@@ -76,6 +76,7 @@ def test_an_answer_is_paid_and_proved_after_the_end(place: Path) -> None:
     assert process_of(ClusterLayout.open(place), 1) is None
     verified = tallystick(place, "verify", f"{number}.tlog-proof")
     assert verified.stdout.endswith("Verified.\n"), verified.stderr
+    assert "usage   demo: " in verified.stdout
 
 
 @pytest.mark.thorough

@@ -62,6 +62,8 @@ _DASHES: Final = frozenset({"-", "--", "\N{EN DASH}", "\N{EM DASH}", "\N{EM DASH
 _NOT_APPLICABLE: Final = frozenset({"n/a", "na", "不支持", "无"})
 _DELIMITERS: Final = ",;\t|"
 _TOTALS: Final = frozenset({"total", "totals", "sum", "summe", "合计", "总计"})
+# Any comma in a title but that of an unquoted "per 1,000 tokens".
+_CELL_BOUNDARY: Final = re.compile("(?<![0-9]),+|,+(?![0-9]{3}(?![0-9]))")
 _FOOTNOTE: Final = re.compile(r"(?i)[*#]|notes?\b|source\b|注|备注")
 _TOML_COMMENT: Final = re.compile(r"""(?:[^#"']|"(?:[^"\\]|\\.)*"|'[^']*')*#(.*)""")
 # For each supported scale, the decimals of a price that make it nano-units per million tokens.
@@ -430,7 +432,7 @@ def _from_csv(text: str) -> _Table:
     while body and _is_footnote(body[-1][1]):
         titles.append(body.pop())
     for line, row in titles:
-        title = delimiter.join(row).strip(delimiter)  # "per 1,000 tokens" may be unquoted
+        title = _CELL_BOUNDARY.sub(" ", ",".join(row)).strip()
         place = f"the {'title' if line < head else 'footnote'} {title!r}"
         table.labels.append(_Label(title_units(title), partial(_complain_csv(line), place)))
     model, columns = _columns(headings, head, table, [row for _, row in body])

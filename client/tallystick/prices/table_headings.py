@@ -54,7 +54,7 @@ _SYNONYMS: Final = {
     "type": "category family 类型 类别 系列",
     "index": "no nr 序号",
     "unit": "währung einheit 货币 貨幣",
-    "": "text base standard 文本",
+    "": "& refreshes billing text base standard 文本",
 }
 _REPLACEMENTS: Final = {word: to for to, words in _SYNONYMS.items() for word in words.split()}
 _CJK_WORD: Final = re.compile(
@@ -112,7 +112,7 @@ class Heading:
         """The message for an UNKNOWN column."""
         words = _words(self.units.rest)
         similar = did_you_mean("_".join(words), _METERS)
-        if similar and not {"input", "output"} & set(words):
+        if similar and not {"input", "output", "cache"} & set(words):
             return f"is unknown{similar}"
         return (
             "is unknown; name it input, output or another token meter of `tallystick prices "

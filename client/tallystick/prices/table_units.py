@@ -187,12 +187,12 @@ def title_units(text: str) -> Units:
                 (declared if _is_declaration(match, scale) else mentioned).add(scale)
         elif scale and not _SIZE_BEFORE.search(before):
             mentioned.add(scale)
-    currencies = {
-        _currency_of(match)
-        for match in _CURRENCY.finditer(text)
-        if not _is_next_to_amount(text, match)
-    }
-    others = {(match[match.lastindex or 0].upper(),) for match in _OTHER_UNIT.finditer(text)}
+    currencies, others = set[Currency](), set[Currency]()
+    for match in _CURRENCY.finditer(text):
+        if not _is_part_of_amount(match):
+            follows_number = re.search(r"(?<![0-9./-])[0-9]{1,3} ?$", text[: match.start()])
+            (others if follows_number else currencies).add(_currency_of(match))
+    others |= {(match[match.lastindex or 0].upper(),) for match in _OTHER_UNIT.finditer(text)}
     others |= {(each,) for each in _CURRENCY.sub("", text) if unicodedata.category(each) == "Sc"}
     return Units(
         frozenset(declared),
@@ -260,11 +260,10 @@ def _take_currencies(text: str) -> tuple[frozenset[Currency], str]:
     return frozenset(map(_currency_of, _CURRENCY.finditer(text))), _CURRENCY.sub(" ", text)
 
 
-def _is_next_to_amount(text: str, match: re.Match[str]) -> bool:
-    """Whether a currency belongs to an amount in the text, such as a minimum top-up of $5."""
-    if match[0].lower().startswith("in "):
-        return False
-    is_prefix = not match[0][-1].isalpha() and re.match("[0-9]", text[match.end() :])
-    return bool(
-        is_prefix or re.search(r"(?<![0-9./-])[0-9]{1,3}(?:[.,][0-9]+)? ?$", text[: match.start()])
-    )
+def _is_part_of_amount(match: re.Match[str]) -> bool:
+    """Whether a currency clearly belongs to an amount in the text: $5, 1.50 EUR, 9 EUR per call."""
+    before, after = match.string[: match.start()], match.string[match.end() :]
+    if not match[0][-1].isalpha() and after[:1].isdigit():
+        return True
+    amount = re.search(r"(?<![\w./-])[0-9]{1,3}([.,][0-9]{2})? ?$", before)
+    return bool(amount and (amount[1] or re.match(r" per \S+ (?!tok)", after)))
