@@ -14,6 +14,10 @@ MAX_GRPC_MESSAGE_BYTES: Final = 16 << 20
 # wait in its queue (measured: 1, 3, 8 in flight give 0.65, 1.1, 1.1 M transfers a second).
 MESSAGES_IN_FLIGHT: Final = 3
 STREAM_WINDOW: Final = 3
+# Small messages that are retried after OVERLOADED do not count as in flight, up to this many and
+# this size each. Larger ones do, so that bulk senders slow down for an overloaded node.
+MAX_PARKED_MESSAGES: Final = 1_024
+MAX_PARKED_BYTES: Final = 32 << 10
 # A message that follows an answer within that time goes over an open call (transport/line.py). The
 # call ends when none has come for as long. Nodes give calls a minute when a connection is to end.
 LINE_IDLE_S: Final = 1.0

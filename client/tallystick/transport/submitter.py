@@ -38,6 +38,7 @@ from tallystick.transport.outcomes import (
     interpret,
 )
 from tallystick.transport.retry import Backoff
+from tallystick_ledger.codes import Code
 from tallystick_proto.wire import SubmitResponse
 
 
@@ -67,6 +68,7 @@ class Submitter(Delivery[Receipt]):
         self._room = asyncio.Event()
         self._room.set()
         self._deliveries: dict[asyncio.Future[Any], list[Waiting[Receipt]]] = {}
+        self._parked: set[asyncio.Future[Any]] = set()  # deliveries outside the window
         self._pump_is_due = False
         self._closed = False
 
@@ -148,10 +150,31 @@ class Submitter(Delivery[Receipt]):
     def _open(self) -> Iterable[Waiting[Receipt]]:
         return chain(self._queue, *self._deliveries.values())
 
+    @property
+    def _is_window_full(self) -> bool:
+        return len(self._deliveries) - len(self._parked) >= limits.MESSAGES_IN_FLIGHT
+
+    def _park_if_overloaded(self, batch: list[Waiting[Receipt]]) -> None:
+        """Frees the window of a few envelopes that are being retried after OVERLOADED.
+
+        The cause may be their own signer's quota, which must not delay other signers' envelopes.
+        """
+        left = [each for each in batch if not each.future.done()]
+        task = asyncio.current_task()
+        if (
+            left
+            and task in self._deliveries
+            and len(self._parked) < limits.MAX_PARKED_MESSAGES
+            and all(each.refusal is Code.OVERLOADED and not each.full_answers for each in left)
+            and sum(each.stored.size_bytes for each in left) <= limits.MAX_PARKED_BYTES
+        ):
+            self._parked.add(task)
+            self._schedule_pump()
+
     def _schedule_pump(self) -> None:
         if self._pump_is_due or not self._queue:
             return
-        if len(self._deliveries) >= limits.MESSAGES_IN_FLIGHT:
+        if self._is_window_full:
             return
         # After all callbacks of this turn, so that callers woken together share a message.
         self._queue[0].future.get_loop().call_soon(self._pump)  # it may not be running
@@ -159,7 +182,7 @@ class Submitter(Delivery[Receipt]):
 
     def _pump(self) -> None:
         self._pump_is_due = False
-        while self._queue and len(self._deliveries) < limits.MESSAGES_IN_FLIGHT:
+        while self._queue and not self._is_window_full:
             batch = self._next_batch()
             try:
                 self._signing.finish()
@@ -198,6 +221,7 @@ class Submitter(Delivery[Receipt]):
 
     def _delivered(self, delivery: asyncio.Future[Any]) -> None:
         self._deliveries.pop(delivery, None)
+        self._parked.discard(delivery)
         if not self._closed:
             self._schedule_pump()
 
@@ -233,6 +257,7 @@ class Submitter(Delivery[Receipt]):
         for start in range(0, len(step.in_doubt), limits.ENVELOPES_JUDGED_AT_ONCE):
             part = step.in_doubt[start : start + limits.ENVELOPES_JUDGED_AT_ONCE]
             await asyncio.gather(*(self._confirm(*each, node.address, step) for each in part))
+        self._park_if_overloaded(batch)
         return step
 
     async def _confirm(
