@@ -39,6 +39,7 @@ from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import Signer
 from tallystick.keys.quotes import Quote
 from tallystick_ledger.checks import check_envelope
+from tallystick_ledger.envelope import Envelope
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.ids import (
     NO_ID,
@@ -61,6 +62,8 @@ _SCHEME: Final = "upto"
 _NETWORK_DIGITS: Final = 32  # CAIP-2 allows no more
 _LONGEST_HOLD_S: Final = 3_600  # a gateway that has gone away pins no money for longer
 _NS_PER_S: Final = 1_000_000_000
+# A RESERVE with a full quote takes 4 kB, and clients repeat the offer beside it.
+_MAX_HEADER_CHARACTERS: Final = 16 << 10
 _ANY_LIFETIME_NS: Final = 2**64  # the ledger checks it
 
 
@@ -150,6 +153,7 @@ class X402Payment:
         hold: The id of the hold that it makes, derived from envelope and principal.
         reserve: The record.
         valid_until_ns: When it can no longer be submitted.
+        signer: The public key that signed it.
     """
 
     envelope: bytes
@@ -158,40 +162,49 @@ class X402Payment:
     hold: HoldId
     reserve: Reserve
     valid_until_ns: TimestampNs
+    signer: bytes = b""
 
     @classmethod
     def read(cls, header: str, ledger_id: LedgerId) -> Self:
         """Reads the value of PAYMENT-SIGNATURE, and checks the signature.
 
         Raises:
-            InvalidArgument: It is no payment for this ledger.
+            InvalidArgument: The header is malformed, or the payment is for another ledger.
         """
         try:
+            if len(header) > _MAX_HEADER_CHARACTERS:
+                raise ValueError(f"it is longer than {_MAX_HEADER_CHARACTERS:,} characters")
             payload = json.loads(b64decode(header, validate=True))["payload"]
             data = b64decode(payload["envelope"], validate=True)
             principal = PrincipalId(bytes.fromhex(payload["principal"]))
+            # Anybody can send this, so its shape is checked before any signature.
+            head, *others = Envelope.parse(data).heads()
+            if others or head.kind != Reserve.KIND:
+                raise ValueError("it must contain exactly one RESERVE")
             envelope = check_envelope(data, ledger_id=ledger_id, max_lifetime_ns=_ANY_LIFETIME_NS)
-            (head,) = envelope.heads()
             record = decode(bytes(head.data))
         except (LedgerError, LookupError, RecursionError, TypeError, ValueError) as error:
-            raise InvalidArgument(f"This is no payment for this ledger: {error}.") from error
+            raise InvalidArgument(f"Invalid x402 payment for this ledger: {error}.") from error
         if not isinstance(record, Reserve) or len(principal) != ID_BYTES:
             raise InvalidArgument("A payment is a RESERVE with its signer's principal.")
         said = envelope.header
         hold = HoldId(object_id(ledger_id, principal, said.envelope_id, head.index))
-        return cls(data, ledger_id, principal, hold, record, said.valid_until_ns)
+        return cls(data, ledger_id, principal, hold, record, said.valid_until_ns, said.signer)
 
     @property
     def response(self) -> str:
         """The value of PAYMENT-RESPONSE, once the hold is made."""
-        return _written(
-            {
-                "success": True,
-                "transaction": self.hold.hex(),
-                "network": _network(self.ledger_id),
-                "payer": self.reserve.payer_account.hex(),
-            }
-        )
+        return self.settlement(None)
+
+    def settlement(self, amount: int | None) -> str:
+        """Returns PAYMENT-RESPONSE with the charged amount in minor units, if that is known."""
+        fields = {
+            "success": True,
+            "transaction": self.hold.hex(),
+            "network": _network(self.ledger_id),
+            "payer": self.reserve.payer_account.hex(),
+        }
+        return _written(fields if amount is None else fields | {"amount": str(amount)})
 
 
 class X402Scheme:
