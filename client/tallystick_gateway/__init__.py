@@ -1,29 +1,26 @@
-"""`tallystick gateway`: an OpenAI-compatible proxy by which calls are paid, bounded and provable.
+"""`tallystick gateway`: a proxy for OpenAI's and Anthropic's APIs that charges each call.
 
     from tallystick_gateway import Gateway, Settings, run
 
-It stands between clients and model servers. Before a call it holds the most that the call can cost
-on the customer's account, and after it it charges what was used. It is a client of the ledger like
-any other: see docs/gateway.md for its users, and `till.py` for what it promises.
+Before a call, the gateway holds the most that it can cost on the customer's account. Afterwards it
+charges the usage. It is a client of the ledger like any other. docs/gateway.md is its manual.
 
-    HTTP      app, answers                       what clients send and get
-              apis                               what sets one API apart from another
-              ask, responses, embeddings         requests that can be answered for
-              refusals                           errors as clients know them
-              relay, events, assembly, counting  one answer, on its way
-              strangers                          offers to agents that pay by x402
-    core      till, turns, journal               holds, and how they end; knows no HTTP
-              tariffs                            what a call costs
-              sizes, tokenizer                   how long a prompt is
-    around    settings, api_keys, opening, server, commands
-    LiteLLM   litellm_hook                       the core behind another proxy
+Imports run downwards through this list:
+
+    commands, setup, server, litellm_hook    entry points
+    http/                                    connections, endpoints, and the relay of each call
+    service, paid_call, reload, x402         prices a request and holds its money
+    estimates, upstream, tokenizer           model servers, and counts that they did not report
+    apis/                                    one module per API: rebuilds requests, reads responses
+    billing/                                 usage, prices, holds and the journal
+    settings, limits, errors, json_codec
 """
 
 from tallystick_gateway.api_keys import ApiKeys
-from tallystick_gateway.opening import issue_api_key, issue_mandated_key, open_gateway
+from tallystick_gateway.billing.payer import Payer
 from tallystick_gateway.server import Gateway, run
 from tallystick_gateway.settings import Route, Settings
-from tallystick_gateway.till import Payer
+from tallystick_gateway.setup import issue_api_key, issue_mandated_key, open_gateway
 
 __all__ = [
     "ApiKeys",

@@ -1,13 +1,13 @@
 """API keys: who may call, and whose money pays for it.
 
-An API key is 32 random bytes behind a prefix. Only its SHA-256 is stored; a hash of that much
-chance needs no salt. Beside it stands what the gateway signs holds with: a SPEND key of the
-customer, in a file of its own, or a mandate, for which the gateway's own key is enough.
+An API key is 32 random bytes behind a prefix. Only its SHA-256 is stored; with that much
+entropy it needs no salt. Each entry also says what authorizes its holds: a SPEND key of the
+customer in a separate file, or a mandate, for which the gateway's own key is enough.
 
     {"keys": [{"name": "acme", "hash": "…", "account": "…", "principal": "…",
                "spend_key": "acme.key", "mandate": "", "made_at": 1790000000, "revoked_at": 0}]}
 
-Commands change the file while a gateway runs, which looks at it twice a second.
+Commands edit the file while a gateway runs, which checks it for changes twice a second.
 """
 
 import hashlib
@@ -32,8 +32,8 @@ from tallystick.environment import MACHINE
 from tallystick.texts.book import require_name
 from tallystick.texts.text_files import locked, read_json, write_text
 from tallystick_gateway import limits
+from tallystick_gateway.billing.payer import Payer
 from tallystick_gateway.errors import ConfigurationError
-from tallystick_gateway.till import Payer
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
 PREFIX: Final = "sk-tally-"
@@ -48,7 +48,7 @@ class ApiKey:
     """An API key as it is stored.
 
     Attributes:
-        name: What people call it; unique.
+        name: Its name; unique.
         hash: SHA-256 of the whole key, in hexadecimal.
         account: Id of the account that pays, in hexadecimal.
         principal: Id of its owner.
@@ -56,7 +56,7 @@ class ApiKey:
         mandate: Id of the mandate; empty with a SPEND key.
         made_at: Seconds since 1970.
         revoked_at: Likewise; 0 while it is valid.
-        discount: What it has off the prices of routes, in hundredths of a per cent.
+        discount: Its discount on the prices of routes, in basis points.
     """
 
     name: str
@@ -74,7 +74,7 @@ class ApiKeys:
     """The API keys of one gateway."""
 
     def __init__(self, directory: Path) -> None:
-        """Reads them.
+        """Loads the keys in a gateway's directory.
 
         Raises:
             ConfigurationError: The file is damaged.
@@ -83,23 +83,23 @@ class ApiKeys:
         self._path = directory / _FILE
         self._payers: dict[str, tuple[str, Payer]] = {}
         self._stamp: tuple[int, int] | None = None
-        self._looked_at = 0.0
-        self._look()
+        self._checked_at = 0.0
+        self._reload()
 
     def make(self, name: str, payer: Payer) -> str:
-        """Makes an API key that spends a customer's money, and returns it. It is shown only here.
+        """Creates an API key that spends a customer's money, and returns its secret.
 
         Args:
-            name: What people call it.
+            name: Its name.
             payer: The account, with a SPEND key or a mandate. Give each API key a SPEND key of its
                 own, with a daily limit: a thief of the gateway's disk can spend no more than that.
 
         Raises:
-            InvalidArgument: The name cannot be one.
+            InvalidArgument: The name is invalid.
             ConfigurationError: It is taken, or the files cannot be written.
         """
         self.require_free(name)
-        secret = PREFIX + MACHINE.random_bytes(_SECRET_BYTES).hex()
+        secret = _new_secret()
         file = "" if payer.signer is None else f"{name}.key"
         made = ApiKey(
             name,
@@ -116,8 +116,9 @@ class ApiKeys:
             if payer.signer is not None:
                 held = KeyFile(payer.signer.key, payer.principal, name)
                 (self._directory / _DIRECTORY).mkdir(mode=0o700, exist_ok=True)
-                write_key_file(self._directory / _DIRECTORY / file, held)
-            return [*keys, made]
+                was_revoked = any(each.name == name for each in keys)
+                write_key_file(self._directory / _DIRECTORY / file, held, replace=was_revoked)
+            return [*(each for each in keys if each.name != name), made]
 
         self._change(add)
         return secret
@@ -126,15 +127,36 @@ class ApiKeys:
         """Checks a name for a new API key.
 
         Raises:
-            InvalidArgument: It cannot be one.
-            ConfigurationError: It is taken, maybe by a key that was revoked.
+            InvalidArgument: It is invalid.
+            ConfigurationError: A valid key has it. The name of a revoked key can be used again.
         """
         require_name(name)
-        if any(each.name == name for each in self.all()):
-            raise ConfigurationError(f"There is an API key {name} already.")
+        if any(each.name == name and not each.revoked_at for each in self.all()):
+            raise ConfigurationError(
+                f"There is an API key {name} already.",
+                advice=f"To replace its secret, run `tallystick gateway rotate {name}`.",
+            )
+
+    def rotate(self, name: str) -> str:
+        """Replaces a key's secret, and returns the new one. Its limit and discount stay.
+
+        Raises:
+            ConfigurationError: There is no such key, or it is revoked.
+        """
+        secret = _new_secret()
+
+        def with_new_secret(key: ApiKey) -> ApiKey:
+            if key.revoked_at:
+                raise ConfigurationError(
+                    f"The API key {name} is revoked.", advice="Create it again with new-key."
+                )
+            return replace(key, hash=_hash(secret))
+
+        self._alter(name, with_new_secret)
+        return secret
 
     def revoke(self, name: str) -> ApiKey:
-        """Ends an API key for good; calls that run are finished.
+        """Revokes an API key. Its running calls finish.
 
         Raises:
             ConfigurationError: There is no such key.
@@ -143,11 +165,11 @@ class ApiKeys:
         return self._alter(name, lambda key: replace(key, revoked_at=key.revoked_at or now))
 
     def set_discount(self, name: str, discount: int) -> None:
-        """Takes something off the prices for an API key, from its next call on.
+        """Sets an API key's discount, from its next call on.
 
         Args:
             name: The API key's.
-            discount: In hundredths of a per cent, below 10,000; 0 for none.
+            discount: In basis points, below 10,000; 0 for none.
 
         Raises:
             ConfigurationError: There is no such key.
@@ -185,17 +207,17 @@ class ApiKeys:
         return self.payer_by_hash(_hash(secret))
 
     def payer_by_hash(self, hashed: str) -> tuple[str, Payer] | None:
-        """Does the same for the SHA-256 of an API key, in hexadecimal."""
+        """Like `payer`, given the SHA-256 of the API key in hexadecimal."""
         now = time.monotonic()
-        if now >= self._looked_at + limits.KEYS_LOOK_S:
-            self._looked_at = now
+        if now >= self._checked_at + limits.RELOAD_EVERY_S:
+            self._checked_at = now
             try:
-                self._look()
+                self._reload()
             except ConfigurationError as error:
-                _LOG.error("The API keys are those from before: %s", error)
+                _LOG.error("Cannot reload the API keys, so the old ones still apply: %s", error)
         return self._payers.get(hashed)
 
-    def _look(self) -> None:
+    def _reload(self) -> None:
         """Reads the file if it has changed."""
         try:
             found = self._path.stat()
@@ -236,6 +258,10 @@ class ApiKeys:
             keys = change(self.all())
             text = json.dumps({"keys": [asdict(each) for each in keys]}, indent=2)
             write_text(self._path, text + "\n", mode=_PRIVATE)
+
+
+def _new_secret() -> str:
+    return PREFIX + MACHINE.random_bytes(_SECRET_BYTES).hex()
 
 
 def _hash(secret: str) -> str:

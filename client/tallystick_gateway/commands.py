@@ -1,41 +1,59 @@
-"""`tallystick gateway`: makes and runs a gateway, and manages its API keys."""
+"""`tallystick gateway`: creates and runs a gateway, and manages its API keys."""
 
 import logging
+from collections.abc import Callable
 from dataclasses import asdict
 from pathlib import Path
 from typing import Annotated, Final
 
 import typer
 
-from tallystick import AccountId, LimitOf, MandateId
+from tallystick import (
+    AccountId,
+    Client,
+    ConfigurationError,
+    LimitOf,
+    LimitWindow,
+    MandateId,
+    ZoneRow,
+)
 from tallystick.cli.amounts import AmountCommand
 from tallystick.cli.output import Report, Table
 from tallystick.cli.phrases import counted, moment
 from tallystick.cli.session import AmountArgument, AmountOptions, JsonOption, Options
 from tallystick.errors import InvalidArgument
 from tallystick.texts.amounts import format_amount, parse_amount
+from tallystick.texts.book import load_book
 from tallystick.texts.hexadecimal import digits_of
-from tallystick.texts.settings_files import checked
-from tallystick_gateway import opening
+from tallystick.texts.settings_files import Address, Section, checked
+from tallystick_gateway import setup
 from tallystick_gateway.api_keys import ApiKeys
+from tallystick_gateway.billing.pricing import FULL_PRICE
 from tallystick_gateway.price_lists import read_prices
 from tallystick_gateway.server import run as run_gateway
 from tallystick_gateway.settings import FILE_NAME, Route, Settings
-from tallystick_gateway.tariffs import WHOLE
 
 app = typer.Typer(
-    no_args_is_help=True, help="Sell a model server's answers by an OpenAI-compatible API."
+    no_args_is_help=True, help="Sell a model server through OpenAI's and Anthropic's APIs."
 )
 
 _NS_PER_S: Final = 1_000_000_000
 _Directory = Annotated[Path, typer.Option("--dir", help="The gateway's directory.")]
 _Name = Annotated[str, typer.Argument(help="The API key's name.")]
+_UTC: Final = "UTC"
+_KEEP_IT: Final = "Keep it: it is not stored, and not shown again."
+
+
+class _Listen(Section):
+    listen: Address
 
 
 @app.command()
 def init(
     options: Options,
-    upstream: Annotated[str, typer.Option(help="Its server's API, such as http://HOST:PORT/v1.")],
+    upstream: Annotated[
+        str, typer.Option(help="The model server's base URL, such as http://HOST:PORT/v1.")
+    ],
     model: Annotated[str, typer.Option(help="The model's name for clients.")] = "",
     directory: _Directory = Path("gateway"),
     unit: Annotated[str, typer.Option(help="The unit to sell in, by its symbol.")] = "USD",
@@ -45,17 +63,16 @@ def init(
     ] = None,
     price: Annotated[
         str,
-        typer.Option(help="For a million tokens: input=0.15,output=0.60. Default: your card's."),
+        typer.Option(help="Per million tokens: input=0.15,output=0.60. Default: your rate card."),
     ] = "",
     max_output: Annotated[
-        int, typer.Option(help="Most tokens of an answer; 0 for embeddings.")
+        int, typer.Option(help="Most output tokens of a response; 0 for embeddings.")
     ] = 4096,
+    listen: Annotated[str, typer.Option(help="The address for clients.")] = "127.0.0.1:8080",
 ) -> None:
-    """Make a gateway with an account of its own. Signed by the provider's OWNER key (-k)."""
+    """Create a gateway with its own account. Signed by the provider's OWNER key (-k)."""
     if bool(model) == bool(price_list) or (price and price_list):
-        raise InvalidArgument(
-            "What is sold?", advice="Give --model, maybe with --price; or --prices."
-        )
+        raise InvalidArgument("Pass either --model, optionally with --price, or --prices.")
     prices: dict[str, dict[str, str] | None] = {model: None}
     if price_list:
         prices = {**read_prices(price_list, unit)}
@@ -64,22 +81,24 @@ def init(
         prices = {model: {meter.strip(): text.strip() for meter, _, text in pairs}}
     routes = {}
     for each, priced in prices.items():
-        most = max_output if priced is None or "output" in priced else 0  # it makes embeddings
+        most = max_output if priced is None or "output" in priced else 0  # an embedding model
         said = {"upstream": upstream, "max_output": most, "prices": priced}
         routes[each] = checked(Route, said, "The options")
+    checked(_Listen, {"listen": listen}, "The options")
     with options.session(sends=True) as opened:
-        settings = opening.open_gateway(
+        settings = setup.open_gateway(
             opened.client,
             directory,
             unit=unit,
             owner=opened.client.signer,
             routes=routes,
             profile=opened.directory,
+            listen=listen,
         )
-        opening.note_account(opened.book, settings)
+        setup.note_account(opened.book, settings)
     options.report(
         {"dir": str(directory), "account": settings.account},
-        f"Made {directory / FILE_NAME}. Next: an API key, then `tallystick gateway run`.",
+        f"Created {directory / FILE_NAME}. Next: an API key, then `tallystick gateway run`.",
     )
 
 
@@ -88,7 +107,7 @@ def names(options: Options, directory: _Directory = Path("gateway")) -> None:
     """Register the names of models with prices. Signed by the provider's OWNER key (-k)."""
     settings = Settings.load(directory)
     with options.session(sends=True) as opened:
-        opening.register_names(opened.client, settings, opened.client.signer)
+        setup.register_names(opened.client, settings, opened.client.signer)
     texts = [text for _, text in settings.quoted_names]
     options.report({"names": texts}, f"Registered: {', '.join(texts) or 'nothing'}.")
 
@@ -107,7 +126,7 @@ def run(
     """Serve until Ctrl-C or SIGTERM."""
     logging.basicConfig(format="%(asctime)s %(levelname)s %(message)s", level=logging.INFO)
     settings = Settings.load(directory)
-    run_gateway(settings, releases_strangers=release, ready=_say_ready)
+    run_gateway(settings, releases_strangers=release, ready=_print_ready)
 
 
 @app.command()
@@ -115,43 +134,62 @@ def new_key(
     options: Options,
     name: _Name,
     account: Annotated[str, typer.Option(help="The customer's account, by name or id.")] = "",
-    daily: Annotated[str, typer.Option(help="Most that it spends in a day: '5 USD'.")] = "",
+    daily: Annotated[str, typer.Option(help="Its daily limit, such as '5 USD'.")] = "",
+    zone: Annotated[str, typer.Option(help="The time zone of the daily limit.")] = _UTC,
     mandate: Annotated[str, typer.Option(help="Spend under this mandate instead.")] = "",
     customer: Annotated[str, typer.Option(help="With --mandate: who gave it.")] = "",
     directory: _Directory = Path("gateway"),
 ) -> None:
-    """Make an API key. Signed by the customer's OWNER key, or read by the provider's."""
+    """Create an API key. --account needs the customer's OWNER key; --mandate the provider's."""
     if bool(account) == bool(mandate) or bool(customer) != bool(mandate):
         raise InvalidArgument("An API key needs --account, or --mandate and --customer.")
+    if mandate and daily:
+        raise InvalidArgument("--daily needs --account. A mandate has caps of its own.")
+    _keys_in(directory)
     with options.session(sends=True, owner=account or None) as opened:
         client = opened.client
         if mandate:
             named = MandateId(bytes.fromhex(digits_of(mandate)))
             whose = opened.book.principal(customer)
-            secret = opening.issue_mandated_key(
+            secret = setup.issue_mandated_key(
                 client, directory, name, named, customer=whose, provider=client.signer
             )
         else:
             payer = opened.book.account(account)
             limit = opened.amount([daily], payer).steps if daily else None
-            secret = opening.issue_api_key(
-                client, directory, name, payer, owner=client.signer, daily_limit=limit
+            row = client.accounts.get(payer)
+            if row is None or row.owner != client.principal:
+                raise InvalidArgument(
+                    f"The signing key does not own the account {account}.",
+                    advice="Sign with the customer's OWNER key (-k), or use --mandate.",
+                )
+            secret = setup.issue_api_key(
+                client, directory, name, payer, owner=client.signer, daily_limit=limit, zone=zone
             )
-    options.report(
-        {"name": name, "api_key": secret},
-        "Keep it: it is not stored, and not shown again.",
-        [("API key", secret)],
+    options.report({"name": name, "api_key": secret}, _KEEP_IT, [("API key", secret)])
+
+
+@app.command()
+def rotate(
+    name: _Name, directory: _Directory = Path("gateway"), as_json: JsonOption = False
+) -> None:
+    """Replace an API key's secret. Its limit and discount stay; the old secret stops working."""
+    secret = _keys_in(directory).rotate(name)
+    Report({"name": name, "api_key": secret}, _KEEP_IT, [("API key", secret)]).print(
+        as_json=as_json
     )
 
 
 @app.command()
 def keys(directory: _Directory = Path("gateway"), as_json: JsonOption = False) -> None:
     """List the API keys."""
-    found = ApiKeys(directory).all()
+    found, name_of = _keys_in(directory).all(), _account_names(directory)
     rows = [
         (
             each.name,
-            each.account,
+            name_of(AccountId(bytes.fromhex(each.account))),
+            "mandate" if each.mandate else "SPEND key",
+            f"{format_amount(each.discount, '', 2)} %" if each.discount else "-",
             moment(each.made_at * _NS_PER_S),
             moment(each.revoked_at * _NS_PER_S) if each.revoked_at else "-",
         )
@@ -160,7 +198,7 @@ def keys(directory: _Directory = Path("gateway"), as_json: JsonOption = False) -
     Report(
         {"api_keys": [{**asdict(each), "hash": None} for each in found]},
         f"{counted(len(found), 'API key')}.",
-        table=Table(("name", "account", "made", "revoked"), rows),
+        table=Table(("name", "account", "pays by", "discount>", "created", "revoked"), rows),
     ).print(as_json=as_json)
 
 
@@ -169,10 +207,13 @@ def limit(
     options: AmountOptions,
     name: _Name,
     amount: AmountArgument,
+    zone: Annotated[
+        str, typer.Option(help="The time zone of its days. Default: the current one.")
+    ] = "",
     directory: _Directory = Path("gateway"),
 ) -> None:
     """Limit what an API key spends in a day. Signed by the customer's OWNER key."""
-    api_keys = ApiKeys(directory)
+    api_keys = _keys_in(directory)
     key = api_keys.get(name)
     spender = api_keys.signer(key)
     if spender is None:
@@ -183,7 +224,9 @@ def limit(
         unit = opened.unit_of(account)
         if unit is None:
             raise InvalidArgument("The unit is not known.", advice="Use the customer's key: -k.")
-        receipt = opened.client.limits.set(LimitOf.key(spender.public_key), unit, steps)
+        of_key = LimitOf.key(spender.public_key)
+        zone = zone or _zone_of(opened.client, of_key)
+        receipt = opened.client.limits.set(of_key, unit, steps, zone=zone)
         written = opened.written(steps, unit)
     options.signed(receipt, f"{name} may spend {written} a day.", amount=str(steps))
 
@@ -195,7 +238,7 @@ def discount(
     directory: _Directory = Path("gateway"),
     as_json: JsonOption = False,
 ) -> None:
-    """Take something off the prices for an API key, from its next call on."""
+    """Give an API key a discount in percent, from its next call on."""
     settings = Settings.load(directory)
     by_card = [model for model, route in settings.routes.items() if route.prices is None]
     if by_card:
@@ -204,8 +247,8 @@ def discount(
             advice="Give its route `prices`: see docs/gateway.md.",
         )
     steps = parse_amount(percent.replace("%", ""), {"%": 2}, unit="%").steps
-    if steps >= WHOLE:
-        raise InvalidArgument(f"{percent} is no discount.", advice="Write less than 100.")
+    if steps >= FULL_PRICE:
+        raise InvalidArgument(f"Invalid discount: {percent}.", advice="Write less than 100.")
     ApiKeys(directory).set_discount(name, steps)
     Report(
         {"name": name, "discount": str(steps)},
@@ -217,8 +260,8 @@ def discount(
 
 @app.command()
 def revoke(options: Options, name: _Name, directory: _Directory = Path("gateway")) -> None:
-    """End an API key, within a second, and the SPEND key behind it."""
-    api_keys = ApiKeys(directory)
+    """Revoke an API key within a second, and the SPEND key behind it."""
+    api_keys = _keys_in(directory)
     key = api_keys.revoke(name)
     spender = api_keys.signer(key)
     if spender is not None:
@@ -227,5 +270,34 @@ def revoke(options: Options, name: _Name, directory: _Directory = Path("gateway"
     options.report({"name": name}, f"{name} is revoked.")
 
 
-def _say_ready(url: str) -> None:
+def _keys_in(directory: Path) -> ApiKeys:
+    if not (directory / FILE_NAME).is_file():
+        raise ConfigurationError(
+            f"There is no gateway in {directory}.",
+            advice="Name its directory with --dir, or create one with `tallystick gateway init`.",
+        )
+    return ApiKeys(directory)
+
+
+def _account_names(directory: Path) -> Callable[[AccountId], str]:
+    """Returns the names of accounts in the gateway's address book, or else their ids."""
+    try:
+        profile = Settings.load(directory).profile
+        if profile is not None:
+            return load_book(profile if profile.is_dir() else profile.parent).account_name
+    except ConfigurationError:
+        pass
+    return lambda account: account.hex()
+
+
+def _zone_of(client: Client, of_key: LimitOf) -> str:
+    """Returns the time zone of a key's daily limit."""
+    for row in client.limits():
+        if (row.subject, row.window) == (of_key.subject, LimitWindow.DAY) and any(row.zone):
+            (zone,) = client.rows.get(ZoneRow, [row.zone])
+            return _UTC if zone is None else zone.name
+    return _UTC
+
+
+def _print_ready(url: str) -> None:
     typer.echo(f"Serving at {url}. Ctrl-C stops it.")

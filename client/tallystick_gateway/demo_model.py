@@ -38,25 +38,35 @@ async def _complete(request: web.Request) -> web.StreamResponse:
     quoted = " ".join(_text(asked["messages"][-1]).split()[:_MOST_QUOTED])
     words = _ANSWER.format(quoted).split()
     most = asked.get("max_completion_tokens") or asked.get("max_tokens") or len(words)
-    response = web.StreamResponse(headers={"Content-Type": "text/event-stream"})
-    await response.prepare(request)
     head = {
         "id": f"chatcmpl-{time.time_ns()}",
         "object": "chat.completion.chunk",
         "created": int(time.time()),
         "model": asked["model"],
     }
+    if not asked.get("stream"):
+        message = {"role": "assistant", "content": " ".join(words[:most])}
+        reason = "stop" if most >= len(words) else "length"
+        choices = [{"index": 0, "message": message, "finish_reason": reason}]
+        usage = _usage(len(given), len(words[:most]))
+        return web.json_response(
+            head | {"object": "chat.completion", "choices": choices, "usage": usage}
+        )
+    response = web.StreamResponse(headers={"Content-Type": "text/event-stream"})
+    await response.prepare(request)
     for count, word in enumerate(words[:most], 1):
         is_last = count == min(most, len(words))
         end = ("stop" if count == len(words) else "length") if is_last else None
         delta = {"role": "assistant", "content": word if is_last else f"{word} "}
         choice = {"index": 0, "delta": delta, "finish_reason": end}
-        usage = {"prompt_tokens": len(given), "completion_tokens": count}
-        usage["total_tokens"] = len(given) + count
-        await _send(response, {**head, "choices": [choice], "usage": usage})
+        await _send(response, {**head, "choices": [choice], "usage": _usage(len(given), count)})
         await asyncio.sleep(_PAUSE_S)
     await response.write(b"data: [DONE]\n\n")
     return response
+
+
+def _usage(prompt: int, output: int) -> dict[str, int]:
+    return {"prompt_tokens": prompt, "completion_tokens": output, "total_tokens": prompt + output}
 
 
 async def _send(response: web.StreamResponse, chunk: dict[str, Any]) -> None:

@@ -1,29 +1,49 @@
-"""What can go wrong in a gateway.
+"""The gateway's errors.
 
-    TallystickError
-    ├── ConfigurationError       settings, API keys or journal: the gateway does not start
-    ├── NoRoomYet                other calls of the same customer hold the money
-    ├── PaymentRefused           a payment by x402 that does not pay for the call
-    └── NotServed                a call that gets an answer of its own: `refusals.py` has the table
-
-`NotServed` is what a client of the gateway sees: a status, and an error object as OpenAI's API has
-it.
+TallystickError
+├── ConfigurationError       invalid settings, API keys or journal: the gateway does not start
+├── JournalFull              the journal cannot be written
+├── FundsBusy                the customer's other calls hold the money
+├── Throttled                a signer has used up its own quota on the ledger
+├── PaymentRefused           an x402 payment does not pay for the call
+└── ApiError                 what a client gets instead of a response
+    └── UpstreamError        the model server refused or failed the call
 """
 
+import logging
+import traceback
 from collections.abc import Mapping
 from types import MappingProxyType
+from typing import Final
 
 from tallystick import ConfigurationError, TallystickError
 
-__all__ = ["ConfigurationError", "NoRoomYet", "NotServed", "PaymentRefused"]
+__all__ = [
+    "ApiError",
+    "ConfigurationError",
+    "FundsBusy",
+    "JournalFull",
+    "PaymentRefused",
+    "Throttled",
+    "UpstreamError",
+    "invalid_request",
+    "log_bug",
+    "malformed_response",
+]
 
-_NONE: Mapping[str, str] = MappingProxyType({})
-# What OpenAI calls errors with these statuses.
-_KINDS = {402: "insufficient_quota", 429: "requests"}
+_NO_HEADERS: Final[Mapping[str, str]] = MappingProxyType({})
+_OPENAI_TYPES: Final = {402: "insufficient_quota", 429: "requests"}
 
 
-class NoRoomYet(TallystickError):  # noqa: N818 - says what happened
-    """Other calls of the same customer still hold the money; the cause is what the ledger said."""
+class JournalFull(TallystickError):  # noqa: N818 - named like the SDK's errors
+    """The journal cannot be written, usually because its disk is full."""
+
+    code = "JOURNAL_FULL"
+    retryable = True
+
+
+class FundsBusy(TallystickError):  # noqa: N818 - as above
+    """Other calls of the same customer held the money for too long."""
 
     code = "NO_ROOM_YET"
     retryable = True
@@ -32,36 +52,75 @@ class NoRoomYet(TallystickError):  # noqa: N818 - says what happened
         super().__init__("Other requests still hold the money.")
 
 
-class PaymentRefused(TallystickError):  # noqa: N818 - says what happened
-    """A payment by x402 that does not pay for the call; nothing was served for it."""
+class Throttled(TallystickError):  # noqa: N818 - as above
+    """The ledger accepts no more envelopes from this signer for now."""
+
+    code = "THROTTLED"
+    retryable = True
+
+    def __init__(self, retry_after_s: float) -> None:
+        super().__init__("The ledger accepts no more payments from you at the moment.")
+        self.retry_after_s = retry_after_s
+
+
+class PaymentRefused(TallystickError):  # noqa: N818 - as above
+    """An x402 payment does not pay for the call. Nothing was served for it."""
 
     code = "PAYMENT_REFUSED"
 
 
-class NotServed(TallystickError):  # noqa: N818 - says what happened
-    """A call that is not served, and how to tell its client.
+class ApiError(TallystickError):
+    """An error response for a client.
 
     Attributes:
         status: The HTTP status.
-        headers: Headers of the answer, such as Retry-After.
+        headers: Response headers, such as Retry-After.
+        param: The request field that caused it, if one did.
     """
 
     def __init__(
-        self, status: int, code: str, message: str, *, headers: Mapping[str, str] = _NONE
+        self,
+        status: int,
+        code: str,
+        message: str,
+        *,
+        param: str | None = None,
+        headers: Mapping[str, str] = _NO_HEADERS,
     ) -> None:
         super().__init__(message)
         self.status = status
         self.code = code
+        self.param = param
         self.headers = dict(headers)
 
     @property
-    def kind(self) -> str:
-        """OpenAI's `error.type`."""
-        usual = "server_error" if self.status >= 500 else "invalid_request_error"
-        return _KINDS.get(self.status, usual)
+    def type(self) -> str:
+        """The value of `error.type` in OpenAI's format."""
+        default = "server_error" if self.status >= 500 else "invalid_request_error"
+        return _OPENAI_TYPES.get(self.status, default)
 
     @property
     def body(self) -> dict[str, object]:
-        """The answer's JSON object."""
-        said = {"message": self.message, "type": self.kind, "param": None, "code": self.code}
-        return {"error": said}
+        """The response body in OpenAI's format."""
+        error = {"message": self.message, "type": self.type, "param": self.param, "code": self.code}
+        return {"error": error}
+
+
+class UpstreamError(ApiError):
+    """The model server refused or failed a call."""
+
+
+def invalid_request(param: str | None, message: str, code: str = "invalid_value") -> ApiError:
+    """Returns a 400 error about a request field."""
+    return ApiError(400, code, message, param=param)
+
+
+def malformed_response() -> UpstreamError:
+    """Returns the error for an upstream response that cannot be parsed."""
+    return UpstreamError(502, "bad_upstream", "The model server's response is malformed.")
+
+
+def log_bug(error: Exception) -> None:
+    """Logs where an unexpected error occurred. Its message may quote a prompt or a secret."""
+    frames = "".join(traceback.format_tb(error.__traceback__))
+    logging.getLogger("tallystick.gateway").error("Unexpected %s\n%s", type(error).__name__, frames)

@@ -1,80 +1,130 @@
-"""Bounds of a gateway, each with its reason."""
+"""The gateway's limits and timeouts, each with its reason."""
 
 from typing import Final
 
-# A hold's life. Holds of longer answers are extended; those of a dead gateway end by then.
+# --- Holds
+
+# Lifetime of a hold. Long calls renew theirs; those of a dead gateway expire after this time.
 HOLD_LIFE_S: Final = 900.0
-# How long the ledger may still make a hold after it was asked to. Until then, and some seconds for
-# the clocks, an unknown hold cannot be released for good.
+# How long the ledger may still execute a RESERVE, and a margin for clock skew. Until both have
+# passed, a hold that is not found may yet appear.
 RESERVE_VALID_S: Final = 10.0
 CLOCK_MARGIN_S: Final = 5.0
-# A client waits no longer than this for the ledger's answer before its call is served.
+# Timeout of the ledger requests that a client waits for.
 RESERVE_DEADLINE_S: Final = 5.0
-# How long a call waits for money that the customer's other calls hold: most answers end sooner.
+# How long a call waits for money that the customer's other calls hold. Most calls end sooner.
 WAIT_FOR_HOLDS_S: Final = 5.0
-# Each refusal is a record in the ledger's log: so long, a customer's next calls get the same one.
-REFUSAL_STANDS_S: Final = 1.0
-MAX_REFUSALS: Final = 10_000
-# How long an answer waits for the receipt of its charge; the charge itself is tried for ever.
+# Each refused RESERVE is a record in the log, so a refusal is cached for this long.
+REFUSAL_CACHE_S: Final = 1.0
+# Entries in each table that callers can fill: refusals, throttled signers, signed quotes.
+MAX_CACHE_ENTRIES: Final = 10_000
+# How long a signer that has used up its own ledger quota gets 429 without a new attempt.
+THROTTLE_S: Final = 10.0
+# A stream that outgrows its hold asks for this many more tokens, so that extensions are rare.
+HOLD_HEADROOM_TOKENS: Final = 1_024
+# Attempts to fit the gateway's own cap to a balance that concurrent calls keep changing.
+MAX_CAP_FITS: Final = 8
+# If other calls hold the money, waiting for them is better than a cap below this.
+MIN_USEFUL_CAP: Final = 256
+# How long a response waits for the receipt of its charge. The charge itself is retried forever.
 RECEIPT_WAIT_S: Final = 5.0
-# One attempt to end a hold, and the pauses between attempts while the ledger is away.
+# Timeout of one attempt to end a hold, and the backoff between attempts.
 END_DEADLINE_S: Final = 15.0
 FIRST_PAUSE_S: Final = 0.25
 LONGEST_PAUSE_S: Final = 5.0
-# While the ledger is away, this often one question finds out whether it is back.
+# Interval and timeout of the probe that detects when the ledger is reachable again.
 PROBE_EVERY_S: Final = 0.5
 PROBE_DEADLINE_S: Final = 2.0
-# How long a stop waits for charges; what is left stands in the journal for the next start.
+# How long shutdown waits for charges. The rest stays in the journal for the next start.
 CLOSE_WAIT_S: Final = 10.0
-# What the journal may grow to before it is written anew, with open holds only.
+# The journal is compacted after it has grown by this much.
 JOURNAL_BYTES: Final = 16 << 20
+# The ledger accepts this many prices in one quote.
+QUOTE_LINES: Final = 16
+# This many tokens must cost at least one minor unit, or small calls would be free.
+MAX_TOKENS_PER_MINOR_UNIT: Final = 1_000
 
-# What a request may have besides its texts, and how many texts. One of 8 MiB that is all brackets
-# would keep all other calls waiting for seconds.
-MAX_STRUCTURE_BYTES: Final = 512 << 10
-MAX_TEXTS: Final = 100_000
+# --- Counting
 
-# A model server that counts only at the end is read on for so long after its client has left.
-READ_ON_S: Final = 2.0
-# A piece of a stream; more is no answer of a chat model, and would fill the memory.
-MAX_EVENT_BYTES: Final = 4 << 20
-# An answer can have more parts than tokens, if its server sends single characters.
-PARTS_BY_TOKEN: Final = 8
-LEAST_PARTS: Final = 1_000
-# Longer texts are several tokens, whatever the server says: one for each four characters.
-LONGEST_TOKEN: Final = 128
-CHARACTERS_BY_TOKEN: Final = 4
-BYTES_BY_TOKEN: Final = 8 << 10  # a part with the probabilities of twenty other tokens
-# The Responses API repeats instructions three times, maybe with longer characters.
-ECHOES: Final = 9
-CONNECT_S: Final = 10.0
-# Files and connections besides those of calls, of which each has one to either side.
-OWN_FILES: Final = 256
-# A client that reads nothing for so long has left, and one that sends nothing, too.
-CLIENT_SILENT_S: Final = 60.0
-# How much of a model server's complaint is read, and how much of it a client gets.
-MAX_COMPLAINT_BYTES: Final = 64 << 10
-MAX_COMPLAINT_CHARACTERS: Final = 500
-# Texts in a request for embeddings, as OpenAI has it, and the length of an answer.
-MAX_INPUTS: Final = 2_048
-MAX_EMBEDDINGS_BYTES: Final = 64 << 20
-# Prompts from which a route has learnt how many tokens a byte makes.
-SAMPLES: Final = 200
-MIN_SAMPLES: Final = 20
-# So many tokens have to cost at least one step of the unit, or small calls would be free.
-TOKENS_OF_A_STEP: Final = 1_000
-# What chat templates add: tokens for a request, and for each message.
+# After a disconnect, the upstream response is read this much longer for its final usage.
+DRAIN_S: Final = 2.0
+# A count may exceed what the request accounts for by this much: thinking outside the cap, or a
+# system prompt that the server adds. A larger one is garbage, and a longer stream a runaway.
+MAX_OVERRUN_TOKENS: Final = 200_000
+# No text averages more bytes per token. A count that implies it is garbage.
+MAX_BYTES_PER_TOKEN: Final = 128
+# The fixed rates of last resort. English prose has 4.5 to 5 bytes per token.
+PROMPT_BYTES_PER_TOKEN: Final = 4.5
+OUTPUT_BYTES_PER_TOKEN: Final = 5
+IMAGE_TOKENS: Final = 1_000
+# Chunks that average at most this many bytes are taken to be one token each.
+SINGLE_TOKEN_BYTES: Final = 8
+# Timeout of a request that counts tokens, and the extra time for a server to read a long prompt.
+COUNT_TIMEOUT_S: Final = 2.0
+COUNT_BYTES_PER_S: Final = 20_000
+MAX_COUNT_TIMEOUT_S: Final = 20.0
+# What chat templates add to a prompt: per request, and per message.
 TEMPLATE_TOKENS: Final = 32
 MESSAGE_TOKENS: Final = 8
-# What they write by themselves, if a tokenizer counts the rest: a system prompt, and how to call
-# tools.
-WRITTEN_TOKENS: Final = 256
-# A longer prompt is sized by its bytes: to encode it could take seconds, for somebody who cannot
-# pay.
+# With a tokenizer, a hold also covers a default system prompt and instructions for tools.
+TEMPLATE_TEXT_TOKENS: Final = 256
+# A longer prompt is sized by its bytes: encoding it takes seconds, and the caller may not pay.
 MAX_ENCODED_BYTES: Final = 2 << 20
-# The ledger takes so many prices on a quote, and remembers 64 quotes of a customer.
-QUOTE_LINES: Final = 16
-# Quotes are kept ready for so many customers. Anybody can ask for one; the next is the same.
-MAX_QUOTES: Final = 10_000
-# API keys are read again when their file has changed; this often the gateway looks.
-KEYS_LOOK_S: Final = 0.5
+# Distinct unknown usage fields that are logged. An upstream could invent names without end.
+MAX_LOGGED_FIELDS: Final = 1_000
+
+# --- Requests
+
+MAX_HEADER_BYTES: Final = 32 << 10
+MAX_JSON_DEPTH: Final = 64
+# Parsing costs by structure, not by text. There is room for OpenAI's 300,000 tokens as numbers.
+MAX_JSON_CONTAINERS: Final = 100_000
+MAX_JSON_VALUES: Final = 400_000
+# Anybody can send an x402 request, so these get this fraction of the two limits above.
+X402_JSON_DIVISOR: Final = 8
+# One caller's requests get this share of the event loop for parsing, after a burst.
+PARSE_SHARE: Final = 0.25
+PARSE_BURST_S: Final = 1.0
+MAX_CHOICES: Final = 128
+# Inputs of one embeddings or rerank request, as in OpenAI's API.
+MAX_INPUTS: Final = 2_048
+# Length of the header that names dropped fields. Proxies limit the size of response headers.
+MAX_DROPPED_BYTES: Final = 1_024
+# Free `count_tokens` requests per API key and minute. Claude Code sends dozens at a time.
+MAX_COUNTS_PER_MINUTE: Final = 300
+
+# --- Connections
+
+# A client that neither sends its body nor reads its response for this long is disconnected.
+CLIENT_TIMEOUT_S: Final = 60.0
+# Longer than the 60 s for which proxies keep idle connections, or they would get resets.
+IDLE_TIMEOUT_S: Final = 75.0
+# Beyond this many connections without a call, the oldest is closed.
+MAX_IDLE_CONNECTIONS: Final = 1_024
+# Open files besides connections: ledger, journal, metrics and Python's own.
+OWN_FILES: Final = 256
+# Response headers wait this long for the first token. It is also the interval of keep-alives.
+KEEP_ALIVE_S: Final = 15.0
+# The event loop is sampled at this interval, and is overloaded when it keeps lagging this much.
+LAG_SAMPLE_S: Final = 0.25
+MAX_LAG_S: Final = 1.0
+
+# --- Upstreams
+
+CONNECT_S: Final = 10.0
+# uvicorn and llama.cpp close idle connections after 5 s, and a POST on a closed one fails.
+UPSTREAM_IDLE_S: Final = 4.0
+# Timeout of a health check, and how long its result is reused.
+UPSTREAM_CHECK_S: Final = 2.0
+UPSTREAM_CHECK_CACHE_S: Final = 1.0
+# One event of a stream, and one response that is held in memory.
+MAX_EVENT_BYTES: Final = 4 << 20
+MAX_RESPONSE_BYTES: Final = 64 << 20
+# Events before the first token are buffered up to this size.
+MAX_PREAMBLE_BYTES: Final = 1 << 20
+# How much of an upstream's error is read, and how much of its message a client gets.
+MAX_ERROR_BYTES: Final = 64 << 10
+MAX_ERROR_CHARACTERS: Final = 500
+
+# How often the gateway checks whether API keys or settings have changed.
+RELOAD_EVERY_S: Final = 0.5

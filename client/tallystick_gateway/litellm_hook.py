@@ -1,33 +1,34 @@
-"""Budgets of a LiteLLM proxy on the ledger: a hook that holds the money for each call.
+"""A hook that makes a LiteLLM proxy pay for each call on the ledger.
 
     litellm_settings:
       callbacks: ["tallystick_gateway.litellm_hook.budgets"]
 
-LiteLLM authenticates clients and asks the models. The core of a gateway decides who pays and what
-a call costs: its till, journal, prices and API keys, from a gateway's directory. So several proxies
-share a budget without a store of their own, and a proxy that was killed charges at its next start.
+LiteLLM authenticates clients and calls the models. The gateway's billing decides who pays and what
+a call costs, with the journal, prices and API keys in a gateway's directory. So several proxies
+share a budget without a shared store, and a proxy that was killed charges at its next start.
 
-    request ──▶ async_pre_call_hook                      holds the most that the call can cost
-    answer  ◀── async_post_call_success_hook             charges it before it goes out
-    stream  ◀── async_post_call_streaming_iterator_hook  notes each part before it goes out
-    error   ◀── async_post_call_failure_hook             releases the hold
+    request  ──▶ async_pre_call_hook                      holds the most that the call can cost
+    response ◀── async_post_call_success_hook             charges it before it is sent
+    stream   ◀── async_post_call_streaming_iterator_hook  journals each chunk before it is sent
+    error    ◀── async_post_call_failure_hook             releases the hold
 
-What always holds:
+Invariants:
 
-- A call is found again by a random name in the request's metadata, and never by the call id, which
+- A call is identified by a random name in the request's metadata, never by LiteLLM's call id, which
   clients can choose.
-- An answer without a hold does not go out.
-- LiteLLM may try other deployments or models: the call is charged once, at the price of the model
-  that was asked for. If it begins anew before it asks any, the first hold is released.
-- Only what these hooks see counts, and no logging event: clients can turn logging off.
+- LiteLLM forwards the rebuilt request, without a client's headers, keys, retries or timeouts.
+- No response is sent without a hold.
+- LiteLLM may retry with other deployments or models. The call is charged once, at the price of the
+  requested model. If LiteLLM restarts a request before calling any, the first hold is released.
+- Only these hooks count, and no logging event: clients can turn logging off.
 
-Only this module imports LiteLLM, which the package does not need otherwise.
+This is the only module that imports LiteLLM.
 """
 
 import asyncio
 import os
 from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, suppress
+from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Protocol
@@ -37,35 +38,48 @@ from fastapi import HTTPException
 from litellm.integrations.custom_logger import CustomLogger
 
 from tallystick.environment import MACHINE
-from tallystick_gateway import ask, limits, refusals
-from tallystick_gateway.counting import Counter
-from tallystick_gateway.errors import NotServed
+from tallystick_gateway import refusals
+from tallystick_gateway.apis import CHAT, schema
+from tallystick_gateway.apis.chat import ChatReader
+from tallystick_gateway.billing.holds import Charge
+from tallystick_gateway.errors import ApiError, JournalFull, invalid_request
+from tallystick_gateway.json_codec import as_object
+from tallystick_gateway.paid_call import PaidCall
 from tallystick_gateway.server import open_service
+from tallystick_gateway.service import Caller, Service
 from tallystick_gateway.settings import Settings
-from tallystick_gateway.till import Charge, PaidCall
 
 if TYPE_CHECKING:
     from starlette.requests import Request
 
     from tallystick_gateway.api_keys import ApiKeys
-    from tallystick_gateway.service import Service
 
 DIRECTORY_VARIABLE: Final = "TALLYSTICK_GATEWAY"
 _CHAT: Final = "acompletion"  # LiteLLM's name for /v1/chat/completions
 # All else is closed: /queue/chat/completions and others ask models without the hook.
 _PATHS: Final = {"/chat/completions", "/v1/chat/completions", "/models", "/v1/models"}
 _ONLY_CHAT: Final = "Only chat completions are sold here."
+_OUTGROWN: Final = "The response cost more than your balance or limit allows."
 _METADATA: Final = "metadata"
 _NAME: Final = "tallystick"
 _NAME_BYTES: Final = 16
 # A stream can begin after its request's task has ended, but then it does so at once.
 _BEGINS_WITHIN_S: Final = 60.0
-# What LiteLLM itself reads of a request, or adds for its headers; no answer gets longer by it.
-_OF_LITELLM: Final = frozenset(
+# Fields that LiteLLM itself reads, or adds from headers. They do not change what the model does.
+_LITELLM_FIELDS: Final = frozenset(
     """
-    api_version cache client_side_timeout keepalive_seconds litellm_metadata metadata no-log
-    num_retries stream_timeout tags timeout
-    """.split()  # noqa: SIM905 - as in ask.py
+    api_version cache keepalive_seconds litellm_metadata metadata no-log stream stream_options tags
+    """.split()  # noqa: SIM905 - one name per line would hide the code
+)
+# With these, a client could set upstream headers, or have the model called repeatedly for free.
+_FORBIDDEN_FIELDS: Final = (
+    "api_key",
+    "client_side_timeout",
+    "headers",
+    "num_retries",
+    "request_timeout",
+    "stream_timeout",
+    "timeout",
 )
 
 
@@ -76,42 +90,43 @@ class User(Protocol):
 
 
 class Part(Protocol):
-    """An answer of LiteLLM, or a part of one."""
+    """A response of LiteLLM, or a chunk of one."""
 
     def model_dump(self) -> dict[str, Any]:
-        """Returns it as JSON has it."""
+        """Returns it as a JSON object."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class _Call:
     """A call under its hold."""
 
-    wanted: ask.Ask
     paid: PaidCall
-    count: Counter
+    reader: ChatReader
+    has_delivered: bool = False
+    is_unrecorded: bool = False  # whether the journal failed, so that the last chunk was not sent
 
 
-class _Said(dict[str, str]):
-    """What a client is told of its charge; a class, because clients can send any metadata."""
+class _ChargeHeaders(dict[str, str]):
+    """A charge's response headers. It is a class, so that no client's metadata can pose as one."""
 
 
 class Refusal(HTTPException):
-    """Tells a client of LiteLLM what one of the gateway would be told.
+    """Gives LiteLLM's client the error that the gateway would return.
 
     Attributes:
         type: OpenAI's `error.type`, which LiteLLM copies.
     """
 
-    def __init__(self, error: NotServed) -> None:
+    def __init__(self, error: ApiError) -> None:
         super().__init__(error.status, error.body, error.headers)
-        self.type = error.kind
+        self.type = error.type
 
 
 class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when types are checked
     """The hook. Each process of LiteLLM has one, with a gateway's directory of its own."""
 
     def __init__(self, directory: Path | str | None = None) -> None:
-        """Opens nothing yet.
+        """Creates the hook. `async_setup_proxy` opens the ledger.
 
         Args:
             directory: A gateway's; None for the one that the environment variable
@@ -120,13 +135,13 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
         super().__init__()
         self._directory = directory
         self._stack = AsyncExitStack()
-        self._behind: tuple[Service, ApiKeys] | None = None
-        self._calls: dict[str, _Call] = {}  # whose answers have not begun
-        self._asked: WeakKeyDictionary[asyncio.Task[Any], str] = WeakKeyDictionary()
+        self._opened: tuple[Service, ApiKeys] | None = None
+        self._calls: dict[str, _Call] = {}  # whose responses have not begun
+        self._by_task: WeakKeyDictionary[asyncio.Task[Any], str] = WeakKeyDictionary()
         self._ending: set[asyncio.Task[Charge]] = set()
 
     async def async_setup_proxy(self) -> None:
-        """Opens the ledger, and ends what an earlier process left open.
+        """Opens the ledger, and settles what an earlier process left open.
 
         Raises:
             ConfigurationError, TallystickError: As `Gateway`; LiteLLM then does not start.
@@ -134,11 +149,11 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
         directory = self._directory or os.environ.get(DIRECTORY_VARIABLE) or "gateway"
         settings = Settings.load(directory).model_copy(update={"x402": False})
         async with AsyncExitStack() as stack:
-            self._behind = await open_service(stack, settings)
+            self._opened = await open_service(stack, settings)
             self._stack = stack.pop_all()
 
     async def async_close_proxy(self) -> None:
-        """Releases what has not begun, and waits for charges."""
+        """Releases the holds of calls without a response, and waits for pending charges."""
         for name in list(self._calls):
             self._release(name)
         if self._ending:
@@ -146,15 +161,17 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
         await self._stack.aclose()
 
     def user(self, api_key: str) -> dict[str, object]:
-        """Returns what LiteLLM has to know of an API key, where it has no database.
+        """Returns LiteLLM's user for an API key, for proxies without a database.
 
         Raises:
             HTTPException: The key is not valid.
         """
-        found = None if self._behind is None else self._behind[1].payer(api_key)
+        found = None if self._opened is None else self._opened[1].payer(api_key)
         if found is None:
-            refusal = refusals.unauthorised()
-            raise HTTPException(refusal.status, refusal.message)  # here LiteLLM takes text only
+            refusal = refusals.unauthorized()
+            raise HTTPException(
+                refusal.status, refusal.message
+            )  # here LiteLLM accepts only a string
         return {"api_key": api_key, "key_alias": found[0]}
 
     async def async_pre_call_hook(
@@ -163,67 +180,85 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
         """Holds the most that a call can cost.
 
         Raises:
-            Refusal: It is not served, and why.
+            Refusal: The request is invalid, or cannot be paid.
         """
         del cache
         task = asyncio.current_task()
-        if task is not None:  # LiteLLM may begin a request anew, with another model
-            self._release(self._asked.pop(task, ""))
+        if task is not None:  # LiteLLM may restart a request, with another model
+            self._release(self._by_task.pop(task, ""))
         try:
             call = await self._open(user_api_key_dict.api_key or "", data, call_type)
-        except NotServed as error:
+        except ApiError as error:
             raise Refusal(error) from error
         name = MACHINE.random_bytes(_NAME_BYTES).hex()
         self._calls[name] = call
         if task is not None:
-            self._asked[task] = name
+            self._by_task[task] = name
             task.add_done_callback(lambda _: self._expect(name))
-        data[_METADATA] = (data.get(_METADATA) or {}) | {_NAME: name}
-        for field in ask.CAPS:  # no answer is longer than what is held for it
-            data.pop(field, None)
-            if field in call.wanted.upstream:
-                data[field] = call.wanted.upstream[field]
+        data[_METADATA] = as_object(data.get(_METADATA)) | {_NAME: name}
         return data
 
     async def async_post_call_success_hook(
         self, data: dict[str, Any], user_api_key_dict: User, response: Part
     ) -> None:
-        """Charges a plain answer.
+        """Charges a non-streaming response.
 
         Raises:
             Refusal: No money is on hold for it.
         """
         del user_api_key_dict
-        if not hasattr(response, "choices"):  # no answer of a model
+        if not hasattr(response, "choices"):  # not a model's response
             return
         call = self._take(data)
-        _count(call, response.model_dump())
-        charge = await self._end(call)
-        if self._behind is not None:
-            said = {"hold": call.paid.id.hex(), "cost": self._behind[0].write_cost(charge.amount)}
+        try:
+            call.reader.count(response.model_dump(), is_whole=True)
+            call.has_delivered = True
+        except ApiError as error:
+            raise Refusal(error) from error
+        finally:
+            charge = await self._end(call)
+        if charge.loss:  # LiteLLM's response cannot be shortened here
+            raise Refusal(refusals.payment_required("insufficient_funds", _OUTGROWN))
+        if self._opened is not None:
+            headers = {
+                "hold": call.paid.hold.id.hex(),
+                "cost": self._opened[0].format_amount(charge.amount),
+            }
             if charge.receipt is not None:
-                said["receipt"] = str(charge.receipt.sequence)
-            data[_METADATA][_NAME] = _Said(said)
+                headers["receipt"] = str(charge.receipt.sequence)
+            data[_METADATA][_NAME] = _ChargeHeaders(headers)
 
     async def async_post_call_streaming_iterator_hook(
         self, user_api_key_dict: User, response: AsyncIterator[Part], request_data: dict[str, Any]
     ) -> AsyncIterator[Part]:
-        """Notes each part of a stream before it goes out, and charges what went out.
+        """Journals each chunk before it is sent, and charges what was sent.
 
         Raises:
             Refusal: No money is on hold for it, or the journal cannot be written.
         """
         del user_api_key_dict
         call = self._take(request_data)
+        paid, tracker = call.paid, call.paid.tracker
         try:
             async for part in response:
-                if call.count.add(part.model_dump()):
-                    _note(call)
-                yield part
-                if call.count.is_over:  # the model server ignores the bound
+                chunks = tracker.chunks
+                call.reader.count(part.model_dump())
+                is_output = tracker.chunks != chunks
+                if is_output and not (paid.is_within_hold or await paid.grow_hold()):
+                    raise refusals.payment_required("insufficient_funds", _OUTGROWN)
+                if tracker.is_runaway:
                     return
-            call.count.is_whole = True
-        finally:  # also if the client has left, or the model server has broken off
+                if tracker.has_output:
+                    paid.record()
+                    call.has_delivered = True
+                yield part
+            call.has_delivered = True
+        except JournalFull as error:
+            call.is_unrecorded = True
+            raise Refusal(refusals.journal_full()) from error
+        except ApiError as error:
+            raise Refusal(error) from error
+        finally:  # also if the client has left, or the model server has failed
             await self._end(call)
 
     async def async_post_call_failure_hook(
@@ -233,96 +268,91 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
         user_api_key_dict: User,
         traceback_str: str | None = None,
     ) -> None:
-        """Releases the hold of a call without an answer. Refused calls have none."""
+        """Releases the hold of a call without a response. Refused calls have none."""
         del original_exception, user_api_key_dict, traceback_str
         self._release(_name_in(request_data))
 
     async def async_post_call_response_headers_hook(
         self, data: dict[str, Any], user_api_key_dict: User, response: object, **_: object
     ) -> dict[str, str] | None:
-        """Says in the headers of a plain answer what it cost, as a gateway does."""
+        """Returns the headers with the cost of a non-streaming response."""
         del user_api_key_dict, response
-        said = (data.get(_METADATA) or {}).get(_NAME)
-        if not isinstance(said, _Said):
+        headers = (data.get(_METADATA) or {}).get(_NAME)
+        if not isinstance(headers, _ChargeHeaders):
             return None
-        return {f"x-tallystick-{name}": value for name, value in said.items()}
+        return {f"x-tallystick-{name}": value for name, value in headers.items()}
 
     async def _open(self, hashed_key: str, data: dict[str, Any], call_type: str) -> _Call:
-        """Opens a call.
+        """Holds the money for a request, and replaces its fields in `data` by the rebuilt ones.
 
         Raises:
-            NotServed: It cannot be sized or paid, or is not sold.
+            ApiError: It cannot be sized or paid, or is not sold.
         """
-        if self._behind is None:
-            raise refusals.away()
-        service, keys = self._behind
+        if self._opened is None:
+            raise refusals.ledger_unreachable()
+        service, keys = self._opened
         found = keys.payer_by_hash(hashed_key)
         if found is None:
-            raise refusals.unauthorised()
+            raise refusals.unauthorized()
         if call_type != _CHAT:
-            raise ask.refused("unsupported_endpoint", _ONLY_CHAT)
-        sent = data["proxy_server_request"]["body"].keys() - _OF_LITELLM
-        fields = {name: data[name] for name in {*sent, "model"} if name in data}
-        wanted = ask.size(fields, service.settings.routes)
-        paid, _, count = await service.open(wanted, found[1])
-        return _Call(wanted, paid, count)
+            raise invalid_request(None, _ONLY_CHAT, "unsupported_endpoint")
+        sent = {*data["proxy_server_request"]["body"], "model"} - {_METADATA}
+        given = {name: data[name] for name in sent if name in data}
+        if given.get("extra_body"):
+            raise schema.unsupported("extra_body", "Send its fields at the top level.")
+        request = CHAT.parse(given, service.settings.routes)
+        paid = await service.open(request, Caller(found[0], found[1].principal, found[1]))
+        for name in (*(given.keys() - _LITELLM_FIELDS), *_FORBIDDEN_FIELDS):
+            data.pop(name, None)
+        body = CHAT.upstream_body(request, request.cap, stream=False)
+        body[request.route.cap_field or CHAT.cap_field] = body.pop(CHAT.cap_field)
+        data |= body | {"model": request.model}
+        return _Call(paid, CHAT.reader(request, paid.tracker))
 
     def _take(self, data: dict[str, Any]) -> _Call:
-        """Returns the call that an answer belongs to; from here on the answer ends it.
+        """Returns the call that a response belongs to. The caller must end it.
 
         Raises:
             Refusal: There is none.
         """
         call = self._calls.pop(_name_in(data), None)
         if call is None:
-            raise Refusal(refusals.unpaid("payment_required", "No money is held for this answer."))
+            raise Refusal(
+                refusals.payment_required("payment_required", "No money is held for this response.")
+            )
         return call
 
     def _expect(self, name: str) -> None:
-        """Releases a hold whose request has ended, unless an answer begins soon."""
+        """Releases a hold whose request has ended, unless a response begins soon."""
         asyncio.get_running_loop().call_later(_BEGINS_WITHIN_S, self._release, name)
 
     def _release(self, name: str) -> None:
-        """Ends a call without an answer, if there is one."""
+        """Ends a call without a response, if there is one."""
         call = self._calls.pop(name, None)
         if call is not None:
             self._end(call)
 
     def _end(self, call: _Call) -> "asyncio.Future[Charge]":
         """Charges what a call has used, also if whoever waits for that is cancelled."""
-        if call.count.is_begun:
-            with suppress(HTTPException):  # the disk is full: it is charged all the same
-                _note(call)
-        if self._behind is not None:
-            self._behind[0].learn(call.wanted, call.count)
-        ending = asyncio.get_running_loop().create_task(call.paid.end())
+        ending = asyncio.get_running_loop().create_task(_settle(call))
         self._ending.add(ending)
         ending.add_done_callback(self._ending.discard)
         return asyncio.shield(ending)
 
 
-def _note(call: _Call) -> None:
-    try:
-        call.paid.note(call.count.final)
-    except OSError as error:
-        raise Refusal(refusals.away()) from error
+async def _settle(call: _Call) -> Charge:
+    paid, used = call.paid, None
+    if call.is_unrecorded:
+        used = paid.hold.recorded
+    elif call.has_delivered and (paid.tracker.has_output or paid.tracker.prompt):
+        used = await paid.estimator.used(paid.tracker)
+    return await paid.settle(used)
 
 
 def _name_in(data: dict[str, Any]) -> str:
-    """Returns the name of a request's call; anything else that stands there finds none."""
+    """Returns the name of a request's call. A value that a client has put there matches none."""
     metadata = data.get(_METADATA)
     return str(metadata.get(_NAME)) if isinstance(metadata, dict) else ""
-
-
-def _count(call: _Call, answer: dict[str, Any]) -> None:
-    """Counts a plain answer: by its usage if that can be true, else by its length."""
-    call.count.add(answer)
-    if call.count.prompt is None:
-        said = [choice["message"] | {"role": None} for choice in answer["choices"]]
-        length = sum(len(str(text)) for each in said for text in each.values() if text)
-        tokens = min(length // limits.CHARACTERS_BY_TOKEN, call.wanted.most_output)
-        for _ in range(1, tokens):
-            call.count.add({"choices": [{"delta": {"content": "…"}}]})
 
 
 budgets: Final = Budgets()

@@ -1,65 +1,92 @@
-"""Prometheus metrics of a gateway, on a port of their own, as nodes have them.
+"""A gateway's Prometheus metrics, served on a port of their own. docs/gateway.md lists them."""
 
-docs/gateway.md lists them.
-"""
-
-from collections.abc import Callable
+import logging
+from collections.abc import Callable, Iterable
 from typing import Final
 
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram, start_http_server
 
-from tallystick import Usage
 from tallystick.prices.meters import Group
+from tallystick_gateway import limits
+from tallystick_gateway.billing.journal import Used
 from tallystick_gateway.errors import ConfigurationError
 
+_LOG: Final = logging.getLogger("tallystick.gateway")
 _DIRECTIONS: Final = {Group.INPUT_TOKENS: "input", Group.OUTPUT_TOKENS: "output"}
+_STATUSES: Final = (200, 400, 401, 402, 404, 408, 413, 429, 500, 502, 503, 504)
 
 
 class Metrics:
-    """The metrics of one gateway."""
+    """The metrics of one gateway. Labelled counters start at zero, so their first event shows."""
 
     def __init__(self) -> None:
-        """Makes a registry for them alone."""
         self.registry = CollectorRegistry()
-        self._answers = Counter(
-            "tallystick_gateway_answers", "Answers by status", ["status"], registry=self.registry
-        )
-        self._tokens = Counter(
-            "tallystick_gateway_tokens",
-            "Tokens that were charged",
-            ["model", "direction"],
-            registry=self.registry,
+        self._responses = self._counter("answers", "Responses by status", "status")
+        self._tokens = self._counter("tokens", "Tokens of charged calls", "model", "direction")
+        self.stream_errors = self._counter("stream_errors", "Streams that failed", "model")
+        self.abandoned = self._counter("abandoned", "Disconnects before any output", "model")
+        self._estimates = self._counter("estimates", "Charges that are estimates", "model")
+        self._loss = self._counter("loss", "Cost beyond holds, in minor units", "model")
+        self._unknown = self._counter(
+            "unknown_usage_fields", "Calls whose usage had an unknown field", "model"
         )
         self.hold = Histogram(
             "tallystick_gateway_hold_seconds", "From a request to its hold", registry=self.registry
         )
+        self._logged_fields: set[tuple[str, str]] = set()
+        for status in _STATUSES:
+            self._responses.labels(status)
 
-    def watch(self, name: str, text: str, read: Callable[[], float]) -> None:
-        """Exposes a value that is read whenever somebody asks."""
-        gauge = Gauge(f"tallystick_gateway_{name}", text, registry=self.registry)
-        gauge.set_function(read)
+    def add_models(self, models: Iterable[str]) -> None:
+        """Starts the counters of these models at zero."""
+        by_model = (self.stream_errors, self.abandoned, self._estimates, self._loss, self._unknown)
+        for model in models:
+            for counter in by_model:
+                counter.labels(model)
+            for direction in _DIRECTIONS.values():
+                self._tokens.labels(model, direction)
 
-    def answered(self, status: int) -> None:
-        """Counts an answer."""
-        self._answers.labels(status).inc()
+    def gauge(self, name: str, description: str, read: Callable[[], float]) -> None:
+        """Exposes a value that is read at each scrape."""
+        Gauge(f"tallystick_gateway_{name}", description, registry=self.registry).set_function(read)
 
-    def charged(self, model: str, usage: Usage) -> None:
-        """Counts the tokens of a call."""
-        for meter, count in usage:
+    def responded(self, status: int) -> None:
+        """Counts a response."""
+        self._responses.labels(status).inc()
+
+    def charged(self, model: str, used: Used, loss: int) -> None:
+        """Counts a charge."""
+        for meter, count in used.usage:
             self._tokens.labels(model, _DIRECTIONS[meter.group]).inc(count)
+        if used.is_estimate:
+            self._estimates.labels(model).inc()
+        if loss:
+            self._loss.labels(model).inc(loss)
+
+    def unknown_fields(self, model: str, names: Iterable[str]) -> None:
+        """Counts a call with unknown usage fields, and logs each field once."""
+        self._unknown.labels(model).inc()
+        for name in names:
+            key = model, name[:64]
+            if (
+                key not in self._logged_fields
+                and len(self._logged_fields) < limits.MAX_LOGGED_FIELDS
+            ):
+                self._logged_fields.add(key)
+                _LOG.warning("The usage of %s has the unknown field %r, which is ignored.", *key)
 
     def serve(self, address: str) -> Callable[[], None]:
-        """Answers Prometheus from a thread; returns what ends it.
+        """Serves the metrics from a thread, and returns the function that stops it.
 
         Raises:
-            ConfigurationError: The address is taken, or not this machine's.
+            ConfigurationError: The address is in use, or not this machine's.
         """
         host, _, port = address.rpartition(":")
         try:
             server, thread = start_http_server(int(port), host.strip("[]"), registry=self.registry)
         except OSError as error:
             raise ConfigurationError(
-                f"The gateway cannot show its metrics at {address}: {error.strerror}."
+                f"The gateway cannot serve its metrics at {address}: {error.strerror}."
             ) from error
 
         def stop() -> None:
@@ -68,3 +95,6 @@ class Metrics:
             thread.join()
 
         return stop
+
+    def _counter(self, name: str, description: str, *labels: str) -> Counter:
+        return Counter(f"tallystick_gateway_{name}", description, labels, registry=self.registry)

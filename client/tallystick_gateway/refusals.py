@@ -1,19 +1,19 @@
-"""What a client of the gateway is told when the ledger refuses, or is away.
+"""The errors that a client gets when the gateway or the ledger refuses its call.
 
-| the ledger says | status |
+| cause | status |
 |---|---|
-| money is on hold, or holds use a limit up | 429: clients try again after a second |
-| the balance is too low, or a limit is used up | 402, with the time when the limit resets |
-| nothing, or the outcome is unknown | 503 |
-
-A 402 always has a PAYMENT-REQUIRED header, as the protocol x402 demands: its clients take a 402
-without one for a broken answer. `offering` adds it.
+| the customer's other calls hold the money, or it has used up a quota | 429 |
+| the balance is too low, or a limit or a mandate is used up | 402 |
+| the ledger is unreachable, or the journal cannot be written | 503 |
 """
 
-from collections.abc import Sequence
+from math import ceil
 from typing import Final
 
 from tallystick import (
+    AccountRefused,
+    CapExceeded,
+    ClaimOpen,
     FundsHeld,
     FundsRefused,
     KeyRefused,
@@ -21,57 +21,98 @@ from tallystick import (
     MandateNotFound,
     MandateRefused,
     TallystickError,
-    X402Offer,
+    UnknownKey,
+    Unpriced,
 )
-from tallystick_gateway.errors import NoRoomYet, NotServed
-from tallystick_gateway.till import NEVER_MADE
+from tallystick_gateway.billing.holds import PAYMENT_FAILED
+from tallystick_gateway.errors import ApiError, FundsBusy, JournalFull, Throttled
 
-_PAYMENT_REQUIRED: Final = "PAYMENT-REQUIRED"
-_SOON: Final = {"Retry-After": "1"}
-
-
-def unauthorised() -> NotServed:
-    """Returns the answer to a request without a valid API key."""
-    return NotServed(401, "invalid_api_key", "This API key is not valid.")
+_RETRY_SOON: Final = {"Retry-After": "1"}
 
 
-def busy(message: str = "Too many requests run at the moment.") -> NotServed:
-    """Returns the answer to a call that can be served in a moment."""
-    return NotServed(429, "rate_limit_exceeded", message, headers=_SOON)
+def unauthorized() -> ApiError:
+    """Returns the error for a request without a valid API key."""
+    return ApiError(401, "invalid_api_key", "This API key is not valid.")
 
 
-def away() -> NotServed:
-    """Returns the answer while the ledger cannot be reached."""
+def rate_limited(message: str, retry_after_s: float = 1, code: str = "") -> ApiError:
+    """Returns a 429 error."""
+    headers = {"Retry-After": str(max(1, ceil(retry_after_s)))}
+    return ApiError(429, code or "rate_limit_exceeded", message, headers=headers)
+
+
+def overloaded() -> ApiError:
+    """Returns the error for a gateway that cannot keep up."""
+    return rate_limited("The gateway is overloaded. Retry in a moment.", code="gateway_overloaded")
+
+
+def ledger_unreachable() -> ApiError:
+    """Returns the error for a call that cannot be paid because the ledger does not answer."""
     message = "Payments are not available at the moment."
-    return NotServed(503, "payments_unavailable", message, headers=_SOON)
+    return ApiError(503, "payments_unavailable", message, headers=_RETRY_SOON)
 
 
-def of_payment(error: TallystickError) -> NotServed:
-    """Returns the answer for a payment by x402 that was not taken, because of `error`."""
-    refusal = of_reserve(error)
-    is_final = refusal.status == 503 and isinstance(error, NEVER_MADE)
-    return unpaid("payment_refused", error.message) if is_final else refusal
+def journal_full() -> ApiError:
+    """Returns the error for a gateway that cannot record charges."""
+    message = "The gateway cannot record charges, because its journal's disk is full or failing."
+    return ApiError(503, "journal_full", message, headers={"Retry-After": "10"})
 
 
-def of_reserve(error: TallystickError) -> NotServed:
-    """Returns the answer for a hold that was not made, because of `error`."""
-    if isinstance(error, NoRoomYet | FundsHeld) or getattr(error, "by_holds", False):
-        return busy("Your other requests use up your balance or limit until they end.")
-    if isinstance(error, LimitExceeded):
-        return unpaid("limit_reached", error.message)
-    if isinstance(error, FundsRefused):
-        return unpaid("insufficient_funds", error.message)
-    if isinstance(error, MandateRefused | MandateNotFound | KeyRefused):
-        return unpaid("not_permitted", "Your permission to spend is used up or over.")
-    return away()
+def internal_error() -> ApiError:
+    """Returns the error for a bug in the gateway."""
+    return ApiError(500, "internal_error", "The gateway failed to serve the request.")
 
 
-def unpaid(code: str, message: str) -> NotServed:
-    """Returns the answer to a call that nobody can or will pay for."""
-    return NotServed(402, code, message)
+def no_price() -> ApiError:
+    """Returns the error for a model that no rate card prices."""
+    return ApiError(503, "no_price", "This model has no price at the moment.")
 
 
-def offering(refusal: NotServed, path: str, accepts: Sequence[dict[str, object]]) -> NotServed:
-    """Returns a 402 with what would pay for the call at this path, as x402 has it."""
-    refusal.headers[_PAYMENT_REQUIRED] = X402Offer.header(refusal.message, path, [*accepts])
-    return refusal
+def payment_required(code: str, message: str) -> ApiError:
+    """Returns a 402 error."""
+    return ApiError(402, code, message)
+
+
+def for_hold(error: TallystickError, *, is_x402: bool = False) -> ApiError:
+    """Returns the client's error for a hold that was not created."""
+    refusal = _about_customer(error)
+    if refusal is not None:
+        return refusal
+    if isinstance(error, Unpriced):
+        return no_price()
+    if isinstance(error, JournalFull):
+        return journal_full()
+    if is_x402 and isinstance(error, PAYMENT_FAILED):
+        return payment_required("payment_refused", error.message)
+    if isinstance(error, UnknownKey):
+        return payment_required("not_permitted", "The key that pays for this API key is revoked.")
+    return ledger_unreachable()
+
+
+def is_busy(error: TallystickError) -> bool:
+    """Whether a hold was refused only because other holds have the money."""
+    return isinstance(error, FundsBusy | FundsHeld) or getattr(error, "by_holds", False)
+
+
+def _about_customer(error: TallystickError) -> ApiError | None:
+    if is_busy(error):
+        return rate_limited("Your other requests use up your balance or limit until they end.")
+    if isinstance(error, Throttled):
+        return rate_limited(error.message, error.retry_after_s)
+    if isinstance(error, CapExceeded):
+        message = "You have as many open holds or price quotes as the ledger allows."
+        return rate_limited(message, 60, "ledger_cap_reached")
+    for kinds, code, message in (
+        (LimitExceeded, "limit_reached", error.message),
+        (FundsRefused, "insufficient_funds", "The balance is too low."),
+        (
+            (MandateRefused, MandateNotFound, KeyRefused),
+            "not_permitted",
+            "Your permission to spend is used up or over.",
+        ),
+        (AccountRefused, "not_permitted", "An account is frozen or closed."),
+        (ClaimOpen, "not_permitted", "Your account owes the provider. Pay the open claim first."),
+    ):
+        if isinstance(error, kinds):
+            return payment_required(code, message)
+    return None

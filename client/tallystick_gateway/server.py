@@ -2,69 +2,67 @@
 
     run(Settings.load("gateway"))                      # until SIGTERM or Ctrl-C
 
-    async with Gateway(settings) as gateway:           # within a program, such as a test
+    async with Gateway(settings) as gateway:           # inside a program, such as a test
         print(gateway.url)                             # http://127.0.0.1:8080/v1
 
-A start reads and checks everything before the port opens: settings, keys, names and prices, and it
-ends what an earlier process left open. A stop lets answers finish for `stop_after_s`, then cuts
-them, and charges all of them.
+Startup validates settings, keys, names and prices, and settles what an earlier process left open,
+before the port opens. Shutdown lets calls finish for `stop_after_s`, then cuts off the rest, and
+charges all of them.
 """
 
 import asyncio
-import fcntl
 import logging
 import os
 import resource
 import signal
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Coroutine, Iterator
 from contextlib import AsyncExitStack, contextmanager, suppress
-from pathlib import Path
+from functools import partial
 from types import TracebackType
-from typing import Final, Self
+from typing import Any, Final, Self
 
-import aiohttp
 import uvicorn
 import uvloop
-from starlette.applications import Starlette
+from starlette.types import ASGIApp
 
-from tallystick import AsyncClient, ConnectionFailed, UnitId, read_key_file
+from tallystick import AsyncClient, ConnectionFailed, read_key_file
 from tallystick.texts.settings_files import listen
 from tallystick_gateway import limits
 from tallystick_gateway.api_keys import ApiKeys
-from tallystick_gateway.app import Completions, application
+from tallystick_gateway.billing.holds import Holds
+from tallystick_gateway.billing.journal import Journal
+from tallystick_gateway.billing.pricing import Quotes
+from tallystick_gateway.billing.wait_queue import WaitQueue
+from tallystick_gateway.directory import JOURNAL, lock_directory
 from tallystick_gateway.errors import ConfigurationError
-from tallystick_gateway.journal import Journal
-from tallystick_gateway.metrics import Metrics
+from tallystick_gateway.http.app import Application
+from tallystick_gateway.http.connections import Connection, IdleConnections
+from tallystick_gateway.reload import Reloader
 from tallystick_gateway.service import Service
 from tallystick_gateway.settings import Settings
-from tallystick_gateway.strangers import Strangers
-from tallystick_gateway.tariffs import Quotes
-from tallystick_gateway.till import Till
-from tallystick_gateway.tokenizer import load_all
-from tallystick_gateway.turns import Turns
+from tallystick_gateway.upstream import Upstreams
+from tallystick_gateway.x402 import X402
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
-_JOURNAL: Final = "journal"
-_LOCK: Final = "lock"
-# Since this version of the rules a refused limit says whether holds use it up.
-_LIMITS_NAME_HOLDS: Final = 3
+# From this rules version on, a refusal by a limit says whether holds are the cause.
+_LIMITS_REPORT_HOLDS: Final = 3
 
 
 class Gateway:
     """A gateway that runs within an `async with` block.
 
     Attributes:
-        settings: What it was made with.
-        url: Where clients come, up to `/v1`; empty before the block.
+        settings: What it was created with.
+        url: The base URL for clients, up to `/v1`; empty before the block.
     """
 
     def __init__(self, settings: Settings, *, releases_strangers: bool = False) -> None:
-        """Opens nothing yet.
+        """Creates a gateway that has not started.
 
         Args:
-            settings: Everything about it.
-            releases_strangers: Release open holds on its account although there is no journal, or
-                the directory is a copy.
+            settings: Its settings.
+            releases_strangers: Start although the directory is a copy or has lost its journal, and
+                release the open holds on its account that the journal does not list.
         """
         self.settings = settings
         self.url = ""
@@ -72,15 +70,25 @@ class Gateway:
         self._stack = AsyncExitStack()
 
     async def __aenter__(self) -> Self:
-        """Starts it.
+        """Starts the gateway.
 
         Raises:
-            ConfigurationError: Something in its directory is missing or wrong, or another process
-                uses it.
+            ConfigurationError: Its directory is incomplete, invalid, or used by another process.
             TallystickError: The ledger does not answer, or refuses the keys.
         """
         async with AsyncExitStack() as stack:
-            await self._start(stack)
+            upstreams = Upstreams()
+            stack.push_async_callback(upstreams.close)
+            service, keys = await open_service(
+                stack, self.settings, upstreams, releases_strangers=self._releases_strangers
+            )
+            application = Application(service, upstreams, keys)
+            stack.push_async_callback(application.close)
+            idle = IdleConnections(_idle_capacity(self.settings))
+            _run_in_background(stack, idle.expire())
+            server = _Server(self.settings, application.asgi(), idle)
+            self.url = server.start()
+            stack.push_async_callback(server.stop)
             self._stack = stack.pop_all()
         return self
 
@@ -90,38 +98,30 @@ class Gateway:
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        """Stops it, and charges what was served."""
+        """Stops the gateway, and charges what it has served."""
         await self._stack.aclose()
-
-    async def _start(self, stack: AsyncExitStack) -> None:
-        service, keys = await open_service(
-            stack, self.settings, releases_strangers=self._releases_strangers
-        )
-        completions = Completions(service, keys)
-        service.metrics.watch("calls", "Calls that run", lambda: completions.running)
-        stack.push_async_callback(completions.close)
-        server = _Server(self.settings, application(service, keys, completions))
-        self.url = server.start()
-        stack.push_async_callback(server.stop)
 
 
 async def open_service(
-    stack: AsyncExitStack, settings: Settings, *, releases_strangers: bool = False
+    stack: AsyncExitStack,
+    settings: Settings,
+    upstreams: Upstreams | None = None,
+    *,
+    releases_strangers: bool = False,
 ) -> tuple[Service, ApiKeys]:
-    """Opens what lies behind HTTP, and ends what an earlier process left open.
+    """Opens everything behind HTTP, and settles what an earlier process left open.
 
     Args:
-        stack: Closes it, and charges what was served.
-        settings: Everything about it.
+        stack: Closes it, after the pending charges.
+        settings: The gateway's settings.
+        upstreams: Asks model servers for token counts; None if another program calls them.
         releases_strangers: See `Gateway`.
 
     Raises:
         ConfigurationError, TallystickError: See `Gateway`.
     """
-    stack.callback(os.close, _lock(settings.directory / _LOCK, is_moved=releases_strangers))
+    stack.callback(os.close, lock_directory(settings.directory, was_moved=releases_strangers))
     keys = ApiKeys(settings.directory)
-    for route in settings.routes.values():
-        _ = route.secret  # complains if it is missing
     client = await stack.enter_async_context(
         AsyncClient.from_profile(
             settings.profile,
@@ -133,35 +133,32 @@ async def open_service(
     if row is None or row.owner != client.principal:
         raise ConfigurationError(
             f"The key {settings.key} does not belong to the owner of {settings.account}.",
-            advice="Run `tallystick gateway init`, which makes an account and a key for it.",
+            advice="Run `tallystick gateway init`, which creates an account and a key for it.",
         )
-    named = [route.tokenizer for route in settings.routes.values() if route.tokenizer]
-    tokenizers = await load_all(named, settings.directory)
-    quotes = await _quotes(settings, client, row.unit)
+    quotes = None
+    if settings.price_key and (settings.quoted_names or settings.file(settings.price_key).exists()):
+        signer = read_key_file(settings.file(settings.price_key)).signer(client.principal)
+        quotes = Quotes(client, signer, row.unit, settings.unit)
     status = await client.status()
-    turns = Turns(limits_name_holds=status.rules_version >= _LIMITS_NAME_HOLDS)
-    journal = Journal(settings.directory / _JOURNAL)
-    till = Till(client, client.signer, row.account, journal, turns)
-    stack.push_async_callback(till.close)
-    await till.resume(releases_strangers=releases_strangers)
-    session = await stack.enter_async_context(
-        aiohttp.ClientSession(
-            connector=aiohttp.TCPConnector(limit=0),
-            auto_decompress=False,  # nothing was asked for that could blow up
-            cookie_jar=aiohttp.DummyCookieJar(),  # a server cannot mark one customer to another
-        )
-    )
-    metrics = Metrics()
-    metrics.watch("waiting", "Calls that wait for money", lambda: turns.waiting)
-    metrics.watch("ending", "Holds that the ledger has not ended yet", lambda: till.ending)
-    metrics.watch("ledger_away", "1 while the ledger does not answer", lambda: till.is_away)
-    metrics.watch("uncharged", "Calls that were not charged", lambda: till.uncharged)
+    queue = WaitQueue(limits_report_holds=status.rules_version >= _LIMITS_REPORT_HOLDS)
+    journal = Journal(settings.directory / JOURNAL)
+    holds = Holds(client, row.account, journal, queue)
+    x402 = X402(client.ledger_id, row.account, row.unit) if settings.x402 else None
+    service = Service(settings, holds, quotes, upstreams, x402)
+    reloader = Reloader(service)
+    await service.configure(settings)
+    stack.push_async_callback(holds.close)
+    await holds.recover(release_orphans=releases_strangers)
+    gauge = service.metrics.gauge
+    gauge("waiting", "Calls that wait for money", lambda: queue.waiting)
+    gauge("ending", "Holds that the ledger has not ended yet", lambda: holds.ending)
+    gauge("ledger_away", "1 while the ledger is unreachable", lambda: holds.is_unreachable)
+    gauge("uncharged", "Calls that were not charged", lambda: holds.uncharged)
+    gauge("journal_full", "1 while the journal cannot be written", lambda: journal.is_full)
     if settings.metrics is not None:
-        stack.callback(metrics.serve(settings.metrics))
-    strangers = Strangers(client.ledger_id, row.account, row.unit) if settings.x402 else None
-    service = Service(
-        settings, client, client.signer, till, quotes, session, metrics, strangers, tokenizers
-    )
+        stack.callback(service.metrics.serve(settings.metrics))
+    _run_in_background(stack, reloader.run())
+    _run_in_background(stack, service.monitor.run())
     return service, keys
 
 
@@ -171,17 +168,15 @@ def run(
     releases_strangers: bool = False,
     ready: Callable[[str], None] | None = None,
 ) -> None:
-    """Runs a gateway until SIGTERM or SIGINT. Blocks; for the main thread.
-
-    If the ledger is away at the start, it waits for it.
+    """Runs a gateway in the main thread until SIGTERM or SIGINT. It waits for the ledger.
 
     Args:
-        settings: Everything about it.
+        settings: The gateway's settings.
         releases_strangers: See `Gateway`.
-        ready: Receives the URL once clients can come.
+        ready: Called with the base URL once clients can connect.
 
     Raises:
-        ConfigurationError, TallystickError: It cannot start otherwise; see `Gateway`.
+        ConfigurationError, TallystickError: It cannot start; see `Gateway`.
     """
 
     async def serve() -> None:
@@ -193,7 +188,7 @@ def run(
                 gateway = Gateway(settings, releases_strangers=releases_strangers)
                 try:
                     await stack.enter_async_context(gateway)
-                except ConnectionFailed as error:  # what was served before has to be charged
+                except ConnectionFailed as error:  # what was served before must be charged first
                     _LOG.warning("The gateway waits for the ledger: %s", error)
                     with suppress(TimeoutError):
                         await asyncio.wait_for(stop.wait(), limits.PROBE_EVERY_S)
@@ -202,32 +197,50 @@ def run(
                     ready(gateway.url)
                 await stop.wait()
 
-    allow_files(2 * settings.max_calls + limits.OWN_FILES)
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         runner.run(serve())
 
 
-def allow_files(count: int) -> None:
-    """Lets this process open so many files, or as many as the system permits."""
+def allow_files(count: int) -> int:
+    """Raises this process's limit of open files to `count` if it can; returns the limit."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if soft == resource.RLIM_INFINITY:
+        return count
     wanted = count if hard == resource.RLIM_INFINITY else min(count, hard)
-    if soft != resource.RLIM_INFINITY and soft < wanted:
+    if soft < wanted:
         resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
+    return max(soft, wanted)
+
+
+def _idle_capacity(settings: Settings) -> int:
+    """Returns how many idle connections fit beside the calls, each of which takes two files."""
+    for_calls = 2 * settings.max_calls + limits.OWN_FILES
+    allowed = allow_files(for_calls + 2 * limits.MAX_IDLE_CONNECTIONS)
+    return min(limits.MAX_IDLE_CONNECTIONS, max(allowed - for_calls, allowed // 4))
+
+
+def _run_in_background(stack: AsyncExitStack, work: Coroutine[Any, Any, None]) -> None:
+    task = asyncio.create_task(work)
+    stack.push_async_callback(asyncio.wait, [task])
+    stack.callback(task.cancel)
 
 
 class _Server(uvicorn.Server):
-    """The web server; signals are the caller's."""
+    """The web server, without signal handlers of its own."""
 
-    def __init__(self, settings: Settings, app: Starlette) -> None:
+    def __init__(self, settings: Settings, app: ASGIApp, idle: IdleConnections) -> None:
         config = uvicorn.Config(
             app,
             access_log=False,
+            http=partial(Connection, idle),  # type: ignore[arg-type]
+            interface="asgi3",
             lifespan="off",
             log_config=None,
-            log_level="warning",
+            log_level="error",  # anybody can cause its warnings
             proxy_headers=False,
             server_header=False,
             timeout_graceful_shutdown=max(1, int(settings.stop_after_s)),
+            timeout_keep_alive=int(limits.IDLE_TIMEOUT_S),
             ws="none",
         )
         super().__init__(config)
@@ -236,14 +249,14 @@ class _Server(uvicorn.Server):
 
     @contextmanager
     def capture_signals(self) -> Iterator[None]:
-        """Leaves them alone."""
+        """Leaves signals to the caller."""
         yield
 
     def start(self) -> str:
-        """Opens the port, and returns the URL.
+        """Opens the port, and returns the base URL.
 
         Raises:
-            ConfigurationError: The address is taken, or not this machine's.
+            ConfigurationError: The address is in use, or not this machine's.
         """
         advice = "Choose another address: listen in gateway.toml."
         listening, url = listen(self._address, "The gateway", advice)
@@ -251,50 +264,7 @@ class _Server(uvicorn.Server):
         return f"{url}/v1"
 
     async def stop(self) -> None:
-        """Takes no more calls, and lets those that run finish for a while."""
+        """Accepts no more calls, and lets the running ones finish for a while."""
         self.should_exit = True
         if self._serving is not None:
             await self._serving
-
-
-async def _quotes(settings: Settings, client: AsyncClient, unit: UnitId) -> Quotes | None:
-    """Prepares quotes for the routes that have prices."""
-    names = settings.quoted_names
-    if settings.price_key is None or not names:
-        return None
-    signer = read_key_file(settings.file(settings.price_key)).signer(client.principal)
-    quotes = Quotes(client, signer, unit)
-    await quotes.learn(names)
-    return quotes
-
-
-def _lock(path: Path, *, is_moved: bool) -> int:
-    """Takes a gateway's directory for this process, until the file is closed.
-
-    The file says its own number in the file system, so that a copy can be told: two gateways with
-    one account would end each other's holds. `is_moved` says that only the copy is used.
-
-    Raises:
-        ConfigurationError: Another process has it, or it is a copy.
-    """
-    try:
-        file = os.open(path, os.O_CREAT | os.O_RDWR | os.O_CLOEXEC, 0o600)
-    except OSError as error:
-        raise ConfigurationError(f"{path} cannot be opened: {error.strerror}.") from error
-    try:
-        fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except OSError as error:
-        os.close(file)
-        raise ConfigurationError(f"Another gateway runs in {path.parent}.") from error
-    number = str(os.fstat(file).st_ino).encode()
-    if is_moved or not os.fstat(file).st_size:
-        os.ftruncate(file, 0)
-        os.pwrite(file, number, 0)
-    if os.pread(file, len(number) + 1, 0) != number:
-        os.close(file)
-        raise ConfigurationError(
-            f"{path.parent} was copied from another gateway, and has the same account.",
-            advice="Make each gateway with `tallystick gateway init`. If the other one is gone for "
-            "good, start this one with --release, once.",
-        )
-    return file

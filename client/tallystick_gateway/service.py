@@ -1,259 +1,304 @@
-"""What the gateway sells: it sizes and prices a request, and opens its hold."""
+"""Prices a request, and holds the most that it can cost."""
 
+import asyncio
 import logging
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
-from dataclasses import replace
-from types import MappingProxyType
-from typing import Final, TypeAlias
-
-import aiohttp
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import Final
+from weakref import WeakKeyDictionary, WeakValueDictionary
 
 from tallystick import (
-    AsyncClient,
     CardRefused,
+    FundsRefused,
+    LimitExceeded,
     Meter,
     PrincipalId,
-    Signer,
     TallystickError,
     TimestampNs,
-    Unpriced,
-    Usage,
     X402Payment,
 )
 from tallystick_gateway import limits, refusals
-from tallystick_gateway.ask import Ask
-from tallystick_gateway.counting import Counter
-from tallystick_gateway.errors import ConfigurationError, NotServed
+from tallystick_gateway.apis.base import Request
+from tallystick_gateway.billing.holds import Hold, Holds
+from tallystick_gateway.billing.payer import Allowance, Payer, read_allowance
+from tallystick_gateway.billing.pricing import Pricing, Quotes, by_card
+from tallystick_gateway.billing.wait_queue import MANDATE_EXCEEDED
+from tallystick_gateway.errors import ApiError, ConfigurationError, FundsBusy
+from tallystick_gateway.estimates import Estimator, new_tracker, size_prompt
+from tallystick_gateway.fairness import LoopMonitor
 from tallystick_gateway.metrics import Metrics
-from tallystick_gateway.relay import Relay
-from tallystick_gateway.settings import FREE, Settings
-from tallystick_gateway.sizes import PromptSizes
-from tallystick_gateway.strangers import ANYBODY, Strangers
-from tallystick_gateway.tariffs import Quotes, Tariff, by_card
-from tallystick_gateway.till import PaidCall, Payer, Till
-from tallystick_gateway.tokenizer import PromptTokenizer
+from tallystick_gateway.paid_call import PaidCall
+from tallystick_gateway.settings import Settings
+from tallystick_gateway.tokenizer import Tokenizer
+from tallystick_gateway.upstream import Upstreams
+from tallystick_gateway.x402 import ANONYMOUS, X402
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
-_MILLION: Final = 1_000_000
-# An API key's customer, a payment by x402, or who asks what a call costs: maybe `ANYBODY`.
-Buyer: TypeAlias = Payer | X402Payment | PrincipalId
-# The least price that a quote can have. No answer is long enough to cost anything by it.
-_NEARLY_FREE: Final = 1
+
+
+@dataclass(frozen=True, slots=True)
+class Caller:
+    """Who sent a request.
+
+    Attributes:
+        name: The API key's name. All x402 callers share the empty name, and so one set of limits.
+        principal: Whose prices apply; `ANONYMOUS` for those of the published rate card.
+        payer: Who pays for the API key; None for x402.
+        payment: The x402 payment, if the request has one.
+    """
+
+    name: str
+    principal: PrincipalId
+    payer: Payer | None = None
+    payment: X402Payment | None = None
+
+
+class PaymentRequired(ApiError):  # noqa: N818 - the name of the status
+    """A 402 error.
+
+    Attributes:
+        accepts: The x402 offers that would pay for the call.
+    """
+
+    def __init__(self, error: ApiError, accepts: list[dict[str, object]]) -> None:
+        super().__init__(error.status, error.code, error.message)
+        self.accepts = accepts
 
 
 class Service:
-    """The routes of a gateway with all that they need.
+    """Everything behind HTTP.
 
     Attributes:
-        settings: What it was started with.
-        till: Holds and charges.
+        settings: The current settings, with the routes as they were last reloaded.
+        holds: Creates and settles holds.
+        upstreams: Calls model servers.
         metrics: What is counted.
-        strangers: Takes payments of agents without an API key; None if nobody does.
+        monitor: Watches the event loop.
+        x402: Makes offers and checks payments; None if x402 is off.
     """
 
     def __init__(
         self,
         settings: Settings,
-        client: AsyncClient,
-        provider: Signer,
-        till: Till,
+        holds: Holds,
         quotes: Quotes | None,
-        session: aiohttp.ClientSession,
-        metrics: Metrics,
-        strangers: Strangers | None = None,
-        tokenizers: Mapping[str, PromptTokenizer] = MappingProxyType({}),
+        upstreams: Upstreams | None,
+        x402: X402 | None,
     ) -> None:
-        """Puts it together; `provider` is whose cards price the routes.
-
-        `tokenizers` has those that the routes name.
-        """
-        self.strangers = strangers
+        """Call `configure` before the first request. `quotes` is None without a PRICE key."""
         self.settings = settings
-        self.till = till
-        self.metrics = metrics
-        self._client = client
-        self._provider = provider
+        self.holds = holds
+        self.upstreams = upstreams
+        self.x402 = x402
+        self.metrics = Metrics()
+        self.monitor = LoopMonitor()
+        self._client = holds.client
         self._quotes = quotes
-        self._session = session
-        self._tokenizers = tokenizers
-        self._sizes = {
-            name: PromptSizes(route.image_tokens) for name, route in settings.routes.items()
-        }
-        self._prices = self._share_quotes()
+        self._tokenizers: dict[str, Tokenizer] = {}
+        self._encoding: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+        self._allowances: WeakKeyDictionary[Exception, Allowance | None] = WeakKeyDictionary()
 
-    def write_cost(self, amount: int) -> str:
-        """Writes what a call costs, such as `0.000123 USD`."""
+    async def configure(self, settings: Settings) -> None:
+        """Switches to the routes of these settings. After an error, the old ones still apply.
+
+        Raises:
+            ConfigurationError, InvalidArgument: A secret, tokenizer, name or price is invalid.
+            TallystickError: The ledger does not answer.
+        """
+        for route in settings.routes.values():
+            _ = route.secret
+            if route.tokenizer and route.tokenizer not in self._tokenizers:
+                loaded = await asyncio.to_thread(
+                    Tokenizer.load, route.tokenizer, settings.directory
+                )
+                self._tokenizers[route.tokenizer] = loaded
+        if self._quotes is not None:
+            await self._quotes.load(settings.routes, settings.quoted_names)
+        elif settings.quoted_names:
+            raise ConfigurationError("Prices need a price_key.", advice="Set it, and restart.")
+        self.metrics.add_models(settings.routes)
+        self.settings = settings
+
+    def format_amount(self, amount: int) -> str:
+        """Returns an amount with its unit, such as `0.000123 USD`."""
         return self._client.write_amount(amount, self.settings.unit)
 
-    async def open(self, wanted: Ask, payer: Buyer) -> tuple[PaidCall, Relay, Counter]:
-        """Holds the money for a request.
+    async def open(self, request: Request, caller: Caller) -> PaidCall:
+        """Holds the money for a request. It may lower a cap that the client did not set.
 
         Raises:
-            NotServed: The customer cannot pay, or the ledger is away.
+            ApiError: The caller cannot pay, or the hold cannot be created now.
         """
-        route, sizes = self.settings.routes[wanted.model], self._sizes[wanted.model]
-        if route.tokenizer is not None:
-            tokens = await self._tokenizers[route.tokenizer].count(wanted)
-            wanted = replace(wanted, prompt_tokens=tokens)
+        tokenizer = self._tokenizers.get(request.route.tokenizer or "")
+        bound, estimate = await self._size_prompt(request, tokenizer, caller)
+        room = (request.route.context_length or 0) - estimate
+        if request.is_cap_added and room > 0:
+            request.cap = min(request.cap, room)
+        most_output = request.output_bound
         try:
-            with self.metrics.hold.time(), self._refusing(is_key=isinstance(payer, Payer)):
-                if isinstance(payer, Payer):
-                    call = await self._hold(wanted, payer)
-                else:
-                    call = await self._take(wanted, payer)
-        except NotServed as refusal:
-            if refusal.status == 402:
-                refusals.offering(refusal, f"/v1/{wanted.path}", await self._accepts(wanted, payer))
-            raise
-        count = Counter(
-            sizes.likely(wanted),
-            sizes.most(wanted),
-            wanted.most_output,
-            may_split=sizes.splits_tokens,
-        )
-        return call, Relay(self._session, route, wanted, call, count), count
-
-    async def _hold(self, wanted: Ask, payer: Payer) -> PaidCall:
-        most = self._most(wanted, is_sure=self.till.has_owed(payer))
-        try:
-            tariff = await self._tariff(wanted.model, payer)
-            return await self.till.open(payer, tariff, most)
-        except CardRefused as error:  # it has ended since it was read
-            tariff = await self._newest(wanted.model, error.receipt.timestamp_ns)
-            return await self.till.open(payer, tariff, most)
-
-    async def _take(self, wanted: Ask, payment: X402Payment | PrincipalId) -> PaidCall:
-        """Opens a call for a payment, which has to be what `_accepts` wants."""
-        if not isinstance(payment, X402Payment) or self.strangers is None:
-            raise refusals.unpaid("payment_required", "Send an API key, or pay by x402.")
-        tariff = await self._tariff(wanted.model, payment)
-        self.strangers.require_fit(payment, tariff, self._most(wanted))
-        return await self.till.take(payment, tariff)
-
-    @contextmanager
-    def _refusing(self, *, is_key: bool) -> Iterator[None]:
-        """Answers for all that can prevent a hold.
-
-        Args:
-            is_key: Whether an API key pays, and not a payment by x402.
-
-        Raises:
-            NotServed: Something did.
-        """
-        try:
-            yield
-        except Unpriced:
-            raise _no_price() from None
-        except OSError as error:  # the journal cannot be written: nothing was held
-            _LOG.error("No call can be served: %s", error)
-            raise refusals.away() from error
-        except NotServed:
-            raise
+            with self.metrics.hold.time():
+                hold = await self._hold(request, caller, bound)
         except TallystickError as error:
-            refusal = refusals.of_reserve(error) if is_key else refusals.of_payment(error)
-            if refusal.status == 503 and not self.till.is_away:
-                _LOG.error("A call was not served: %s", error)
-            raise refusal from error
+            refusal = error if isinstance(error, ApiError) else self._refusal(error, caller)
+            if refusal.status == 402:
+                offers = await self._offers(request.model, caller, bound, most_output)
+                refusal = PaymentRequired(refusal, offers)
+            raise refusal from None
+        estimator = Estimator(request, tokenizer, self.upstreams)
+        tracker = new_tracker(request, estimate)
+        return PaidCall(request, hold, tracker, estimator, self.metrics, bound)
 
-    async def _accepts(self, wanted: Ask, payer: Buyer) -> list[dict[str, object]]:
-        """Returns what pays for a request by x402: one offer, or none."""
-        if self.strangers is None:
+    async def list_prices(
+        self, models: Iterable[str], caller: Caller
+    ) -> dict[str, dict[Meter, int]]:
+        """Returns the caller's prices per million tokens, for those models that have one."""
+        found = {}
+        for model in models:
+            if self._quotes is not None and model in self._quotes:
+                discount = caller.payer.discount if caller.payer else 0
+                found[model] = self._quotes.list_prices(model, discount)
+            elif not self.holds.is_unreachable:
+                try:
+                    found[model] = (await self._pricing(model, caller)).per_million()
+                except TallystickError:  # no card has the model, or the ledger does not answer
+                    continue
+        return found
+
+    async def _size_prompt(
+        self, request: Request, tokenizer: Tokenizer | None, caller: Caller
+    ) -> tuple[int, int]:
+        """Returns the most tokens that a prompt can have, and an estimate."""
+        if tokenizer is None:
+            return request.prompt_bound(), request.prompt_estimate()
+        async with self._encoding.setdefault(caller.name, asyncio.Lock()):  # one thread per caller
+            return await size_prompt(request, tokenizer)
+
+    async def _hold(self, request: Request, caller: Caller, prompt_tokens: int) -> Hold:
+        if caller.payer is not None:
+            try:
+                pricing = await self._pricing(request.model, caller)
+                return await self._reserve(request, caller.payer, pricing, prompt_tokens)
+            except CardRefused as error:  # the cached card has ended
+                pricing = await self._card_in_force(request, error.receipt.timestamp_ns)
+                return await self._reserve(request, caller.payer, pricing, prompt_tokens)
+        if caller.payment is None or self.x402 is None:
+            raise refusals.payment_required("payment_required", "Send an API key, or pay by x402.")
+        pricing = await self._pricing(request.model, caller)
+        amount = pricing.maximum(prompt_tokens, request.output_bound)
+        self.x402.check(caller.payment, pricing, amount)
+        return await self.holds.accept(caller.payment, pricing)
+
+    async def _reserve(
+        self, request: Request, payer: Payer, pricing: Pricing, prompt_tokens: int
+    ) -> Hold:
+        """Creates a hold, and fits the gateway's own cap to the payer's money if necessary."""
+        for attempts_left in reversed(range(limits.MAX_CAP_FITS)):
+            amount = pricing.maximum(prompt_tokens, request.output_bound)
+            try:
+                return await self.holds.reserve(payer, pricing, amount)
+            except TallystickError as error:
+                is_shortage = isinstance(error, FundsRefused | LimitExceeded | FundsBusy)
+                if not (is_shortage or error.code == MANDATE_EXCEEDED):
+                    raise
+                allowance, is_busy = await self._allowance(payer, error), refusals.is_busy(error)
+                fit = 0
+                if allowance is not None:
+                    fit = _largest_cap(request, pricing, prompt_tokens, allowance.amount)
+                    if fit < limits.MIN_USEFUL_CAP and not is_busy:
+                        fit = _largest_cap(request, pricing, prompt_tokens, allowance.after_holds)
+                if not (request.is_cap_added and attempts_left and fit):
+                    raise self._shortage(error, request, amount, allowance, fit) from error
+                if fit == request.cap and is_busy:  # the money has come back, but too late
+                    raise
+                # If the refused cap seems to fit, the allowance was already outdated.
+                request.cap = fit if fit < request.cap else (fit + 1) // 2
+        raise FundsBusy
+
+    async def _allowance(self, payer: Payer, error: TallystickError) -> Allowance | None:
+        """Reads the payer's allowance once per refusal, because refusals are cached."""
+        if payer.signer is None and isinstance(error, FundsRefused):
+            return None  # a mandate does not reveal the balance
+        if error not in self._allowances:
+            held = self.holds.held_for(payer.account)
+            self._allowances[error] = await read_allowance(
+                self._client, payer, self.holds.account, held
+            )
+        return self._allowances[error]
+
+    def _shortage(
+        self,
+        error: TallystickError,
+        request: Request,
+        amount: int,
+        allowance: Allowance | None,
+        fit: int,
+    ) -> ApiError:
+        """Returns the error for a lack of money, with the figures that show what to do."""
+        refusal, field = refusals.for_hold(error), request.api.cap_field
+        sentences = [refusal.message, f"This call can cost up to {self.format_amount(amount)}."]
+        if allowance is not None:
+            sentences.append(f"{allowance.source} is {self.format_amount(allowance.amount)}.")
+        if request.api.generates and allowance is not None and not fit:
+            sentences.append(f"No {field} would fit: the prompt alone can cost more.")
+        elif request.api.generates:
+            lower = f"{field}={fit} would fit." if 0 < fit < request.cap else ""
+            sentences.append(lower or f"A lower {field} may fit.")
+        refusal.message = " ".join(sentences)
+        return refusal
+
+    def _refusal(self, error: TallystickError, caller: Caller) -> ApiError:
+        refusal = refusals.for_hold(error, is_x402=caller.payer is None)
+        if refusal.code == "payments_unavailable":
+            if self.monitor.has_lagged:
+                return refusals.overloaded()
+            if not self.holds.is_unreachable:
+                _LOG.error("Cannot create a hold: %s", error)
+        return refusal
+
+    async def _offers(
+        self, model: str, caller: Caller, prompt_tokens: int, output_tokens: int
+    ) -> list[dict[str, object]]:
+        if self.x402 is None:
             return []
+        if caller.payer is not None:  # an API key does not identify its bearer's x402 account
+            caller = Caller("", ANONYMOUS)
         try:
-            # Whose money an API key's bearer has besides, nobody knows.
-            asker = ANYBODY if isinstance(payer, Payer) else payer
-            tariff = await self._tariff(wanted.model, asker)
-        except TallystickError:  # no card has this model, or the ledger is away
+            pricing = await self._pricing(model, caller)
+            return [self.x402.offer(pricing, pricing.maximum(prompt_tokens, output_tokens))]
+        except TallystickError:  # no card has the model, or the ledger does not answer
             return []
-        return [self.strangers.offer(tariff, self._most(wanted))]
 
-    def _most(self, wanted: Ask, *, is_sure: bool = True) -> Usage:
-        """Returns the most that a request can use; `is_sure` for a hold that cannot grow."""
-        prompt = self._sizes[wanted.model].usual(wanted, is_sure=is_sure)
-        return Usage({Meter.INPUT: prompt, Meter.OUTPUT: wanted.most_output})
+    async def _pricing(self, model: str, caller: Caller) -> Pricing:
+        """Returns the route's own prices, or the card's if it has none or the caller no name."""
+        if self._quotes is not None and model in self._quotes and caller.principal != ANONYMOUS:
+            if caller.payer is None:
+                return self._quotes.pricing(model, caller.principal, is_single=True)
+            return self._quotes.pricing(model, caller.principal, caller.payer.discount)
+        route = self.settings.routes.get(model)
+        if route is None:  # removed while the request waited
+            raise refusals.no_price()
+        sold_as = route.sold_as or model
+        return by_card(await self._client.cards.current(self._client.signer, sold_as), sold_as)
 
-    def learn(self, wanted: Ask, count: Counter) -> None:
-        """Notes what a call has used, and what it tells about the next ones."""
-        sizes = self._sizes[wanted.model]
-        if count.is_begun:
-            self.metrics.charged(wanted.model, count.final.usage)
-        if count.prompt is not None:
-            sizes.learn(wanted, count.prompt)
-        if count.splits is not None:
-            sizes.splits_tokens = count.splits
-
-    async def _tariff(self, model: str, payer: Buyer) -> Tariff:
-        """Returns the route's own prices; the card's, if it has none or the customer no name."""
-        customer, sold_as = _customer(payer), self.settings.routes[model].sold_as or model
-        if self._quotes is None or model not in self._prices or customer == ANYBODY:
-            card = await self._client.cards.current(self._provider, sold_as, signer=self._provider)
-            return by_card(card, sold_as)
-        shared = self._prices[model]
-        if isinstance(payer, Payer):
-            return self._quotes.tariff(sold_as, shared, customer, payer.discount)
-        # This quote travels in headers, so it has no other models.
-        return self._quotes.tariff(sold_as, {sold_as: shared[sold_as]}, customer)
-
-    async def _newest(self, model: str, at_ns: TimestampNs) -> Tariff:
-        """Finds the card that is in force by the ledger's time, whatever the client has kept."""
-        sold_as = self.settings.routes[model].sold_as or model
+    async def _card_in_force(self, request: Request, at_ns: TimestampNs) -> Pricing:
+        """Returns the prices of the card that is in force by the ledger's time."""
+        sold_as = request.route.sold_as or request.model
         listing = await self._client.cards.compare(
-            models=[sold_as], providers=[self._provider.principal], at_ns=at_ns
+            models=[sold_as], providers=[self._client.signer.principal], at_ns=at_ns
         )
         cards = [each.card for each in listing.offers if each.card.row.is_effective(at_ns)]
         if not cards:
-            raise _no_price()
+            raise refusals.no_price()
         return by_card(max(cards, key=lambda each: each.row.effective_from_ns), sold_as)
 
-    def _share_quotes(self) -> dict[str, dict[str, dict[Meter, int]]]:
-        """Returns, for each route with prices, all prices on its quote, by model.
 
-        Routes share quotes, so that a customer can use all models of a long price list.
-        """
-        found, shared = {}, dict[str, dict[Meter, int]]()
-        for name, route in self.settings.routes.items():
-            if route.prices is None:
-                continue
-            model, prices = route.sold_as or name, self._read_prices(route.prices)
-            if model in shared or sum(map(len, [prices, *shared.values()])) > limits.QUOTE_LINES:
-                shared = {}
-            shared[model] = prices
-            found[name] = shared
-        return found
-
-    def _read_prices(self, prices: Mapping[str, str]) -> dict[Meter, int]:
-        """Reads the prices of a route.
-
-        Raises:
-            InvalidArgument: One is no amount of the unit.
-            ConfigurationError: The unit has too few decimals for single calls.
-        """
-        unit = self.settings.unit
-        found = {
-            Meter[meter.upper()]: _NEARLY_FREE
-            if price == FREE
-            else self._client.read_amount(f"{price} {unit}")
-            for meter, price in prices.items()
-        }
-        sold = "output" if "output" in prices else "input"
-        per_million = found[Meter[sold.upper()]]
-        if prices[sold] != FREE and per_million * limits.TOKENS_OF_A_STEP < _MILLION:
-            raise ConfigurationError(
-                f"{unit} has too few decimals to charge single calls: {limits.TOKENS_OF_A_STEP:,} "
-                f"tokens at {prices[sold]} for a million would cost nothing.",
-                advice="Sell in a unit with nine decimals: `tallystick unit new`.",
-            )
-        return found
-
-
-def _customer(payer: Buyer) -> PrincipalId:
-    """Returns for whom a quote has to be; `ANYBODY` if a card is to price the call."""
-    if isinstance(payer, X402Payment):
-        terms = payer.reserve.terms
-        return payer.principal if terms is not None and any(terms.quote) else ANYBODY
-    return payer.principal if isinstance(payer, Payer) else payer
-
-
-def _no_price() -> NotServed:
-    return NotServed(503, "no_price", "This model has no price at the moment.")
+def _largest_cap(request: Request, pricing: Pricing, prompt_tokens: int, amount: int) -> int:
+    """Returns the largest cap, up to the request's, whose hold fits an amount; 0 if none does."""
+    low, high = 0, request.cap
+    while low < high:
+        cap = (low + high + 1) // 2
+        output = (cap + request.thinking_tokens) * request.choices
+        low, high = (
+            (cap, high) if pricing.maximum(prompt_tokens, output) <= amount else (low, cap - 1)
+        )
+    return low

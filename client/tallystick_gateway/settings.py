@@ -1,4 +1,4 @@
-"""Settings of a gateway: `gateway.toml` in its directory, or the same as Python objects.
+"""A gateway's settings: `gateway.toml` in its directory, or the same as Python objects.
 
     unit = "USD"
     account = "4f0c…"                       # this gateway's own account, which is paid
@@ -7,15 +7,15 @@
 
     [routes.m-small]                        # the model's name for clients
     upstream = "http://127.0.0.1:8000/v1"
-    max_output = 4096                       # tokens of an answer, at most
+    max_output = 4096                       # the most output tokens of a response
 
-The whole file is checked before the gateway starts, and a name that is not known is an error. Paths
-are relative to the directory.
+The whole file is validated before the gateway starts, and an unknown setting is an error. Paths are
+relative to the directory.
 """
 
 import os
 from pathlib import Path
-from typing import Annotated, Final, Self
+from typing import Annotated, Final, Literal, Self
 from urllib.parse import urlsplit
 
 from pydantic import (
@@ -34,40 +34,45 @@ from tallystick_gateway.errors import ConfigurationError
 FILE_NAME: Final = "gateway.toml"
 _METERS: Final = {meter.label: meter for meter in Meter}
 FREE: Final = "free"  # instead of a price, as in price lists
-_ONCE_FREE: Final = "0.000000001"  # what earlier versions wrote for it
+_LEGACY_FREE: Final = "0.000000001"  # what earlier versions wrote for it
 
 
 def _price(value: object) -> object:
     if isinstance(value, float):
         raise ValueError('must be text, so that it is exact: "0.15"')  # noqa: TRY004 - pydantic's
-    return FREE if value == _ONCE_FREE else str(value) if isinstance(value, int) else value
+    return FREE if value == _LEGACY_FREE else str(value) if isinstance(value, int) else value
 
 
 _Price = Annotated[str, BeforeValidator(_price)]
 
 
 class Route(Section):
-    """A model that the gateway sells, and who makes its answers.
+    """A model that the gateway sells, and the server that runs it.
 
     Attributes:
-        upstream: Address of the model server's API, up to `/v1`.
-        max_output: Most tokens of one answer. It is sent upstream, and holds are sized by it. 0 for
-            a model that makes embeddings.
-        model: What the model server calls the model; None for the name of the route.
-        sold_as: What the provider's card calls it; None for the name of the route.
-        prices: For a million of each meter, in the gateway's unit, or `free`. The gateway then
-            signs a quote for each customer. None: the provider's published card in force prices the
-            route.
-        secret_variable: Environment variable with the API key for the model server; none if empty.
-        running_usage: Whether the server can put running totals on each chunk
-            (`continuous_usage_stats`: vLLM and SGLang).
-        tokenizer: Counts the tokens of prompts, so that holds are no larger than they have to be: a
-            folder with `tokenizer.json`, or a name on huggingface.co. None: holds are sized by what
-            earlier prompts had.
-        image_tokens: Most tokens of an image; 0 for a model without images.
-        fields: Further fields of a request that are passed on. Those that decide how much is made
-            must not be among them.
-        answer_timeout_s: How long the model server may be silent.
+        upstream: The base URL of the model server's API, up to `/v1`.
+        max_output: The most output tokens of one response. It is sent upstream as the cap, and
+            sizes holds. 0 for an embedding or reranking model.
+        model: The model's name on the server; None for the route's name.
+        sold_as: Its name on the provider's rate card; None for the route's name.
+        prices: Per million tokens of each meter, in the gateway's unit, or `free`. The gateway then
+            signs a quote for each customer. None: the provider's published rate card applies.
+        secret_variable: The environment variable with the server's API key; empty for none.
+        running_usage: Whether the server can report usage in each chunk (`continuous_usage_stats`
+            of vLLM and SGLang).
+        stream_upstream: Whether to request a stream for non-streaming calls, and assemble it. None:
+            only with `running_usage`, or for several choices.
+        finish_abandoned: Whether to let a call finish after its client has disconnected, and charge
+            all of it. For upstreams that bill it anyway.
+        probe_usage: Whether an unreported prompt may be counted by repeating the request with a cap
+            of one token.
+        cap_field: The name of the cap in chat completions; None to detect it.
+        context_length: The model's context, in tokens; None to ask the server.
+        tokenizer: A folder with the model's `tokenizer.json`, or its name on huggingface.co. Holds
+            are then sized by tokens instead of bytes.
+        image_tokens: The most tokens of one image; 0 for a model that takes no images.
+        fields: Further request fields to forward. They must not raise the cost.
+        answer_timeout_s: How long to wait for the next event, or for a non-streaming response.
     """
 
     upstream: str
@@ -77,6 +82,11 @@ class Route(Section):
     prices: dict[str, _Price] | None = None
     secret_variable: str = ""
     running_usage: bool = False
+    stream_upstream: bool | None = None
+    finish_abandoned: bool = False
+    probe_usage: bool = True
+    cap_field: Literal["max_tokens", "max_completion_tokens"] | None = None
+    context_length: int | None = Field(default=None, gt=0, le=1_000_000_000)
     tokenizer: str | None = Field(default=None, min_length=1)
     image_tokens: int = Field(default=0, ge=0, le=1_000_000)
     fields: tuple[str, ...] = ()
@@ -107,37 +117,41 @@ class Route(Section):
 
     @property
     def secret(self) -> str:
-        """The API key for the model server; empty for none.
+        """The model server's API key; empty for none.
 
         Raises:
-            ConfigurationError: The variable is not set.
+            ConfigurationError: The variable is not set, or its value cannot be sent in a header.
         """
         if not self.secret_variable:
             return ""
-        secret = os.environ.get(self.secret_variable, "")
-        if not secret:
-            raise ConfigurationError(f"The environment variable {self.secret_variable} is not set.")
+        secret = os.environ.get(self.secret_variable, "").strip()
+        if not (secret and secret.isprintable() and secret.isascii()):
+            problem = "contains invalid characters" if secret else "is not set"
+            raise ConfigurationError(f"The environment variable {self.secret_variable} {problem}.")
         return secret
 
 
 class Settings(Section):
-    """Everything that a gateway is started with.
+    """All settings of a gateway.
 
     Attributes:
-        directory: Its own: settings, keys, journal. One gateway a directory.
-        unit: Symbol of the unit that it sells in, as in the address book of the profile.
+        directory: Its settings, keys and journal. Each gateway needs its own.
+        unit: The symbol of the unit that it sells in, as in the profile's address book.
         account: The account that is paid, by id or name. It belongs to this gateway alone.
         routes: The models, by the names that clients use.
-        profile: The ledger's profile; None for the usual places.
-        key: File of the provider's METER key, or of one that can do more.
-        price_key: File of its PRICE key, for routes with `prices`.
-        x402: Whether agents without an API key can pay for each call by x402.
-        listen: Where clients come. Put a proxy with TLS in front of all but 127.0.0.1.
-        metrics: Where Prometheus reads; None for nowhere.
-        max_body_bytes: Longest request.
-        max_calls: Calls served at a time; more get a 429.
-        max_calls_each: The same for one API key, so that nobody takes all places.
-        stop_after_s: How long a stop lets answers finish.
+        profile: The ledger's profile; None for the default locations.
+        key: The file of the provider's METER key, or of a key with more rights.
+        price_key: The file of its PRICE key, for routes with `prices`.
+        x402: Whether callers without an API key can pay for each call with x402.
+        listen: The address for clients. Put a TLS proxy in front of anything but 127.0.0.1.
+        metrics: The address for Prometheus; None for no metrics.
+        cors_origins: The origins whose web pages may call the gateway; `*` for all.
+        max_body_bytes: The largest request.
+        max_x402_body_bytes: The largest request without an API key.
+        max_calls: Concurrent calls; more get 429.
+        max_calls_each: The same for one API key, so that no key takes all of them.
+        max_abandoned: How many calls one API key may abandon per minute before it gets 429.
+        stop_after_s: How long shutdown lets running calls finish.
     """
 
     directory: Path
@@ -150,9 +164,12 @@ class Settings(Section):
     x402: bool = False
     listen: Address = "127.0.0.1:8080"
     metrics: Address | None = None
+    cors_origins: tuple[str, ...] = ("*",)
     max_body_bytes: int = Field(default=8 << 20, gt=0, le=1 << 30)
+    max_x402_body_bytes: int = Field(default=1 << 20, gt=0, le=1 << 30)
     max_calls: int = Field(default=1_000, gt=0)
     max_calls_each: int = Field(default=250, gt=0)
+    max_abandoned: int = Field(default=10, gt=0, le=1_000_000)
     stop_after_s: float = Field(default=20, ge=0, le=3_600)
 
     @model_validator(mode="after")
@@ -167,12 +184,21 @@ class Settings(Section):
         """Reads the settings in a gateway's directory.
 
         Raises:
-            ConfigurationError: The file is missing, or a line in it is missing or wrong.
+            ConfigurationError: The file is missing, or a setting is missing or invalid.
         """
         path = Path(directory) / FILE_NAME
         lines = read_toml(path)
         if "directory" in lines:
-            raise ConfigurationError(f"{path}: directory is where the file is.")
+            raise ConfigurationError(
+                f"{path}: remove `directory`. It is always the folder that contains this file."
+            )
+        profile = lines.get("profile")
+        # Earlier releases resolved it against the working directory, which remains the fallback.
+        if (
+            isinstance(profile, str)
+            and (beside := path.parent / Path(profile).expanduser()).exists()
+        ):
+            lines["profile"] = beside
         return checked(cls, lines | {"directory": Path(directory)}, str(path))
 
     @property
@@ -190,5 +216,5 @@ class Settings(Section):
         return sorted(found)
 
     def file(self, path: Path) -> Path:
-        """Returns a path of these settings as it is from here."""
+        """Resolves a path in these settings against the directory."""
         return self.directory / path.expanduser()

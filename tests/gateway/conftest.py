@@ -1,11 +1,13 @@
 """A gateway between a fake model server and a ledger that follows the specification."""
 
+import json
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TypeVar
 
+import aiohttp
 import openai
 import pytest
 import pytest_asyncio
@@ -28,6 +30,30 @@ _R = TypeVar("_R", bound=Record)
 INPUT, OUTPUT = 2, 8
 NEXT_PRICES_S = 20
 PRICES = {"input": "2000", "output": "8000"}
+MODEL = {"model": "m-small"}
+HELLO = [{"role": "user", "content": "Hello!"}]
+
+
+@dataclass
+class Reply:
+    """A whole HTTP response."""
+
+    status: int
+    headers: Mapping[str, str]
+    text: str
+
+    @property
+    def json(self) -> Any:
+        return json.loads(self.text)
+
+    @property
+    def events(self) -> list[Any]:
+        lines = (line[6:] for line in self.text.split("\n") if line.startswith("data: "))
+        return [json.loads(line) for line in lines if line != "[DONE]"]
+
+    @property
+    def error(self) -> tuple[int, str]:
+        return self.status, self.json["error"]["code"]
 
 
 @dataclass
@@ -60,6 +86,22 @@ class Place:
         return openai.AsyncOpenAI(
             base_url=gateway.url, api_key=self.api_key, **({"max_retries": 0} | more)
         )
+
+    async def post(self, gateway: Gateway, path: str, body: Any, **headers: str) -> Reply:
+        """Sends a request for m-small as no SDK would; a body of None makes it a GET."""
+        data = body if body is None or isinstance(body, bytes) else json.dumps(MODEL | body)
+        url = gateway.url.removesuffix("/v1") + path if path[0] == "/" else f"{gateway.url}/{path}"
+        headers = {"Authorization": f"Bearer {self.api_key}"} | headers
+        async with (
+            aiohttp.ClientSession() as session,
+            session.request(
+                "GET" if body is None else "POST", url, data=data, headers=headers
+            ) as got,
+        ):
+            return Reply(got.status, got.headers, await got.text())
+
+    async def chat(self, gateway: Gateway, **fields: Any) -> Reply:
+        return await self.post(gateway, "chat/completions", {"messages": HELLO} | fields)
 
     def key_for(self, payer: Payer, name: str) -> str:
         return ApiKeys(self.directory).make(name, payer)

@@ -3,6 +3,7 @@
 import json
 import logging
 import os
+import shutil
 import signal
 import sys
 import threading
@@ -13,7 +14,7 @@ from typing import Any
 import pytest
 from tests.client.cluster_profile import cluster_in
 
-from tallystick import Client, LimitWindow, blocking, cli
+from tallystick import Client, ConfigurationError, LimitWindow, blocking, cli
 from tallystick_gateway import ApiKeys, Settings, limits
 from tallystick_gateway import run as run_gateway
 
@@ -97,11 +98,41 @@ def test_api_keys_are_made_limited_and_revoked(run: Run, tmp_path: Path) -> None
     taken = run("gateway new-key acme --account acme.usd", exit_code=6)
     assert "already" in taken["error"]["message"]
     assert [each["name"] for each in run("gateway keys")["api_keys"]] == ["acme"]
+    run("gateway discount acme 20", exit_code=2)  # a rate card has no discounts
+    rotated = run("gateway rotate acme")["api_key"]
+    assert ApiKeys(tmp_path / "gateway").payer(made["api_key"]) is None
+    assert (
+        ApiKeys(tmp_path / "gateway").payer(rotated)[1].signer.public_key == payer.signer.public_key
+    )
     run("gateway revoke acme")
+    assert "revoked" in run("gateway rotate acme", exit_code=6)["error"]["message"]
     assert ApiKeys(tmp_path / "gateway").payer(made["api_key"]) is None
     with Client.from_profile(tmp_path, key=tmp_path / "keys/acme.key") as client:
         rows = client.keys()
         assert [each.revoked_at > 0 for each in rows] == [False, True]
+    again = run("gateway new-key acme --account acme.usd")["api_key"]
+    assert ApiKeys(tmp_path / "gateway").payer(again) is not None
+
+
+def test_mistakes_are_explained_and_a_copy_is_detected(run: Run, tmp_path: Path) -> None:
+    assert "no gateway in" in run("gateway keys", exit_code=6)["error"]["message"]
+    run("gateway init --model m --upstream http://127.0.0.1:1/v1 --listen 127.0.0.1:81 -k shop")
+    assert Settings.load(tmp_path / "gateway").listen == "127.0.0.1:81"
+    error = run("gateway new-key acme --account acme.usd -k shop", exit_code=2)["error"]
+    assert "customer's OWNER key" in error["advice"]
+    shutil.copytree(tmp_path / "gateway", tmp_path / "copy")  # before any start
+    with pytest.raises(ConfigurationError, match="was copied"):
+        run_gateway(Settings.load(tmp_path / "copy"))
+
+
+def test_a_new_daily_limit_keeps_its_time_zone(run: Run) -> None:
+    run("zone make Asia/Shanghai --from 2020-01-01 --until 2040-01-01 -o zone.json")
+    run("zone publish zone.json")
+    run("gateway init --model m --upstream http://127.0.0.1:1/v1 -k shop")
+    run("gateway new-key acme --account acme.usd --zone Asia/Shanghai", "--daily", "5 USD")
+    run("gateway limit acme", "8 USD")
+    (limit,) = run("limit list -k acme")["limits"]
+    assert (limit["zone_name"], limit["amount"]) == ("Asia/Shanghai", str(8 * 10**9))
 
 
 def test_a_start_waits_for_the_ledger(

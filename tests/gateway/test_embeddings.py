@@ -1,6 +1,5 @@
 """Paid embeddings, with the real `openai` package."""
 
-import json
 from typing import Any
 
 import openai
@@ -9,8 +8,7 @@ from tests.gateway.conftest import INPUT, Place
 from tests.gateway.fake_model import PROMPT_TOKENS
 
 from tallystick import CaptureSource
-from tallystick_gateway import Gateway, embeddings, limits
-from tallystick_gateway.errors import NotServed
+from tallystick_gateway import Gateway, limits
 from tallystick_gateway.settings import Route
 from tallystick_ledger.records import Reserve
 
@@ -29,15 +27,6 @@ async def test_embeddings_are_charged_by_their_input(place: Place, given: Any) -
     assert place.model.asked[0].body["input"] == given
 
 
-def test_one_text_has_one_size_however_it_is_sent() -> None:
-    routes = {"m": Route(upstream="http://127.0.0.1/v1", max_output=0)}
-    sizes = {
-        embeddings.read(json.dumps({"model": "m", "input": given}).encode(), routes).template_tokens
-        for given in ("x" * 99, ["x" * 99], [7] * 99, [[7] * 99])
-    }
-    assert sizes == {limits.TEMPLATE_TOKENS + limits.MESSAGE_TOKENS}
-
-
 async def test_a_published_card_prices_embeddings_too(place: Place) -> None:
     settings = place.settings({"max_output": 0, "prices": None})
     async with Gateway(settings) as gateway, place.client(gateway) as client:
@@ -45,7 +34,7 @@ async def test_a_published_card_prices_embeddings_too(place: Place) -> None:
     assert place.earned == COST
 
 
-@pytest.mark.parametrize("usage", [{"prompt_tokens": 10**9}, {"prompt_tokens": None}, None])
+@pytest.mark.parametrize("usage", [{"prompt_tokens": 10**9}, {"prompt_tokens": 0}, None])
 async def test_embeddings_without_a_true_count_are_not_free(
     place: Place, usage: dict[str, Any] | None
 ) -> None:
@@ -60,13 +49,13 @@ async def test_embeddings_without_a_true_count_are_not_free(
 
 async def test_a_model_makes_either_texts_or_embeddings(place: Place) -> None:
     async with Gateway(place.settings()) as gateway, place.client(gateway) as client:
-        with pytest.raises(openai.BadRequestError, match="makes only texts"):
+        with pytest.raises(openai.BadRequestError, match="only generates text"):
             await client.embeddings.create(model="m-small", input="Hello!")
     async with Gateway(place.settings(ROUTE)) as gateway, place.client(gateway) as client:
         hello = [{"role": "user", "content": "Hello!"}]
-        with pytest.raises(openai.BadRequestError, match="makes only embeddings"):
+        with pytest.raises(openai.BadRequestError, match="does not generate text"):
             await client.chat.completions.create(model="m-small", messages=hello)
-        odd: list[Any] = [None, "", [], {"a": 1}, 5, [""], [None], [[]], [["x"]], [[1.5]]]
+        odd: list[Any] = [None, [], {"a": 1}, 5, [None], [[]], [["x"]], [[1.5]]]
         for given in [*odd, ["x"] * (limits.MAX_INPUTS + 1)]:
             with pytest.raises(openai.BadRequestError, match="input"):
                 await client.embeddings.create(model="m-small", input=given)
@@ -75,7 +64,25 @@ async def test_a_model_makes_either_texts_or_embeddings(place: Place) -> None:
         Route(upstream="http://127.0.0.1/v1", max_output=1, prices={"input": "1"})
 
 
-@pytest.mark.parametrize("body", [b"", b"<html>", b"[]", b'{"a": 1}', b'{"data": [], "usage": }'])
-def test_an_answer_without_embeddings_is_none(body: bytes) -> None:
-    with pytest.raises(NotServed, match="cannot be read"):
-        embeddings.chunk_of(body)
+async def test_a_malformed_response_is_free(place: Place) -> None:
+    async with Gateway(place.settings(ROUTE)) as gateway, place.client(gateway) as client:
+        for place.model.raw in (b"<html>", b"[]", b'{"a": 1}', b'{"data": [], "usage": }'):
+            with pytest.raises(openai.InternalServerError):
+                await client.embeddings.create(model="m-small", input="Hello!")
+    assert (place.earned, place.held) == (0, 0)
+
+
+@pytest.mark.parametrize("mode", ["llama.cpp", "sglang"])
+async def test_reranking_holds_the_query_once_per_document(place: Place, mode: str) -> None:
+    place.model.mode = mode
+    body = {"query": "why " * 100, "documents": ["a", {"text": "b", "image": "x"}, "c"], "top_n": 2}
+    async with Gateway(place.settings(ROUTE)) as gateway:
+        reply = await place.post(gateway, "rerank", body)
+    assert reply.headers["x-tallystick-dropped"] == "documents[].image"
+    assert place.sent(Reserve)[0].maximum > 3 * 400 * INPUT
+    if mode == "sglang":  # a bare array without usage, so the server's tokenizer counts
+        assert (len(reply.json), place.charged[0][2]) == (2, CaptureSource.GATEWAY_COUNTED)
+        assert 300 <= place.charged[0][0] <= 303
+    else:
+        assert (len(reply.json["results"]), reply.json["model"]) == (2, "m-small")
+        assert place.earned == place.model.asked[0].prompt_tokens * INPUT

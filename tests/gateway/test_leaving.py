@@ -42,7 +42,7 @@ async def test_a_client_that_leaves_stops_the_model_and_pays_for_what_was_made(
     assert place.earned == PROMPT_TOKENS * INPUT + 20 * OUTPUT
 
 
-async def test_a_plain_call_that_times_out_three_times_pays_for_no_more_than_was_made(
+async def test_a_non_streaming_call_that_times_out_pays_only_its_prompt(
     place: Place,
 ) -> None:
     place.model.tokens, place.model.stops_at = 100, 10
@@ -54,7 +54,7 @@ async def test_a_plain_call_that_times_out_three_times_pays_for_no_more_than_was
             await client.chat.completions.create(model="m-small", messages=HELLO)
         await until(lambda: len(place.model.asked) == 3 and place.held == 0)
     assert place.model.sent == 30
-    assert place.earned == 3 * (PROMPT_TOKENS * INPUT + 10 * OUTPUT)
+    assert place.charged == [(PROMPT_TOKENS, 0, CaptureSource.GATEWAY_COUNTED)] * 3
 
 
 @pytest.mark.parametrize("goes_on", [False, True])
@@ -84,7 +84,7 @@ async def test_who_leaves_before_a_server_has_counted_pays_for_what_it_got(
         assert source is CaptureSource.GATEWAY_COUNTED
 
 
-async def test_what_a_server_made_before_it_broke_off_is_charged(place: Place) -> None:
+async def test_a_failed_call_costs_only_what_its_client_received(place: Place) -> None:
     place.model.breaks_after = 3
     async with Gateway(place.settings()) as gateway, place.client(gateway) as client:
         stream = await client.chat.completions.create(model="m-small", messages=HELLO, stream=True)
@@ -94,7 +94,7 @@ async def test_what_a_server_made_before_it_broke_off_is_charged(place: Place) -
         with pytest.raises(openai.InternalServerError, match="broke off"):
             await client.chat.completions.create(model="m-small", messages=HELLO)
         await until(lambda: place.held == 0)
-    assert place.earned == 2 * (PROMPT_TOKENS * INPUT + 3 * OUTPUT)
+    assert place.earned == PROMPT_TOKENS * INPUT + 3 * OUTPUT
 
 
 async def test_a_stop_lets_answers_finish_and_charges_those_that_it_cuts(place: Place) -> None:

@@ -17,7 +17,7 @@ from tests.gateway.test_refusals import leave_only
 
 from tallystick import CaptureSource
 from tallystick_gateway import limits
-from tallystick_gateway.opening import _as_toml
+from tallystick_gateway.setup import _as_toml
 
 HELLO = [{"role": "user", "content": "Hello!"}]
 USAGE = {"prompt_tokens": 7, "completion_tokens": 5}
@@ -111,8 +111,8 @@ async def test_an_answer_without_a_count_is_charged_by_its_length(
 ) -> None:
     async with running(hook, place) as proxy:
         await proxy.answer(await proxy.ask(), answer("x" * 20))
-        await proxy.answer(await proxy.ask(), answer("x" * 4_000))  # its server ignored the bound
-    assert [made for _, made, _ in place.charged] == [5, 10]
+        await proxy.answer(await proxy.ask(), answer("x" * 4_000))  # its server ignored the cap
+    assert [made for _, made, _ in place.charged] == [4, 800]
     assert {source for *_, source in place.charged} == {CaptureSource.GATEWAY_COUNTED}
 
 
@@ -129,11 +129,28 @@ async def test_a_stream_is_charged_for_what_went_out(hook: ModuleType, place: Pl
     assert [made for _, made, _ in place.charged] == [8, 3, 4]
 
 
-async def test_a_stream_longer_than_its_bound_ends_there(hook: ModuleType, place: Place) -> None:
+async def test_a_stream_beyond_its_cap_is_charged_or_stopped(
+    hook: ModuleType, place: Place
+) -> None:
     async with running(hook, place) as proxy:
         parts = [part async for part in proxy.stream(await proxy.ask(max_tokens=3), 50)]
-    assert len(parts) < 50
-    assert place.charged[0][1] == 3
+        assert (len(parts), place.charged[0][1]) == (51, 50)
+        stream = proxy.stream(await proxy.ask(max_tokens=3), 50)
+        await leave_only(place, 0)
+        for _ in range(3):
+            await anext(stream)
+        with pytest.raises(hook.Refusal, match="insufficient_funds"):
+            await anext(stream)
+
+
+async def test_litellm_gets_only_the_rebuilt_request(hook: ModuleType, place: Place) -> None:
+    padded = [{"role": "user", "content": "Hi", "padding": "x"}]
+    more = {"headers": {"a": "b"}, "api_key": "k", "num_retries": 8, "mock_response": "free"}
+    async with running(hook, place) as proxy:
+        data = await proxy.ask(messages=padded, n_predict=4, top_k=3, **more)
+    assert not data.keys() & {"n_predict", *more}
+    assert (data["max_tokens"], data["top_k"]) == (4, 3)
+    assert data["messages"] == [{"role": "user", "content": "Hi"}]
 
 
 async def test_a_failed_call_is_free_and_its_money_is_back(hook: ModuleType, place: Place) -> None:
@@ -215,7 +232,7 @@ async def test_who_cannot_pay_is_told_why_as_by_a_gateway(
         return said.status_code, said.type, (said.headers or {}).get("Retry-After")
 
     monkeypatch.setattr(limits, "WAIT_FOR_HOLDS_S", 0.2)
-    monkeypatch.setattr(limits, "REFUSAL_STANDS_S", 0.0)
+    monkeypatch.setattr(limits, "REFUSAL_CACHE_S", 0.0)
     async with running(hook, place) as proxy:
         first = await proxy.ask()
         await leave_only(place, 10)

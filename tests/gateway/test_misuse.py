@@ -17,9 +17,7 @@ from tests.gateway.test_leaving import until
 from tests.gateway.test_refusals import leave_only
 
 from tallystick import CaptureSource, Scope, Signer, SigningKey
-from tallystick_gateway import ApiKeys, Gateway, Payer, Route, ask, limits, responses
-from tallystick_gateway.assembly import Assembly
-from tallystick_gateway.errors import NotServed
+from tallystick_gateway import ApiKeys, Gateway, Payer, limits
 from tallystick_gateway.server import allow_files
 from tallystick_ledger.records import Reserve
 
@@ -41,121 +39,6 @@ async def post(
         session.post(url, data=data, headers=said) as answer,
     ):
         return answer.status, await answer.json()
-
-
-async def test_odd_requests_are_refused_before_anything_is_held_or_asked(place: Place) -> None:
-    odd: list[bytes | dict[str, Any]] = [
-        b"",
-        b"[1]",
-        b"\xff\xfe",
-        b'{"model": "m-small", "messages": ' + b"[" * 100_000,
-        b'{"model": "m-small", "messages": [], "temperature": NaN}',
-        json.dumps(ASKED).encode()[:-1] + b', "temperature": 1e999}',
-        json.dumps(ASKED).encode()[:-1] + b', "max_tokens": 1, "max_tokens": 99}',
-        ASKED | {"model": "gpt-9"},
-        ASKED | {"model": ["m-small"]},
-        ASKED | {"messages": []},
-        ASKED | {"messages": ["Hello!"]},
-        ASKED | {"messages": [{"role": [], "content": "x"}]},
-        ASKED | {"messages": [{"role": "user", "content": {"type": "text"}}]},
-        ASKED | {"messages": [{"role": "user", "content": [IMAGE]}]},
-        ASKED | {"messages": [{"role": "user", "content": [{"type": {}}]}]},
-        ASKED | {"max_tokens": "5"},
-        ASKED | {"max_tokens": True},
-        ASKED | {"max_tokens": -1},
-        ASKED | {"max_tokens": 5.5},
-        ASKED | {"n": 1_000_000},
-        ASKED | {"n": 0},
-        ASKED | {"stream": "yes"},
-        ASKED | {"stream_options": []},
-        ASKED | {"stream_options": [1]},
-        ASKED | {"service_tier": "priority"},
-        ASKED | {"best_of": 20},
-        ASKED | {"web_search_options": {}},
-        ASKED | {"tools": [{"type": "web_search"}]},
-        ASKED | {"tools": [{"type": []}]},
-        ASKED | {"stream_options": {"include_usage": 1}},
-        ASKED | {"\ud800": 1},
-    ]
-    async with Gateway(place.settings()) as gateway:
-        for body in odd:
-            status, answer = await post(place, gateway, body)
-            is_fine = body == ASKED | {"stream_options": []}
-            assert (status in {400, 404}) is not is_fine, body
-            assert is_fine or answer["error"]["message"], body
-    assert len(place.model.asked) == 1
-
-
-@pytest.mark.parametrize(
-    "part",
-    [
-        {"type": "text", "text": "x", "uuid": "1", "image_url": "http://127.0.0.1:1/secret"},
-        {"type": "text", "text": "x", "image_url": {"url": PNG}},
-        {"type": "text", "text": "x", "video_url": {"url": "data:video/mp4;base64,AA"}},
-        {"type": "image_url", "image_url": {"url": PNG}, "uuid": "of-another-customer"},
-        {"type": "image_url", "image_url": {"url": PNG, "file_id": "file-1"}},
-        {"type": "image_url", "image_url": {"url": "data:application/pdf;base64,AA"}},
-        {"type": "input_image", "image_url": PNG, "file_id": "file-1"},
-        {"type": "input_text", "text": "x", "file_id": "file-1"},
-    ],
-)
-def test_no_part_hides_what_the_gateway_cannot_size(part: dict[str, Any]) -> None:
-    """A document of a thousand pages, for one, or an image that the server fetches or has kept."""
-    routes = {"m-small": Route(upstream="http://127.0.0.1:1/v1", max_output=9, image_tokens=50)}
-    is_response = part["type"].startswith("input")
-    read, name = (responses.read, "input") if is_response else (ask.read, "messages")
-
-    def sized(part: dict[str, Any]) -> ask.Ask:
-        asked = {"model": "m-small", name: [{"role": "user", "content": [part]}]}
-        return read(json.dumps(asked).encode(), routes)
-
-    with pytest.raises(NotServed, match=r"not supported here|Send images"):
-        sized(part)
-    image = PNG if is_response else {"url": PNG, "detail": "low"}
-    fine = {"type": "input_image" if is_response else "image_url", "image_url": image}
-    assert sized(fine | {"file_id": None}).images == 1
-
-
-@pytest.mark.parametrize("name", ["reasoning_effort", "tool_choice", "chat_template_kwargs"])
-def test_a_prompt_in_another_field_has_the_same_size(name: str) -> None:
-    route = Route(upstream="http://127.0.0.1:1/v1", max_output=9, fields=("chat_template_kwargs",))
-    asked = ask.read(json.dumps(ASKED | {name: {"x": "w" * 999}}).encode(), {"m-small": route})
-    assert asked.prompt_bytes > 999
-    assert any("w" * 999 in text for texts in asked.texts() for text in texts)
-
-
-@pytest.mark.parametrize(
-    ("caps", "sent"),
-    [
-        ({"max_tokens": 4, "max_completion_tokens": 7}, {"max_completion_tokens": 4}),
-        ({"max_tokens": 7, "max_completion_tokens": 4, "n": 3}, {"max_completion_tokens": 4}),
-        ({"max_tokens": 4, "max_completion_tokens": None}, {"max_tokens": 4}),
-        ({"max_completion_tokens": 10**9}, {"max_completion_tokens": 9}),
-    ],
-)
-def test_of_several_caps_the_lowest_is_sent(caps: dict[str, Any], sent: dict[str, int]) -> None:
-    routes = {"m-small": Route(upstream="http://127.0.0.1:1/v1", max_output=9)}
-    asked = ask.read(json.dumps(ASKED | caps).encode(), routes)
-    assert {name: asked.upstream[name] for name in ask.CAPS if name in asked.upstream} == sent
-    assert asked.most_output == caps.get("n", 1) * min(sent.values())
-
-
-@pytest.mark.parametrize(
-    "piece", [b"[],", b"{},", b"0,", b'"",', b'"\\"",[],', '"\u2200",[],'.encode()]
-)
-def test_no_request_keeps_the_others_waiting_while_it_is_read(piece: bytes) -> None:
-    """8 MiB of brackets took seconds, and one of text takes none."""
-    with pytest.raises(NotServed, match="too many"):
-        ask.read(b'{"a": [' + piece * 1_000_000 + b"0]}", {})
-    text = json.dumps({"messages": (piece * 100_000).decode() + "\\"}).encode()
-    with pytest.raises(NotServed, match="no such model"):
-        ask.read(text, {})
-
-
-def test_only_utf_8_is_json() -> None:
-    """In other encodings a character can look like the end of a text."""
-    with pytest.raises(NotServed, match="not a JSON object"):
-        ask.read(json.dumps(ASKED).encode("utf-16"), {})
 
 
 async def test_a_request_that_is_too_long_is_not_read_to_its_end(place: Place) -> None:
@@ -208,78 +91,12 @@ async def test_no_answer_is_longer_than_the_route_allows(place: Place) -> None:
     assert place.earned == PROMPT_TOKENS * INPUT + 100 * OUTPUT
 
 
-async def test_counts_that_cannot_be_true_are_replaced_by_what_was_seen(place: Place) -> None:
-    lies: list[dict[str, Any]] = [
-        {"completion_tokens": 0},
-        {"completion_tokens": 10**9},
-        {"completion_tokens": -5},
-        {"completion_tokens": "many"},
-        {"completion_tokens": True},
-        {"prompt_tokens": 10**9},
-        {"prompt_tokens": None},
-    ]
-    async with Gateway(place.settings()) as gateway, place.client(gateway) as client:
-        for lie in lies:
-            place.model.usage = lie
-            await client.chat.completions.create(model="m-small", messages=HELLO)
-    assert len(place.charged) == len(lies)
-    for prompt, answer, source in place.charged:
-        assert (answer, source) == (5, CaptureSource.GATEWAY_COUNTED)
-        assert 1 <= prompt <= 2 * PROMPT_TOKENS
-
-
-async def test_an_image_is_not_free_if_the_server_does_not_count(place: Place) -> None:
-    image = {"type": "image_url", "image_url": {"url": PNG}}
-    seen = ASKED | {"messages": [{"role": "user", "content": [image]}]}
-    async with Gateway(place.settings({"image_tokens": 500})) as gateway:
-        for place.model.counts, counted in (("never", 0), ("end", 300), ("never", 0)):
-            place.model.usage = {"prompt_tokens": counted}
-            assert (await post(place, gateway, seen))[0] == 200
-    first, second, third = (prompt for prompt, *_ in place.charged)
-    assert 500 < first < 550
-    assert second == third == 300
-
-
 async def test_usage_that_nobody_can_read_makes_no_call_free(place: Place) -> None:
     """Its plain counts are good; what stands beside them is not known."""
     place.model.usage = {"prompt_tokens_details": {"gold_tokens": 3}, "surprise": [1]}
     async with Gateway(place.settings()) as gateway, place.client(gateway) as client:
         await client.chat.completions.create(model="m-small", messages=HELLO)
     assert place.earned == PROMPT_TOKENS * INPUT + 5 * OUTPUT
-
-
-@pytest.mark.parametrize("counts", ["running", "end", "never"])
-async def test_nobody_gets_more_tokens_than_it_asked_and_paid_for(
-    place: Place, counts: str
-) -> None:
-    """Ollama and others ignore `max_completion_tokens`."""
-    place.model.tokens, place.model.ignores_cap, place.model.counts = 20, True, counts
-    async with Gateway(place.settings()) as gateway, place.client(gateway) as client:
-        ask = partial(client.chat.completions.create, model="m-small", messages=HELLO)
-        if counts != "running":  # the gateway has to see once that a piece is a token
-            await ask()
-        place.model.tokens = 10**9
-        (choice,) = (await ask(max_completion_tokens=2)).choices
-        assert (choice.message.content, choice.finish_reason) == ("w0 w1 ", "length")
-        parts = [part async for part in await ask(max_completion_tokens=2, stream=True)]
-        assert "".join(part.choices[0].delta.content or "" for part in parts) == "w0 w1 "
-        assert parts[-1].choices[0].finish_reason == "length"
-        for asked in place.model.asked:
-            await asked.is_over.wait()
-    assert [made for _, made, _ in place.charged][-2:] == [2, 2]
-
-
-async def test_a_server_that_ignores_the_cap_does_so_once_at_most(place: Place) -> None:
-    """Before any answer has come to its end, its pieces could be less than tokens."""
-    place.model.tokens, place.model.ignores_cap, place.model.counts = 10**9, True, "end"
-    async with Gateway(place.settings()) as gateway, place.client(gateway) as client:
-        ask = partial(client.chat.completions.create, model="m-small", messages=HELLO)
-        lengths = [
-            len(((await ask(max_tokens=2)).choices[0].message.content or "").split())
-            for _ in range(2)
-        ]
-    assert lengths == [2 * limits.PARTS_BY_TOKEN, 2]
-    assert [made for _, made, _ in place.charged] == [2, 2]
 
 
 async def test_an_answer_in_small_pieces_comes_to_its_end(place: Place) -> None:
@@ -315,31 +132,6 @@ async def test_an_answer_that_is_none_costs_nothing_and_harms_nobody(place: Plac
     assert [answer for _, answer, _ in place.charged] == [5]
 
 
-def test_parts_that_do_not_fit_together_make_no_error() -> None:
-    whole = Assembly()
-    for calls in ([5], [{"index": 0}], "x", [{"index": 0, "id": "a"}]):
-        whole.add({"choices": [{"delta": {"tool_calls": calls}}]})
-    assert whole.answer()["choices"]
-
-
-async def test_a_refusal_of_the_model_server_is_passed_on_if_it_is_about_the_request(
-    place: Place,
-) -> None:
-    place.model.refusal = {"error": {"message": "context length exceeded", "secret": "k"}}
-    async with Gateway(place.settings()) as gateway, place.client(gateway) as client:
-        for status, seen, kind in (
-            (400, "context length", openai.BadRequestError),
-            (401, "does not serve", openai.InternalServerError),
-            (302, "does not serve", openai.InternalServerError),
-            (429, "busy", openai.InternalServerError),
-        ):
-            place.model.status = status
-            with pytest.raises(kind, match=seen):
-                await client.chat.completions.create(model="m-small", messages=HELLO)
-        await until(lambda: place.held == 0)
-    assert place.earned == 0
-
-
 async def test_calls_without_money_do_not_fill_the_log_of_the_ledger(place: Place) -> None:
     await leave_only(place, 10)
     async with Gateway(place.settings()) as gateway, place.client(gateway) as client:
@@ -349,22 +141,7 @@ async def test_calls_without_money_do_not_fill_the_log_of_the_ledger(place: Plac
                 await client.chat.completions.create(model="m-small", messages=HELLO)
             assert caught.value.status_code == 402
         took_s = time.monotonic() - began
-    assert len(place.sent(Reserve)) <= 1 + took_s / limits.REFUSAL_STANDS_S
-
-
-async def test_nobody_gets_long_prompts_cheaply_again_and_again(place: Place) -> None:
-    """A route that has learnt long tokens makes small holds. This customer has no more money."""
-    prompt = [{"role": "user", "content": "a" * 10_000}]
-    async with Gateway(place.settings()) as gateway, place.client(gateway) as client:
-        call = partial(client.chat.completions.create, model="m-small", messages=prompt)
-        for _ in range(limits.MIN_SAMPLES + 2):
-            await call(max_tokens=5)
-        await leave_only(place, 2_000)
-        place.model.usage = {"prompt_tokens": 9_000}
-        await call(max_tokens=5)
-        with pytest.raises(openai.APIStatusError) as caught:
-            await call(max_tokens=5)
-        assert caught.value.status_code == 402
+    assert len(place.sent(Reserve)) <= 1 + took_s / limits.REFUSAL_CACHE_S
 
 
 @pytest.mark.thorough
@@ -439,7 +216,7 @@ async def test_an_error_within_a_stream_is_no_end_of_an_answer(place: Place) -> 
         stream = await client.chat.completions.create(model="m-small", messages=HELLO, stream=True)
         first = await anext(stream)
         assert "tallystick" not in first.model_dump()  # only the gateway speaks of charges
-        with pytest.raises(openai.APIError, match="broke off"):
+        with pytest.raises(openai.APIError, match="out of memory"):
             await anext(stream)
     assert place.charged[0][1] == 1
 

@@ -45,7 +45,9 @@ async def test_the_program_on_the_page_gets_an_answer_and_its_cost(
     assert int(receipt) > 0
 
 
-async def test_each_metric_is_on_the_page_and_counts(place: Place, quoted: set[str]) -> None:
+async def test_each_metric_is_on_the_page_and_counts(
+    place: Place, quoted: set[str], caplog: pytest.LogCaptureFixture
+) -> None:
     served: list[Metrics] = []
 
     def serve(metrics: Metrics, address: str) -> object:
@@ -57,20 +59,27 @@ async def test_each_metric_is_on_the_page_and_counts(place: Place, quoted: set[s
         patched.setattr(Metrics, "serve", serve)
         settings = place.settings(metrics="127.0.0.1:1")
         async with Gateway(settings) as gateway, place.client(gateway) as client:
-            await client.chat.completions.create(model="m-small", messages=HELLO)
+            place.model.usage = {"surprise": 1}
+            for _ in range(2):
+                await client.chat.completions.create(model="m-small", messages=HELLO)
             url = gateway.url.removesuffix("/v1") + "/health"
             async with aiohttp.ClientSession() as session, session.get(url) as health:
-                assert (health.status, await health.json()) == (200, {"ledger": "ok"})
+                assert (health.status, await health.json()) == (
+                    200,
+                    dict.fromkeys(("ledger", "journal", "load", "upstreams"), "ok"),
+                )
             families = list(served[0].registry.collect())
     names = {f"{each.name}_total" if each.type == "counter" else each.name for each in families}
-    assert len(names) == 8
+    assert len(names) == 15
     assert names <= quoted
     found = {
         (sample.name.removeprefix("tallystick_gateway_"), *sample.labels.values()): sample.value
         for family in families
         for sample in family.samples
     }
-    assert found["answers_total", "200"] == 1
-    assert found["tokens_total", "m-small", "output"] == 5
-    assert found["hold_seconds_count",] == 1
+    assert found["answers_total", "200"] == 3  # with /health
+    assert found["tokens_total", "m-small", "output"] == 10
+    assert found["hold_seconds_count",] == 2
+    assert (found["unknown_usage_fields_total", "m-small"], caplog.text.count("surprise")) == (2, 1)
+    assert found["loss_total", "m-small"] == found["answers_total", "502"] == 0
     assert found["uncharged",] == 0

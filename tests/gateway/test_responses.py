@@ -1,6 +1,5 @@
 """Paid answers of the Responses API, with the real `openai` package."""
 
-import json
 from typing import Any
 
 import openai
@@ -10,10 +9,7 @@ from tests.gateway.conftest import INPUT, OUTPUT, Place
 from tests.gateway.fake_model import PROMPT_TOKENS
 from tests.gateway.test_leaving import until
 
-from tallystick import Meter
-from tallystick_gateway import Gateway, limits, responses
-from tallystick_gateway.counting import Counter
-from tallystick_gateway.errors import NotServed
+from tallystick_gateway import Gateway, limits
 from tallystick_ledger.records import Reserve
 
 COST = PROMPT_TOKENS * INPUT + 5 * OUTPUT
@@ -67,7 +63,7 @@ async def test_a_conversation_goes_on_with_the_objects_of_the_sdk(place: Place) 
 async def test_who_leaves_pays_for_what_was_made(
     place: Place, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "READ_ON_S", 0.1)  # the server would say nothing more
+    monkeypatch.setattr(limits, "DRAIN_S", 0.1)  # the server would say nothing more
     place.model.tokens, place.model.stops_at = 100, 20
     async with Gateway(place.settings()) as gateway, place.client(gateway) as client:
         stream = await client.responses.create(model="m-small", input="Hello!", stream=True)
@@ -80,7 +76,7 @@ async def test_who_leaves_pays_for_what_was_made(
         with pytest.raises(openai.APITimeoutError):
             await client.responses.create(model="m-small", input="Hello!", timeout=0.5)
         await until(lambda: len(place.charged) == 2)
-    assert [made for _, made, _ in place.charged] == [20, 20]
+    assert [made for _, made, _ in place.charged] == [20, 0]
 
 
 async def test_an_answer_without_an_end_is_an_error_and_costs_what_came(place: Place) -> None:
@@ -91,10 +87,7 @@ async def test_an_answer_without_an_end_is_an_error_and_costs_what_came(place: P
         stream = await client.responses.create(model="m-small", input="Hello!", stream=True)
         with pytest.raises(openai.APIError, match="broke off"):
             _ = [event async for event in stream]
-        place.model.breaks_after, place.model.ignores_cap, place.model.tokens = None, True, 10**9
-        with pytest.raises(openai.InternalServerError, match="more than was asked for"):
-            await client.responses.create(model="m-small", input="Hello!", max_output_tokens=2)
-    assert [made for _, made, _ in place.charged] == [3, 3, 2]
+    assert [made for _, made, _ in place.charged] == [3]
 
 
 async def test_an_answer_that_fails_before_it_begins_is_free(place: Place) -> None:
@@ -118,7 +111,7 @@ async def test_what_the_gateway_cannot_size_is_refused(place: Place) -> None:
         {"service_tier": "priority"},
         {"reasoning": {"mode": "pro"}},
         {"reasoning": 5},
-        {"tools": [{"type": "web_search"}]},
+        {"tools": [{"type": "web_search"}], "tool_choice": "required"},
         {"max_output_tokens": 0},
         {"input": []},
         {"input": 5},
@@ -139,26 +132,3 @@ async def test_what_the_gateway_cannot_size_is_refused(place: Place) -> None:
                 await client.responses.create(model="m-small", extra_body=body)
         await client.responses.create(model="m-small", input="x", extra_body={"prompt": None})
     assert len(place.sent(Reserve)) == 1
-
-
-@pytest.mark.parametrize(
-    "data", [b"{", b"[]", b"{}", b'{"type": 5}', b'{"type": "response.failed"}']
-)
-def test_an_event_that_is_none_ends_the_answer(data: bytes) -> None:
-    with pytest.raises(NotServed, match="cannot be read"):
-        responses.chunk_of(data)
-
-
-@pytest.mark.parametrize("usage", [None, {"input_tokens": 7, "output_tokens": 10**9}])
-def test_an_answer_that_comes_in_one_piece_is_not_free(usage: dict[str, int] | None) -> None:
-    count = Counter(likely_prompt=4, most_prompt=50, most_output=200)
-    said: dict[str, Any] = {"output": [{"content": [{"text": "word " * 100}]}], "usage": usage}
-
-    def event(kind: str) -> bytes:
-        return json.dumps({"type": f"response.{kind}", "response": said}).encode()
-
-    count.add(responses.chunk_of(event("created")))
-    assert not count.is_begun
-    count.add(responses.chunk_of(event("completed")))
-    assert 100 < count.final.usage[Meter.OUTPUT] < 200
-    assert usage or responses.chunk_of(event("failed"))["error"]

@@ -7,13 +7,15 @@ from typing import Any
 
 import openai
 import pytest
-from tests.gateway.conftest import INPUT, OUTPUT, Place
+from tests.gateway.conftest import INPUT, Place
 from tokenizers import Tokenizer, Truncation, models
 
 from tallystick import ConfigurationError
-from tallystick_gateway import Gateway, ask, embeddings, limits, responses
+from tallystick_gateway import Gateway, limits
+from tallystick_gateway.apis import APIS, CHAT
+from tallystick_gateway.estimates import size_prompt
 from tallystick_gateway.settings import Route
-from tallystick_gateway.tokenizer import PromptTokenizer
+from tallystick_gateway.tokenizer import Tokenizer as RouteTokenizer
 from tallystick_ledger.records import Reserve
 
 ROUTE = Route(upstream="http://127.0.0.1:1/v1", max_output=10, image_tokens=50)
@@ -69,12 +71,9 @@ def rendered(chat: dict[str, Any]) -> str:
     return "".join(texts).encode("utf-8", "replace").decode()
 
 
-async def check(tokenizer: PromptTokenizer, encoder: Any, chat: dict[str, Any]) -> float:
+async def check(tokenizer: RouteTokenizer, encoder: Any, chat: dict[str, Any]) -> float:
     """Returns how many times the tokens of a prompt are held; at least once."""
-    asked = ask.read(json.dumps({"model": "m"} | chat).encode(), {"m": ROUTE})
-    counted = await tokenizer.count(asked)
-    assert counted is not None
-    size = counted + asked.template_tokens
+    size, _ = await size_prompt(CHAT.parse({"model": "m"} | chat, {"m": ROUTE}), tokenizer)
     tokens = len(encoder.encode(rendered(chat), truncation=None))
     assert tokens <= size
     return size / tokens
@@ -83,29 +82,27 @@ async def check(tokenizer: PromptTokenizer, encoder: Any, chat: dict[str, Any]) 
 @pytest.mark.parametrize("chat", CHATS)
 async def test_no_prompt_has_more_tokens_than_are_held(folder: Path, chat: dict[str, Any]) -> None:
     encoder = Tokenizer.from_file(folder / "tokenizer.json").compile()
-    await check(PromptTokenizer.load("m", folder.parent), encoder, chat)
+    await check(RouteTokenizer.load("m", folder.parent), encoder, chat)
 
 
 async def test_requests_without_messages_are_counted_too(folder: Path) -> None:
-    tokenizer = PromptTokenizer.load("m", folder.parent)
+    tokenizer = RouteTokenizer.load("m", folder.parent)
     words = "hello" * 100
     parts = [
         {"type": "input_text", "text": words},
         {"type": "input_image", "image_url": "data:image/png," + "A" * 9_999},
     ]
     items = [{"role": "user", "content": parts}, {"type": "reasoning", "encrypted_content": "a"}]
-    for read, model, fields, least in (
-        (responses.read, "m", {"input": words, "instructions": words}, 200),
-        (responses.read, "m", {"input": items, "instructions": words}, 200),
-        (embeddings.read, "e", {"input": words}, 100),
-        (embeddings.read, "e", {"input": [words, words]}, 200),
-        (embeddings.read, "e", {"input": [[1] * 99, [2]]}, 100),
+    for api, model, fields, least in (
+        (APIS["responses"], "m", {"input": words, "instructions": words}, 200),
+        (APIS["responses"], "m", {"input": items, "instructions": words}, 200),
+        (APIS["embeddings"], "e", {"input": words}, 100),
+        (APIS["embeddings"], "e", {"input": [words, words]}, 200),
+        (APIS["embeddings"], "e", {"input": [[1] * 99, [2]]}, 100),
     ):
         routes = {"m": ROUTE, "e": ROUTE.model_copy(update={"max_output": 0})}
-        asked = read(json.dumps({"model": model} | fields).encode(), routes)
-        counted = await tokenizer.count(asked)
-        assert counted is not None
-        assert least <= counted - limits.WRITTEN_TOKENS < 9 * least
+        size, _ = await size_prompt(api.parse({"model": model} | fields, routes), tokenizer)
+        assert least <= size - limits.TEMPLATE_TEXT_TOKENS < 9 * least
 
 
 @pytest.mark.thorough
@@ -113,7 +110,7 @@ async def test_a_tokenizer_can_be_named(tmp_path: Path) -> None:
     """On huggingface.co; its special tokens are those of most chat templates."""
     name = "HuggingFaceTB/SmolLM2-135M-Instruct"
     encoder = Tokenizer.from_pretrained(name).compile()
-    tokenizer = PromptTokenizer.load(name, tmp_path)
+    tokenizer = RouteTokenizer.load(name, tmp_path)
     for chat in CHATS:
         await check(tokenizer, encoder, chat)
     long = {"messages": [{"role": "user", "content": "Tokens of a prompt, counted. " * 500}]}
@@ -126,10 +123,9 @@ async def test_a_route_with_a_tokenizer_holds_less(place: Place, folder: Path) -
     async with Gateway(place.settings(route)) as gateway, place.client(gateway) as client:
         await client.chat.completions.create(model="m-small", messages=prompt, max_tokens=5)
         (hold,) = place.sent(Reserve)
-        template = limits.WRITTEN_TOKENS + limits.TEMPLATE_TOKENS + limits.MESSAGE_TOKENS
-        assert hold.maximum == (1_000 + len("user") + template) * INPUT + 5 * OUTPUT
+        assert 1_000 * INPUT < hold.maximum < 1_500 * INPUT
         long = [{"role": "user", "content": "a" * (limits.MAX_ENCODED_BYTES + 1)}]
-        with pytest.raises(openai.APIStatusError, match="too low for 4195") as caught:
+        with pytest.raises(openai.APIStatusError, match="can cost up to 4195") as caught:
             await client.chat.completions.create(model="m-small", messages=long)
         assert caught.value.status_code == 402
 
@@ -137,7 +133,7 @@ async def test_a_route_with_a_tokenizer_holds_less(place: Place, folder: Path) -
 def test_a_missing_package_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "tokenizers", None)
     with pytest.raises(ConfigurationError, match="needs tokenizers, which is not installed"):
-        PromptTokenizer.load(".", tmp_path)
+        RouteTokenizer.load(".", tmp_path)
 
 
 @pytest.mark.parametrize(

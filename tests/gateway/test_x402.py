@@ -37,7 +37,7 @@ from tallystick import (
 from tallystick.keys.keyfile import KeyFile, write_key_file
 from tallystick.texts.book import AccountEntry, load_book
 from tallystick_gateway import Gateway
-from tallystick_gateway.till import Till
+from tallystick_gateway.billing.holds import Holds
 from tallystick_ledger.records import Capture, Release, Reserve
 
 ACCOUNT = "agent.token"
@@ -189,14 +189,14 @@ async def test_a_payment_that_its_agent_submitted_before_is_good(
 async def test_money_comes_back_if_the_answer_of_the_ledger_is_lost(
     place: Place, agent: Agent, gateway: Gateway, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    payment, submit = await agent.pay(gateway), Till._submit
+    payment, submit = await agent.pay(gateway), Holds._submit
 
-    async def lose(till: Till, payment: X402Payment) -> NoReturn:
-        await submit(till, payment)
+    async def lose(holds: Holds, payment: X402Payment) -> NoReturn:
+        await submit(holds, payment)
         raise ConnectionFailed("the answer is lost")
 
     with monkeypatch.context() as patched:
-        patched.setattr(Till, "_submit", lose)
+        patched.setattr(Holds, "_submit", lose)
         assert (await post(gateway, payment))[0] == 503
     assert place.sent(Reserve)
     await until(lambda: bool(place.sent(Release)))

@@ -37,6 +37,7 @@ PUBLIC_NAMES: Final = """
     tallystick_gateway.demo_model:* tallystick_gateway.price_lists:read_prices
     tallystick_gateway.litellm_hook:budgets tallystick_gateway.litellm_hook:user_of
     tallystick_gateway.litellm_hook:Budgets tallystick_gateway.opening:[a-z]*
+    tallystick_gateway.setup:[a-z]*
 """
 # A public class from these modules is also public where it is defined: editors and pickle use that.
 HOMES: Final = "tallystick.* tallystick_ledger.* tallystick_cluster.*"

@@ -1,12 +1,13 @@
-"""Makes gateways and the SPEND keys behind their API keys.
+"""Creates gateways, and API keys with the SPEND keys behind them.
 
     settings = open_gateway(client, "gateway", unit="USD", owner=shop, routes={"m-small": route})
     secret = issue_api_key(client, "gateway", "acme", "acme.usd", owner=acme, daily_limit=5_000)
 
-Each gateway gets an account and keys of its own, and none of the OWNER keys that sign this.
+Each gateway gets its own account and keys. It never gets the OWNER keys that sign these steps.
 """
 
 import json
+import os
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
@@ -27,9 +28,10 @@ from tallystick.environment import MACHINE
 from tallystick.texts.book import AccountEntry, Book
 from tallystick.texts.text_files import write_text
 from tallystick_gateway.api_keys import ApiKeys
+from tallystick_gateway.billing.payer import Payer
+from tallystick_gateway.directory import lock_directory
 from tallystick_gateway.errors import ConfigurationError
 from tallystick_gateway.settings import FILE_NAME, Route, Settings
-from tallystick_gateway.till import Payer
 
 METER_KEY: Final = "meter.key"
 PRICE_KEY: Final = "price.key"
@@ -47,25 +49,26 @@ def open_gateway(
     profile: Path | None = None,
     listen: str = "127.0.0.1:8080",
 ) -> Settings:
-    """Makes the directory of a new gateway, with its account, its keys and `gateway.toml`.
+    """Creates the directory of a new gateway, with its account, its keys and `gateway.toml`.
 
     Args:
-        client: Asks the ledger.
-        directory: Is made. One gateway a directory.
+        client: A client of the ledger.
+        directory: Created if necessary. Each gateway needs its own.
         unit: What it sells in, as in the address book.
         owner: The provider, with its OWNER key.
         routes: What it sells, by the names that clients use.
-        profile: The ledger's profile; None for the usual places.
-        listen: Where clients come.
+        profile: The ledger's profile; None for the default locations.
+        listen: The address for clients.
 
     Raises:
         ConfigurationError: There is a gateway already, or a setting is wrong.
-        TallystickError: The ledger refuses something; call it again.
+        TallystickError: The ledger refused a step. It is safe to call this again.
     """
     home = Path(directory)
     if (home / FILE_NAME).exists():
         raise ConfigurationError(
-            f"There is a gateway in {home}.", advice="Edit its gateway.toml, or name another place."
+            f"There is a gateway in {home}.",
+            advice="Edit its gateway.toml, or choose another --dir.",
         )
     home.mkdir(mode=_PRIVATE, parents=True, exist_ok=True)
     is_priced = any(route.prices is not None for route in routes.values())
@@ -84,6 +87,7 @@ def open_gateway(
         routes=dict(routes),
     )
     register_names(client, settings, owner)
+    os.close(lock_directory(home, was_moved=True))  # from now on, a copy is detected
     write_text(home / FILE_NAME, _as_toml(settings))
     return settings
 
@@ -116,31 +120,35 @@ def issue_api_key(
     *,
     owner: Signer,
     daily_limit: int | None = None,
+    zone: str = "UTC",
 ) -> str:
-    """Makes an API key with a SPEND key of its own, and returns it. It is shown only here.
+    """Creates an API key with its own SPEND key, and returns the secret, which is not stored.
 
     Args:
-        client: Asks the ledger.
+        client: A client of the ledger.
         directory: The gateway's.
-        name: What people call the API key.
+        name: The API key's name.
         account: The customer's account, which pays.
         owner: The customer, with its OWNER key.
-        daily_limit: The most that it spends in a UTC day, in the unit's smallest step.
+        daily_limit: The most that it spends in a day, in minor units.
+        zone: The time zone of those days, if an operator has published it.
 
     Raises:
         LookupError: The customer has no such account.
         ConfigurationError: The name is taken.
-        TallystickError: The ledger refuses something; call it again.
+        TallystickError: The ledger refused a step. It is safe to call this again.
     """
     keys = ApiKeys(Path(directory))
     keys.require_free(name)
     row = client.accounts.get(account, signer=owner)
-    if row is None:
-        raise LookupError(f"{owner.name} has no account {account!r}")
+    if row is None or row.owner != owner.principal:
+        shown = account if isinstance(account, str) else account.hex()
+        raise LookupError(f"{owner.name or 'The signer'} does not own the account {shown}")
     spender = SigningKey(MACHINE.random_bytes(_SEED_BYTES))
     client.keys.add(spender, Scope.SPEND, signer=owner)
     if daily_limit is not None:
-        client.limits.set(LimitOf.key(spender.public_key), row.unit, daily_limit, signer=owner)
+        of_key = LimitOf.key(spender.public_key)
+        client.limits.set(of_key, row.unit, daily_limit, zone=zone, signer=owner)
     signer = Signer(spender, owner.principal, name)
     return keys.make(name, Payer(row.account, owner.principal, signer))
 
@@ -154,14 +162,14 @@ def issue_mandated_key(
     customer: PrincipalId,
     provider: Signer,
 ) -> str:
-    """Makes an API key that spends under a mandate, and returns it. It is shown only here.
+    """Creates an API key that spends under a mandate, and returns its secret.
 
-    The gateway then needs no key of its customer. It takes version 3 of the ledger's rules.
+    The gateway then needs no key of its customer. This needs ledger rules version 3.
 
     Args:
-        client: Asks the ledger.
+        client: A client of the ledger.
         directory: The gateway's.
-        name: What people call the API key.
+        name: The API key's name.
         mandate: What the customer has given the provider.
         customer: Who gave it.
         provider: The provider, with any key.
@@ -179,11 +187,11 @@ def issue_mandated_key(
 
 
 def _as_toml(settings: Settings) -> str:
-    """Writes settings; JSON's texts, numbers and lists are TOML's, too."""
+    """Serializes settings. JSON's strings, numbers and arrays are valid TOML."""
     said = settings.model_dump(mode="json", exclude_defaults=True, exclude={"directory", "routes"})
     lines = [f"{name} = {json.dumps(value)}" for name, value in said.items()]
     for name, route in settings.routes.items():
-        lines += ["", f"[routes.{json.dumps(name)}]"]
+        lines += ["", f"[routes.{json.dumps(name, ensure_ascii=False)}]"]
         for key, value in route.model_dump(mode="json", exclude_defaults=True).items():
             if isinstance(value, dict):
                 inner = ", ".join(f"{each} = {json.dumps(text)}" for each, text in value.items())

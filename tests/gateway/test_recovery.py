@@ -11,8 +11,9 @@ from tests.gateway.test_leaving import until
 
 from tallystick import CaptureSource, ConfigurationError, HoldId, Meter, Usage
 from tallystick_gateway import Gateway
-from tallystick_gateway.journal import Journal, OpenHold, Used
-from tallystick_gateway.tariffs import by_card
+from tallystick_gateway.billing.journal import Journal, OpenHold, Used
+from tallystick_gateway.billing.pricing import by_card
+from tallystick_gateway.errors import JournalFull
 
 HOLDS = [HoldId(bytes([number]) * 16) for number in range(4)]
 USED = Used(Usage({Meter.INPUT: 5, Meter.OUTPUT: 7}), CaptureSource.GATEWAY_COUNTED)
@@ -20,7 +21,7 @@ USED = Used(Usage({Meter.INPUT: 5, Meter.OUTPUT: 7}), CaptureSource.GATEWAY_COUN
 
 def begun(path: Path) -> Journal:
     journal = Journal(path)
-    journal.begin()
+    journal.compact()
     return journal
 
 
@@ -29,11 +30,11 @@ def test_a_journal_remembers_what_is_open(tmp_path: Path) -> None:
     journal = begun(path)
     assert journal.is_new
     for number, hold in enumerate(HOLDS):
-        journal.opens(hold, OpenHold(number, "ab" * number))
-    journal.used(HOLDS[0], Used(Usage({Meter.INPUT: 5})))
-    journal.used(HOLDS[0], USED)
-    journal.done(HOLDS[1])
-    journal.done(HOLDS[1])
+        journal.add(hold, OpenHold(number, "ab" * number))
+    journal.record(HOLDS[0], Used(Usage({Meter.INPUT: 5})))
+    journal.record(HOLDS[0], USED)
+    journal.remove(HOLDS[1])
+    journal.remove(HOLDS[1])
     again = Journal(path)  # the first one was killed
     assert not again.is_new
     assert again.open_holds == {
@@ -46,7 +47,7 @@ def test_a_journal_remembers_what_is_open(tmp_path: Path) -> None:
 
 def test_half_a_line_at_the_end_is_one_that_was_not_written(tmp_path: Path) -> None:
     path = tmp_path / "journal"
-    begun(path).opens(HOLDS[0], OpenHold(5))
+    begun(path).add(HOLDS[0], OpenHold(5))
     whole = path.read_text()
     for length in range(len(whole.splitlines()[0]) + 1, len(whole)):
         path.write_text(whole[:length])
@@ -68,10 +69,10 @@ def test_a_journal_stays_small(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
     monkeypatch.setattr("tallystick_gateway.limits.JOURNAL_BYTES", 2_000)
     journal = begun(tmp_path / "journal")
     for hold in HOLDS * 25:
-        journal.opens(hold, OpenHold(1))
-        journal.used(hold, USED)
+        journal.add(hold, OpenHold(1))
+        journal.record(hold, USED)
         if hold != HOLDS[3]:
-            journal.done(hold)
+            journal.remove(hold)
         assert (tmp_path / "journal").stat().st_size < 3_000
     assert Journal(tmp_path / "journal").open_holds == {HOLDS[3]: OpenHold(1, "", USED)}
 
@@ -85,10 +86,10 @@ def test_a_full_disk_leaves_no_half_line(tmp_path: Path, monkeypatch: pytest.Mon
         return write(file, data[:-10])
 
     monkeypatch.setattr(os, "write", write_half)
-    with pytest.raises(OSError, match="No space"):
-        journal.opens(HOLDS[0], OpenHold(1))
+    with pytest.raises(JournalFull, match="No space"):
+        journal.add(HOLDS[0], OpenHold(1))
     monkeypatch.undo()
-    journal.opens(HOLDS[1], OpenHold(2))
+    journal.add(HOLDS[1], OpenHold(2))
     assert Journal(tmp_path / "journal").open_holds == {HOLDS[1]: OpenHold(2)}
 
 
@@ -101,11 +102,11 @@ def test_a_journal_without_room_to_be_written_anew_goes_on(
     monkeypatch.setattr("tallystick_gateway.limits.JOURNAL_BYTES", 200)
     journal = begun(tmp_path / "journal")
     with monkeypatch.context() as meanwhile:
-        meanwhile.setattr("tallystick_gateway.journal.write_text", is_full)
+        meanwhile.setattr("tallystick_gateway.billing.journal.write_text", is_full)
         for hold in HOLDS * 3:
-            journal.opens(hold, OpenHold(1))
-            journal.done(hold)
-        journal.opens(HOLDS[0], OpenHold(1))
+            journal.add(hold, OpenHold(1))
+            journal.remove(hold)
+        journal.add(HOLDS[0], OpenHold(1))
     assert Journal(tmp_path / "journal").open_holds == {HOLDS[0]: OpenHold(1)}
 
 
@@ -128,10 +129,10 @@ async def hold(place: Place) -> HoldId:
 async def test_a_start_ends_what_the_last_process_left(place: Place) -> None:
     used, unused, unnoted = [await hold(place) for _ in range(3)]
     journal = begun(place.directory / "journal")
-    journal.opens(used, OpenHold())
-    journal.used(used, Used(Usage({Meter.INPUT: 7, Meter.OUTPUT: 3})))
-    journal.opens(unused, OpenHold())
-    journal.opens(HOLDS[0], OpenHold())  # the ledger has never seen it
+    journal.add(used, OpenHold())
+    journal.record(used, Used(Usage({Meter.INPUT: 7, Meter.OUTPUT: 3})))
+    journal.add(unused, OpenHold())
+    journal.add(HOLDS[0], OpenHold())  # the ledger has never seen it
     journal.close()
     assert place.held == 1_500
     async with Gateway(place.settings()):
@@ -179,3 +180,41 @@ async def test_a_copied_directory_is_no_second_gateway(place: Place, tmp_path: P
     for releases in (True, False):  # it was moved, and nobody else has the account
         async with Gateway(place.settings(directory=copy), releases_strangers=releases):
             pass
+
+
+def test_a_journal_of_the_first_version_is_read(tmp_path: Path) -> None:
+    hold = HOLDS[1].hex()
+    lines = f"tallystick-gateway-journal 1\nopen {hold} 5 abcd\nused {hold} input=5,output=7 2\n"
+    (tmp_path / "journal").write_text(lines)
+    for _ in range(2):  # before and after it is rewritten
+        assert begun(tmp_path / "journal").open_holds == {HOLDS[1]: OpenHold(5, "abcd", USED)}
+
+
+def test_a_quote_is_journaled_once(tmp_path: Path) -> None:
+    journal = begun(tmp_path / "journal")
+    for hold in HOLDS:
+        journal.add(hold, OpenHold(1, "abcdef"))
+    assert (tmp_path / "journal").read_text().count("abcdef") == 1
+    assert Journal(tmp_path / "journal").open_holds == dict.fromkeys(HOLDS, OpenHold(1, "abcdef"))
+
+
+async def test_a_start_on_a_full_disk_charges_what_is_left_and_only_that(
+    place: Place, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    def is_full(*_: object, **__: object) -> None:
+        raise OSError(28, "No space left on device")
+
+    journal, usage = begun(place.directory / "journal"), Usage({Meter.INPUT: 7})
+    charged, uncharged = await hold(place), await hold(place)
+    for each in (charged, uncharged):
+        journal.add(each, OpenHold())
+        journal.record(each, Used(usage))
+    journal.close()
+    await place.market.client.holds.capture_usage(
+        charged, usage, final=True, signer=place.market.payee
+    )
+    monkeypatch.setattr("tallystick_gateway.billing.journal.write_text", is_full)
+    async with Gateway(place.settings()):
+        await until(lambda: place.held == 0)
+    assert place.earned == 2 * 7 * INPUT
+    assert "not charged" not in caplog.text

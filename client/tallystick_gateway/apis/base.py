@@ -1,0 +1,439 @@
+"""What all APIs share: the parsed request, and the interface for reading a response."""
+
+import re
+from abc import ABC, abstractmethod
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any, ClassVar, Final
+
+from tallystick import Meter, Usage
+from tallystick.prices.meters import Group
+from tallystick_gateway import limits
+from tallystick_gateway.apis import schema
+from tallystick_gateway.apis.schema import Builder, Rule, Schema
+from tallystick_gateway.apis.sse import KEEP_ALIVE
+from tallystick_gateway.billing.tracker import UsageTracker
+from tallystick_gateway.errors import ApiError, invalid_request, malformed_response
+from tallystick_gateway.json_codec import Json, Verbatim, as_object, dumps, objects_in
+from tallystick_gateway.settings import Route
+
+# Servers know the output cap and the number of choices under these names.
+CAP_FIELDS: Final = (
+    "max_tokens",
+    "max_completion_tokens",
+    "max_output_tokens",
+    "max_new_tokens",
+    "n_predict",
+    "num_predict",
+)
+CHOICE_FIELDS: Final = ("n", "n_cmpl", "num_return_sequences", "candidate_count")
+_WORD: Final = re.compile(r"\S+\s*|\s+")
+_UNLIMITED: Final = -1  # as a cap, in llama.cpp and Ollama
+_TEMPLATE_ARGUMENTS: Final = frozenset({"chat_template", "conversation", "messages", "tokenize"})
+# Fields of a response whose strings the model has generated.
+_GENERATED: Final = frozenset(
+    """
+    arguments content input reasoning reasoning_content refusal summary text thinking
+    """.split()  # noqa: SIM905 - one name per line would hide the code
+)
+
+
+def _template_arguments(builder: Builder, value: object, path: str) -> object:
+    """Keeps the variables for a chat template, but nothing that would replace the template."""
+    allowed = dict.fromkeys(as_object(value).keys() - _TEMPLATE_ARGUMENTS, schema.option)
+    return builder.rebuild(value, allowed, path)
+
+
+# Options of OpenAI, vLLM, SGLang, llama.cpp and DashScope that cannot lengthen a response.
+SAMPLING: Final[Schema] = {
+    **schema.options(
+        """
+        add_special_tokens allowed_token_ids bad_words cache_prompt cache_salt dry_allowed_length
+        dry_base dry_multiplier dry_penalty_last_n dry_sequence_breakers dynatemp_exponent
+        dynatemp_range ebnf enable_thinking frequency_penalty grammar guided_choice guided_grammar
+        guided_json guided_regex ignore_eos include_reasoning include_stop_str_in_output json_schema
+        length_penalty logit_bias logprobs min_keep min_p min_tokens mirostat mirostat_eta
+        mirostat_tau n_probs no_stop_trim post_sampling_probs presence_penalty prompt_cache_key
+        prompt_cache_retention reasoning_format regex repeat_last_n repeat_penalty
+        repetition_penalty return_progress safety_identifier samplers seed separate_reasoning
+        skip_special_tokens spaces_between_special_tokens stop stop_token_ids stream_reasoning
+        structured_outputs temperature thinking_budget_tokens thinking_token_budget
+        timings_per_token top_a top_k top_logprobs top_n_sigma top_p typical_p user xtc_probability
+        xtc_threshold
+        """
+    ),
+    "chat_template_kwargs": _template_arguments,
+    "use_beam_search": schema.refuse("Beams are not counted as tokens. Use n.", False),
+    "service_tier": schema.refuse(
+        "Only the default tier has a price. Remove it.", "auto", "default", "standard_only"
+    ),
+}
+
+
+@dataclass(slots=True)
+class Request:
+    """A client's request, rebuilt for the model server.
+
+    Attributes:
+        api: Its API.
+        model: The route's name.
+        route: The route.
+        fields: The upstream request, without the cap and the streaming options.
+        prompt: What the fields contain.
+        size_bytes: The size of all that is forwarded, without images.
+        cap: The most output tokens of one choice; 0 for an API without output.
+        is_cap_added: Whether the gateway chose the cap, and may therefore lower it.
+        thinking_tokens: What each choice may spend on thinking beyond the cap.
+        choices: How many choices there are, over all prompts.
+        prompts: How many prompts there are.
+        is_stream: Whether the client wants a stream.
+        wants_usage: Whether it wants the usage at the end of the stream.
+        wants_running_usage: Whether it wants the usage in each chunk.
+        headers: Headers to forward.
+    """
+
+    api: "Api"
+    model: str
+    route: Route
+    fields: Json
+    prompt: Builder
+    size_bytes: int = 0
+    cap: int = 0
+    is_cap_added: bool = False
+    thinking_tokens: int = 0
+    choices: int = 1
+    prompts: int = 1
+    is_stream: bool = False
+    wants_usage: bool = False
+    wants_running_usage: bool = False
+    headers: dict[str, str] = field(default_factory=dict)
+
+    @property
+    def output_bound(self) -> int:
+        """The most output tokens of all choices together."""
+        return (self.cap + self.thinking_tokens) * self.choices
+
+    def prompt_bound(self, content_tokens: int | None = None) -> int:
+        """Returns the most prompt tokens. Without a count, each byte may be a token."""
+        return (
+            (self.size_bytes if content_tokens is None else content_tokens)
+            + limits.TEMPLATE_TOKENS
+            + limits.MESSAGE_TOKENS * self.prompt.messages
+            + self.route.image_tokens * self.prompt.images
+        )
+
+    def prompt_estimate(self, content_tokens: int | None = None) -> int:
+        """Returns the prompt's tokens at the fixed rates, or given the tokens of its text."""
+        prompt = self.prompt
+        if content_tokens is None:
+            size = prompt.text_bytes + prompt.label_bytes + len(self.extras_json)
+            content_tokens = int(size / limits.PROMPT_BYTES_PER_TOKEN)
+        images = prompt.images * min(self.route.image_tokens, limits.IMAGE_TOKENS)
+        return max(1, content_tokens + prompt.tokens + images)
+
+    @property
+    def extras_json(self) -> str:
+        """Tools and whatever else a chat template may render, as JSON."""
+        return dumps(self.prompt.extras).decode() if self.prompt.extras else ""
+
+    @property
+    def streams_upstream(self) -> bool:
+        """Whether to ask the model server for a stream.
+
+        By default, that is also so for several choices: in a non-streaming response, llama.cpp
+        reports only the usage of the first.
+        """
+        if self.is_stream or not self.api.generates:
+            return self.is_stream
+        if self.route.stream_upstream is not None:
+            return self.route.stream_upstream
+        return self.route.running_usage or self.choices > 1
+
+
+class Api(ABC):
+    """One API: how its requests are rebuilt, and its responses read.
+
+    Attributes:
+        path: Its path below `/v1`.
+        generates: Whether it produces output tokens.
+        cap_field: The name of its output cap.
+        required: The fields that a request must have.
+        rules: The fields that are forwarded.
+        keep_alive: The event that keeps an idle stream open.
+    """
+
+    path: ClassVar[str]
+    generates: ClassVar[bool] = True
+    cap_field: ClassVar[str] = "max_tokens"
+    required: ClassVar[tuple[str, ...]]
+    rules: ClassVar[Schema]
+    keep_alive: ClassVar[bytes] = KEEP_ALIVE
+
+    def __init__(self) -> None:
+        handled = ("model", *(("stream", *CAP_FIELDS, *CHOICE_FIELDS) if self.generates else ()))
+        self._reserved: dict[str, Rule] = dict.fromkeys(handled, schema.ignored)
+        self._schema = {**self.rules, **self._reserved}
+
+    def parse(self, given: Json, routes: Mapping[str, Route]) -> Request:
+        """Rebuilds a request.
+
+        Raises:
+            ApiError: The model is not sold here, or a field is invalid or unsupported.
+        """
+        model, route = self._route(given.get("model"), routes)
+        builder, rules = Builder(route), self._schema
+        if route.fields:
+            checked = {name: rules[name] for name in (*self.required, "tools") if name in rules}
+            rules = {**rules, **dict.fromkeys(route.fields, schema.option)}
+            rules |= checked | self._reserved
+        for name in self.required:
+            if given.get(name) is None:
+                raise invalid_request(name, f"Missing required field: {name}.")
+        fields = builder.rebuild(given, rules)
+        fields["model"] = route.model or model
+        request = Request(self, model, route, fields, builder)
+        if self.generates:
+            caps = [schema.integer(given, x) for x in CAP_FIELDS if given.get(x) != _UNLIMITED]
+            request.cap = min([route.max_output, *filter(None, caps)])
+            request.is_cap_added = not any(caps)
+            request.is_stream = schema.boolean(given, "stream")
+            counts = (schema.integer(given, name, limits.MAX_CHOICES) for name in CHOICE_FIELDS)
+            request.choices = max([1, *filter(None, counts)])
+            _check_tool_choice(given, builder, fields)
+        self.complete(request, given)
+        request.size_bytes += len(dumps(fields)) - builder.image_bytes
+        return request
+
+    def complete(self, request: Request, given: Json) -> None:
+        """Reads what the rules cannot. By default, it refuses several choices.
+
+        Raises:
+            ApiError: A field is invalid or unsupported.
+        """
+        if request.choices > 1:
+            name = next(name for name in CHOICE_FIELDS if given.get(name))
+            raise schema.unsupported(name, "Send one request for each response.")
+
+    def upstream_body(self, request: Request, cap: int | None, *, stream: bool) -> Json:
+        """Returns the request for the model server; a `cap` of None leaves the cap out."""
+        body = dict(request.fields)
+        if cap:
+            body[self.cap_field] = cap
+            if type(body.get("min_tokens")) is int:
+                body["min_tokens"] = min(body["min_tokens"], cap)
+        if stream:
+            body["stream"] = True
+        return body
+
+    def forwarded_headers(self, _: Mapping[str, str], /) -> dict[str, str]:
+        """Returns the client's headers that the model server gets. By default, none."""
+        return {}
+
+    @abstractmethod
+    def reader(self, request: Request, tracker: UsageTracker) -> "Reader":
+        """Returns a reader for one response."""
+
+    def error_body(self, error: ApiError) -> Json:
+        """Returns an error in this API's format."""
+        return error.body
+
+    def _route(self, model: object, routes: Mapping[str, Route]) -> tuple[str, Route]:
+        if type(model) is not str:
+            raise schema.expected("model", "the name of a model: see /v1/models")
+        route = routes.get(model)
+        if route is None:
+            raise model_not_found(model)
+        if self.generates is not bool(route.max_output):
+            what = "does not generate text" if self.generates else "only generates text"
+            raise invalid_request("model", f"The model {model!r} {what}.", "unsupported_model")
+        return model, route
+
+
+def model_not_found(model: str) -> ApiError:
+    """Returns the error for a model that is not sold here."""
+    message = f"The model {model[:100]!r} does not exist: see /v1/models."
+    return ApiError(404, "model_not_found", message, param="model")
+
+
+def _check_tool_choice(given: Json, builder: Builder, fields: Json) -> None:
+    """Refuses a `tool_choice` that needs a dropped tool, and removes what has lost its meaning."""
+    if "tools" not in fields or len(fields["tools"]) == len(given["tools"]):
+        return
+    kept = {str(each.get("type")) for each in fields["tools"]}
+    dropped = [each for each in objects_in(given["tools"]) if str(each.get("type")) not in kept]
+    choice = given.get("tool_choice")
+    wanted = as_object(choice)
+    mode = wanted.get("mode", wanted.get("type", choice))
+    targets = objects_in(wanted.get("tools")) or [wanted]
+
+    def is_dropped(target: Json) -> bool:
+        kind, name = str(target.get("type")), target.get("name")
+        return any(
+            tool.get("name") == name if kind == "tool" else kind.startswith(str(tool["type"]))
+            for tool in dropped
+        )
+
+    remaining = [each for each in targets if not is_dropped(each)]
+    if mode not in ("auto", "none") and not (remaining and fields["tools"]) and choice is not None:
+        raise schema.unsupported(
+            "tool_choice",
+            f"It requires the server-side tool {str(dropped[0]['type'])[:64]!r}, which has no "
+            "price here. Use a function that the client runs.",
+        )
+    if not fields["tools"] or not remaining:
+        for name in ("tools", "tool_choice", "parallel_tool_calls"):
+            if fields.pop(name, None):
+                builder.drop(name)
+    elif "tools" in wanted:
+        fields["tool_choice"] = {**wanted, "tools": remaining}
+
+
+@dataclass(frozen=True, slots=True)
+class Summary:
+    """What a response says about its charge.
+
+    Attributes:
+        usage: What was used.
+        cost: What was charged, as a decimal number.
+        details: The response's `tallystick` object.
+    """
+
+    usage: Usage
+    cost: str
+    details: Json
+
+    @property
+    def output_tokens(self) -> int:
+        """The sum of the output meters."""
+        return sum(count for meter, count in self.usage if meter.group is Group.OUTPUT_TOKENS)
+
+    @property
+    def cache_write_tokens(self) -> int:
+        """The sum of the meters for cache writes."""
+        return sum(count for meter, count in self.usage if meter.name.startswith("CACHE_WRITE"))
+
+
+class Reader(ABC):
+    """Reads one upstream response, feeds its tracker, and writes what the client gets.
+
+    A stream goes through `read_event`, and anything else through `read_body`. If the client did not
+    ask for a stream, the events are assembled into a body.
+
+    Attributes:
+        is_complete: Whether the model has finished in order.
+        is_done: Whether the stream's last event has arrived.
+        failed_in_stream: Whether the server reported a failure as the API's own last event.
+        pings: How many events only kept the connection alive.
+    """
+
+    def __init__(self, request: Request, tracker: UsageTracker) -> None:
+        self.is_complete = self.is_done = self.failed_in_stream = False
+        self.pings = 0
+        self._request = request
+        self._tracker = tracker
+        self._body: Json = {}
+        self._usage: Json = {}  # the latest that the server sent
+
+    def read_event(self, _: bytes, /) -> bytes:
+        """Reads an event's data, and returns what a streaming client gets for it now.
+
+        Raises:
+            UpstreamError: The event is an error, or is malformed.
+        """
+        raise malformed_response()
+
+    @abstractmethod
+    def read_body(self, data: bytes) -> bytes:
+        """Reads a whole response, and returns the events for a client that wanted a stream.
+
+        Raises:
+            UpstreamError: The response is an error, or is malformed.
+        """
+
+    def end_stream(self, _: Summary, /) -> bytes:
+        """Returns the last events of a complete stream."""
+        return b""
+
+    def fail_stream(self, _: ApiError, __: Json, /) -> bytes:
+        """Returns the last events of a failed stream, given the error and the charge's details."""
+        return b""
+
+    def cut_stream(self, error: ApiError, summary: Summary) -> bytes:
+        """Returns the last events of a stream that has outgrown its hold."""
+        return self.fail_stream(error, summary.details)
+
+    def response(self) -> Json:
+        """Returns the whole response, assembled from its events if necessary."""
+        return self._body
+
+    def response_body(self, summary: Summary, paid_share: float = 1.0) -> bytes:
+        """Returns the whole response with its cost, and only the share of output that was paid."""
+        body = self.response()
+        if paid_share < 1:
+            body = self._truncated(body, paid_share)
+        usage = self._final_usage(summary)
+        return dumps(
+            {**body, "model": self._request.model, "usage": usage, "tallystick": summary.details}
+        )
+
+    @abstractmethod
+    def _truncated(self, body: Json, share: float) -> Json:
+        """Returns a response with a share of its output, marked as cut off by the cap."""
+
+    def _usage_object(self, summary: Summary) -> Json:
+        """Returns the charged usage in this API's format."""
+        usage, output = summary.usage, summary.output_tokens
+        return {
+            "prompt_tokens": usage.input_length,
+            "completion_tokens": output,
+            "total_tokens": usage.input_length + output,
+            "prompt_tokens_details": {
+                "cached_tokens": usage[Meter.CACHE_READ],
+                "cache_write_tokens": summary.cache_write_tokens,
+            },
+            "completion_tokens_details": {"reasoning_tokens": usage[Meter.REASONING]},
+        }
+
+    def _final_usage(self, summary: Summary) -> Json:
+        """Returns the server's usage object if it is what was charged, with the gateway's cost."""
+        is_own = self._usage and self._tracker.is_single_report
+        usage = without_cost(self._usage) if is_own else self._usage_object(summary)
+        return {**usage, "cost": Verbatim(summary.cost.encode())}
+
+
+def without_cost(usage: Json) -> Json:
+    """Returns a usage object without what the upstream charges the provider."""
+    return {name: value for name, value in usage.items() if not name.startswith("cost")}
+
+
+def generated_text(value: object, name: str = "") -> str:
+    """Returns the text that the model generated within a part of a response."""
+    if type(value) is str:
+        return value if name in _GENERATED else ""
+    if type(value) is list:
+        return "".join(generated_text(each, name) for each in value)
+    if type(value) is not dict:
+        return ""
+    if name == "input":  # a tool call's arguments in the Messages API
+        return dumps(value).decode() if value else ""
+    # Servers repeat the same reasoning under up to three names.
+    names = [x for x in ("reasoning_content", "reasoning", "reasoning_details") if value.get(x)]
+    skipped = {"logprobs", "annotations", *names[1:]}
+    return "".join(generated_text(each, key) for key, each in value.items() if key not in skipped)
+
+
+def shortened(value: Any, share: float, name: str = "") -> Any:  # noqa: ANN401 - any JSON
+    """Returns a part of a response with only a share of each generated text."""
+    if type(value) is str and name in _GENERATED:
+        words = _WORD.findall(value)  # tokens follow words in some texts, and characters in others
+        by_words = "".join(words[: int(len(words) * share)]) if len(words) > 1 else value
+        return by_words[: int(len(value) * share)]
+    if type(value) is list:
+        return (
+            [] if name in {"logprobs", "token_ids"} else [shortened(x, share, name) for x in value]
+        )
+    if type(value) is dict:
+        if name in {"input", "logprobs"}:
+            return {}
+        return {key: shortened(each, share, key) for key, each in value.items()}
+    return value

@@ -1,0 +1,347 @@
+"""OpenAI's chat completions, and the parts that its text completions share with them."""
+
+from typing import ClassVar, Final
+
+from tallystick_gateway import limits
+from tallystick_gateway.apis import schema
+from tallystick_gateway.apis.assembly import Assembly
+from tallystick_gateway.apis.base import (
+    SAMPLING,
+    Api,
+    Reader,
+    Request,
+    Summary,
+    generated_text,
+    shortened,
+    without_cost,
+)
+from tallystick_gateway.apis.schema import Builder, Schema, extra, label, nested, option, text
+from tallystick_gateway.apis.sse import DONE, data_event
+from tallystick_gateway.apis.upstream_errors import upstream_error
+from tallystick_gateway.billing.tracker import UsageTracker
+from tallystick_gateway.errors import ApiError, malformed_response
+from tallystick_gateway.json_codec import Json, as_object, objects_in, parse_response
+
+_DONE_EVENT: Final = b"data: " + DONE + b"\n\n"
+
+
+def _image_url(builder: Builder, value: object, path: str) -> object:
+    if type(value) is not dict:
+        return builder.add_image(value, path)
+    return builder.rebuild(value, {"url": Builder.add_image, "detail": option}, path)
+
+
+_TEXT_PART: Final[Schema] = {"text": text, "cache_control": option}
+_PART: Final = schema.tagged(
+    {
+        "text": _TEXT_PART,
+        "refusal": {"refusal": text},
+        "image_url": {"image_url": _image_url, "cache_control": option},
+        "thinking": {
+            "thinking": schema.text_or(
+                schema.array(schema.tagged({"text": {"text": extra}}, schema.refuse_part)), extra
+            ),
+            "signature": option,
+        },
+    },
+    schema.refuse_part,
+)
+_FUNCTION_CALL: Final = nested({"name": label, "arguments": extra})
+_TOOL_CALL: Final[Schema] = {
+    **dict.fromkeys(("id", "type"), label),
+    "function": _FUNCTION_CALL,
+    "custom": nested({"name": label, "input": extra}),
+    "extra_content": option,  # Gemini's thought signatures
+}
+_MESSAGE: Final = schema.message(
+    {
+        **dict.fromkeys(("role", "name", "tool_call_id"), label),
+        # Chat templates leave out the reasoning of earlier turns.
+        **dict.fromkeys(("reasoning", "reasoning_content", "reasoning_details", "refusal"), extra),
+        **schema.options("cache_control extra_content partial prefix"),
+        "content": schema.text_or(schema.array(_PART)),
+        "tool_calls": schema.array(nested(_TOOL_CALL)),
+        "function_call": _FUNCTION_CALL,
+    }
+)
+FUNCTION: Final[Schema] = {
+    **dict.fromkeys(("name", "description", "parameters"), extra),
+    "strict": option,
+}
+CUSTOM_TOOL: Final[Schema] = dict.fromkeys(("name", "description", "format"), extra)
+_TOOL: Final = schema.tagged(
+    {
+        "function": {"function": nested(FUNCTION), "cache_control": option},
+        "custom": {"custom": nested(CUSTOM_TOOL)},
+    },
+    schema.drop_type,
+    default="function",
+)
+
+
+def _message(builder: Builder, value: object, path: str) -> object:
+    """Keeps `content: null`, which marks a message with only tool calls, and templates expect."""
+    if type(value) is dict and value.get("content", "") is None:
+        rest = {name: each for name, each in value.items() if name != "content"}
+        return {**as_object(_MESSAGE(builder, rest, path)), "content": None}
+    return _MESSAGE(builder, value, path)
+
+
+def _only_false(builder: Builder, value: object, path: str) -> object:
+    return False if value is False else builder.drop(path)
+
+
+def _text_only(_: Builder, value: object, path: str) -> object:
+    if value != ["text"]:
+        raise schema.unsupported(path, 'Only text has a price. Send ["text"].')
+    return value
+
+
+class ChoicesApi(Api):
+    """An API whose responses have choices, and whose streams end with `[DONE]`."""
+
+    shared_rules: ClassVar[Schema] = {
+        **SAMPLING,
+        "response_format": option,
+        "stream_options": schema.ignored,
+        "best_of": schema.ignored,
+    }
+
+    def complete(self, request: Request, given: Json) -> None:
+        """Reads the number of choices and the streaming options."""
+        if "best_of" not in request.fields and given.get("best_of") is not None:
+            if given["best_of"] not in (1, request.choices):
+                raise schema.unsupported("best_of", "Use n, and choose among the responses.")
+            request.prompt.drop("best_of")
+        if request.choices > 1:
+            request.fields["n"] = request.choices
+        request.fields.pop("stream_options", None)
+        stream_options = given.get("stream_options") or {}
+        known = dict.fromkeys(("include_usage", "continuous_usage_stats"), schema.ignored)
+        request.prompt.rebuild(stream_options, known, "stream_options")
+        request.wants_usage = schema.boolean(stream_options, "include_usage")
+        request.wants_running_usage = schema.boolean(stream_options, "continuous_usage_stats")
+
+    def upstream_body(self, request: Request, cap: int | None, *, stream: bool) -> Json:
+        """Also asks for the usage of a stream."""
+        body = super().upstream_body(request, cap, stream=stream)
+        if stream:
+            body["stream_options"] = {"include_usage": True}
+            if request.route.running_usage or request.wants_running_usage:
+                body["stream_options"]["continuous_usage_stats"] = True
+        return body
+
+
+class Chat(ChoicesApi):
+    """`/v1/chat/completions`."""
+
+    path = "chat/completions"
+    required = ("messages",)
+    rules: ClassVar[Schema] = {
+        **ChoicesApi.shared_rules,
+        **schema.options(
+            """
+            add_generation_prompt continue_final_message function_call metadata parallel_tool_calls
+            reasoning_effort tool_choice tool_stream verbosity
+            """
+        ),
+        "messages": schema.conversation(_message),
+        "tools": schema.array(_TOOL),
+        "functions": schema.array(nested(FUNCTION)),
+        "documents": extra,
+        "reasoning": nested(schema.options("effort enabled exclude max_tokens summary")),
+        "thinking": nested(schema.options("type budget_tokens clear_thinking")),
+        "thinking_budget": option,
+        "store": _only_false,
+        "modalities": _text_only,
+        "audio": schema.refuse("Only text has a price. Remove it."),
+    }
+
+    def complete(self, request: Request, given: Json) -> None:
+        """Also adds DashScope's thinking budget to the hold, because it is outside the cap."""
+        super().complete(request, given)
+        if given.get("thinking_budget") not in (None, 0, -1):
+            budget = min(schema.integer(given, "thinking_budget") or 0, request.route.max_output)
+            request.fields["thinking_budget"] = request.thinking_tokens = budget
+
+    def reader(self, request: Request, tracker: UsageTracker) -> "ChatReader":
+        """See `Api`."""
+        return ChatReader(request, tracker)
+
+
+class ChatReader(Reader):
+    """Reads a chat completion.
+
+    The chunk with a finish reason is held back until the next one arrives. So the last chunk can
+    carry the cost, even for a client that did not ask for usage and expects a choice in each chunk.
+    """
+
+    is_chat: ClassVar[bool] = True
+
+    def __init__(self, request: Request, tracker: UsageTracker) -> None:
+        super().__init__(request, tracker)
+        self._assembly = None if request.is_stream else Assembly()
+        self._latest: Json = {}
+        self._held_back: Json | None = None
+        self._usage_chunk: Json | None = None
+        self._is_finished: dict[int, bool] = {}
+        self._tool_name: object = None
+
+    def read_event(self, data: bytes) -> bytes:
+        """See `Reader`."""
+        if data == DONE:
+            self.is_done, self.is_complete = True, bool(self._is_finished or self._usage)
+            return b""
+        chunk = parse_response(data)
+        if chunk.get("type") == "ping":
+            self.pings += 1
+            return b""
+        finishes = self.count(chunk)
+        if self._assembly is not None:
+            self._assembly.add(chunk)
+            return b""
+        return self._forward(chunk, finishes=finishes)
+
+    def read_body(self, data: bytes) -> bytes:
+        """See `Reader`."""
+        body = parse_response(data)
+        self.count(body, is_whole=True)
+        if type(body.get("choices")) is not list:
+            raise malformed_response()
+        self.is_complete = self.is_done = True
+        self._body, self._assembly = body, None
+        if not self._request.is_stream:
+            return b""
+        if self.is_chat:
+            body["object"] = "chat.completion.chunk"
+            for choice in body["choices"]:
+                choice["delta"] = as_object(choice.pop("message", None))
+                for index, call in enumerate(objects_in(choice["delta"].get("tool_calls"))):
+                    call["index"] = index
+        return self._forward(body, finishes=True)
+
+    def count(self, chunk: Json, *, is_whole: bool = False) -> bool:
+        """Feeds a chunk or a whole response to the tracker. Returns whether a choice finishes.
+
+        Raises:
+            UpstreamError: It is an error, or is malformed.
+        """
+        choices = chunk.get("choices") or ()
+        if chunk.get("error") or (not choices and _is_bare_error(chunk)):
+            raise upstream_error(self._request.route, self._request.model, chunk)
+        if choices and type(choices) is not list:
+            raise malformed_response()
+        finishes, index = False, None
+        for choice in choices:
+            if type(choice) is not dict or type(index := choice.get("index") or 0) is not int:
+                raise malformed_response()
+            if text := self._text_of(choice, index):
+                self._tracker.add_output(text, index)
+            reason = choice.get("finish_reason")
+            if reason == "error":
+                raise upstream_error(self._request.route, self._request.model, choice)
+            if reason or is_whole or index not in self._is_finished:
+                finishes |= bool(reason)
+                self._set_finished(index, is_finished=bool(reason) or is_whole)
+            if "usage" in choice and not chunk.get("usage"):  # Moonshot
+                self._add_usage(choice["usage"], index)
+        usage = chunk.get("usage") or (
+            "x_groq" in chunk and as_object(chunk["x_groq"]).get("usage")
+        )
+        if usage:
+            self._add_usage(usage, index if len(choices) == 1 and not is_whole else None)
+        return finishes
+
+    def end_stream(self, summary: Summary) -> bytes:
+        """See `Reader`."""
+        last, events = self._held_back or self._empty_chunk(), b""
+        if self._request.wants_usage:
+            events = data_event(last) if self._held_back else b""
+            last = {**(self._usage_chunk or self._empty_chunk())}
+            last["usage"] = self._final_usage(summary)
+        return events + data_event({**last, "tallystick": summary.details}) + _DONE_EVENT
+
+    def fail_stream(self, error: ApiError, details: Json) -> bytes:
+        """See `Reader`."""
+        held_back = data_event(self._held_back) if self._held_back else b""
+        return held_back + data_event({**error.body, "tallystick": details})
+
+    def cut_stream(self, _: ApiError, summary: Summary) -> bytes:
+        """Ends each choice as if it had reached the cap."""
+        nothing: Json = {"delta": {}} if self.is_chat else {"text": ""}
+        indexes = [index for index, is_so in self._is_finished.items() if not is_so] or [0]
+        ends = [{"index": index, **nothing, "finish_reason": "length"} for index in indexes]
+        self._held_back = {**self._empty_chunk(), "choices": ends}
+        return self.end_stream(summary)
+
+    def response(self) -> Json:
+        """See `Reader`."""
+        if self._assembly is None:
+            return self._body
+        return self._assembly.response(is_chat=self.is_chat)
+
+    def _truncated(self, body: Json, share: float) -> Json:
+        choices = [{**shortened(x, share), "finish_reason": "length"} for x in body["choices"]]
+        return {**body, "choices": choices}
+
+    def _forward(self, chunk: Json, *, finishes: bool) -> bytes:
+        chunk["model"] = self._request.model
+        if "tallystick" in chunk:  # from an upstream that is a gateway, too
+            del chunk["tallystick"]
+        self._latest = chunk
+        if chunk.get("usage"):
+            usage = chunk.pop("usage")
+            if not chunk.get("choices"):
+                self._usage_chunk = {**chunk, "choices": []}
+                return b""
+            if self._request.wants_running_usage:
+                chunk["usage"] = without_cost(as_object(usage))
+        if self._held_back is None and not finishes:
+            return data_event(chunk)
+        events = data_event(self._held_back) if self._held_back else b""
+        self._held_back = chunk if finishes else None
+        return events if finishes else events + data_event(chunk)
+
+    def _empty_chunk(self) -> Json:
+        names = ("id", "object", "created", "system_fingerprint")
+        head = {name: self._latest[name] for name in names if name in self._latest}
+        return {**head, "model": self._request.model, "choices": []}
+
+    def _set_finished(self, index: int, *, is_finished: bool) -> None:
+        self._is_finished[index] = is_finished
+        if len(self._is_finished) > limits.MAX_CHOICES:
+            raise malformed_response()
+        if is_finished:
+            self._tracker.finish_choice(index)
+        self.is_complete = all(self._is_finished.values())
+
+    def _add_usage(self, usage: object, choice: int | None) -> None:
+        if usage and type(usage) is dict:
+            self._usage = usage
+            self._tracker.add_usage(usage, choice)
+
+    def _text_of(self, choice: Json, index: int) -> str:
+        delta = choice.get("delta")
+        if not delta:
+            is_repeat = index in self._is_finished and self._tracker.has_output
+            delta = None if is_repeat else choice.get("message")
+            if not delta:
+                return ""
+        if type(delta) is not dict:
+            raise malformed_response()
+        content = delta.get("content")
+        if type(content) is str and len(delta) == 1:
+            return content
+        text = generated_text(delta)
+        for call in objects_in(delta.get("tool_calls")) or [delta]:
+            name = as_object(call.get("function") or call.get("function_call")).get("name")
+            if name and name != self._tool_name:  # some servers repeat it in each chunk
+                self._tool_name, text = name, f"{name}{text}"
+        return text
+
+
+def _is_bare_error(chunk: Json) -> bool:
+    """Whether a chunk without choices is an error object that has no `error` wrapper."""
+    return (
+        "error" in (chunk.get("object"), chunk.get("type")) or {"code", "message"} <= chunk.keys()
+    )

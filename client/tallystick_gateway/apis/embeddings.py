@@ -1,0 +1,116 @@
+"""Embeddings and reranking. Both charge only their input, on routes with `max_output = 0`."""
+
+import re
+from typing import ClassVar, Final
+
+from tallystick_gateway import limits
+from tallystick_gateway.apis import schema
+from tallystick_gateway.apis.base import Api, Reader, Request, Summary
+from tallystick_gateway.apis.schema import Schema, text
+from tallystick_gateway.apis.upstream_errors import upstream_error
+from tallystick_gateway.billing.tracker import UsageTracker
+from tallystick_gateway.errors import malformed_response
+from tallystick_gateway.json_codec import (
+    Json,
+    Verbatim,
+    as_object,
+    dumps,
+    parse_response,
+    utf8_size,
+)
+
+_DATA: Final = re.compile(rb'"data"\s*:\s*(?=\[)')
+
+
+class Embeddings(Api):
+    """`/v1/embeddings`."""
+
+    path = "embeddings"
+    generates = False
+    required: ClassVar[tuple[str, ...]] = ("input",)
+    rules: ClassVar[Schema] = {
+        "input": schema.inputs,
+        **schema.options(
+            """
+            add_special_tokens dimensions embd_normalize encoding_format input_type normalize task
+            truncate truncate_prompt_tokens user
+            """
+        ),
+    }
+
+    def complete(self, request: Request, _: Json) -> None:
+        """Bounds the number of inputs."""
+        if request.prompt.messages > limits.MAX_INPUTS:
+            raise schema.expected(self.required[0], f"at most {limits.MAX_INPUTS:,} items")
+
+    def reader(self, request: Request, tracker: UsageTracker) -> "InputOnlyReader":
+        """See `Api`."""
+        return InputOnlyReader(request, tracker)
+
+
+class Rerank(Embeddings):
+    """`/v1/rerank`, in the format of Jina and Cohere."""
+
+    path = "rerank"
+    required = ("documents", "query")
+    rules: ClassVar[Schema] = {
+        "query": text,
+        "documents": schema.conversation(schema.text_or(schema.nested({"text": text}))),
+        **schema.options("max_tokens_per_doc return_documents top_n truncate_prompt_tokens user"),
+    }
+
+    def complete(self, request: Request, given: Json) -> None:
+        """Also counts the query once for each document, as the model reads it."""
+        super().complete(request, given)
+        repeats, query = request.prompt.messages - 1, request.fields["query"]
+        request.prompt.texts += [query] * repeats
+        request.prompt.text_bytes += utf8_size(query) * repeats
+        request.size_bytes += utf8_size(query) * repeats
+
+
+class InputOnlyReader(Reader):
+    """Reads a response without output tokens."""
+
+    _is_array = False  # SGLang reranks into a bare array, which has no place for the cost
+
+    def read_body(self, data: bytes) -> bytes:
+        """See `Reader`."""
+        self._is_array = data.startswith(b"[") and self._request.api.path == Rerank.path
+        body = self._body = _parse_around_vectors(
+            b'{"results":%s}' % data if self._is_array else data
+        )
+        if body.get("error"):
+            raise upstream_error(self._request.route, self._request.model, body)
+        if "data" not in body and "results" not in body:
+            raise malformed_response()
+        usage = body.get("usage") or body.get("tokens") or as_object(body.get("meta")).get("tokens")
+        self._usage = as_object(usage)
+        self._tracker.add_usage(self._usage)
+        self.is_complete = self.is_done = True
+        return b""
+
+    def response_body(self, summary: Summary, paid_share: float = 1.0) -> bytes:
+        """See `Reader`."""
+        if self._is_array:
+            return dumps(self._truncated(self._body, paid_share)["results"])
+        return super().response_body(summary, paid_share)
+
+    def _truncated(self, body: Json, share: float) -> Json:
+        name = "data" if "data" in body else "results"
+        items = body[name]
+        if isinstance(items, Verbatim):
+            items = parse_response(b'{"data":' + items.text + b"}")["data"]
+        return {**body, name: items[: int(len(items) * share)] if type(items) is list else []}
+
+    def _usage_object(self, summary: Summary) -> Json:
+        return dict.fromkeys(("prompt_tokens", "total_tokens"), summary.usage.input_length)
+
+
+def _parse_around_vectors(data: bytes) -> Json:
+    """Parses a response except for its `data`: millions of floats would block the event loop."""
+    found, end = _DATA.search(data, 0, 4_096), data.rfind(b"]") + 1
+    if found is not None and data.find(b'"usage"', found.end(), end) < 0 < end - found.end():
+        body = parse_response(data[: found.end()] + b"0" + data[end:])
+        if body.get("data") == 0:
+            return {**body, "data": Verbatim(data[found.end() : end])}
+    return parse_response(data)

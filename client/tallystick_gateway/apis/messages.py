@@ -1,0 +1,305 @@
+"""Anthropic's Messages API, for model servers that have it."""
+
+import re
+from collections.abc import Mapping
+from typing import ClassVar, Final
+
+from tallystick import Meter
+from tallystick_gateway.apis import schema
+from tallystick_gateway.apis.base import (
+    SAMPLING,
+    Api,
+    Reader,
+    Request,
+    Summary,
+    generated_text,
+    shortened,
+    without_cost,
+)
+from tallystick_gateway.apis.schema import Builder, Schema, extra, label, nested, option, text
+from tallystick_gateway.apis.sse import DONE, named_event
+from tallystick_gateway.apis.upstream_errors import CONTEXT_LENGTH, upstream_error
+from tallystick_gateway.billing.tracker import UsageTracker
+from tallystick_gateway.errors import ApiError, UpstreamError, malformed_response
+from tallystick_gateway.json_codec import Json, as_object, parse_response
+
+_VERSION: Final = "2023-06-01"
+_HEADER_VALUE: Final = re.compile(r"[\w.-]{1,100}", re.ASCII)
+_PRICED_BETAS: Final = ("context-1m", "fast-mode")  # these change the upstream's prices
+_MIN_THINKING_TOKENS: Final = 1_024  # Anthropic refuses a smaller budget
+_PROMPT_FIELDS: Final = ("input_tokens", "cache_read_input_tokens", "cache_creation_input_tokens")
+_TOO_LONG: Final = "prompt is too long"  # clients look for these words to compact a conversation
+_ERROR_TYPES: Final = {
+    401: "authentication_error",
+    402: "billing_error",
+    403: "permission_error",
+    404: "not_found_error",
+    413: "request_too_large",
+    429: "rate_limit_error",
+    503: "overloaded_error",
+    504: "timeout_error",
+    529: "overloaded_error",
+}
+# Tools that Anthropic defines and the client runs. Their types end in a version.
+_CLIENT_TOOL: Final = re.compile(r"(bash|text_editor|computer|memory)_[0-9]{8}")
+
+
+def _image_data(builder: Builder, value: object, path: str) -> object:
+    return builder.add_image(value, path, prefix="")
+
+
+def _media_type(_: Builder, value: object, path: str) -> object:
+    if type(value) is not str or not re.fullmatch(r"image/[\w.+-]{1,40}", value):
+        raise schema.expected(path, "an image type, such as image/png")
+    return value
+
+
+def _other_source(_: Builder, kind: str, path: str) -> object:
+    remedy = f"The type {kind!r} is not supported. Send images as base64, and documents as text."
+    raise schema.unsupported_content(path, remedy)
+
+
+def _other_block(builder: Builder, kind: str, path: str) -> object:
+    is_server_side = kind.endswith(("_tool_use", "_tool_result"))
+    return (schema.drop_type if is_server_side else schema.refuse_part)(builder, kind, path)
+
+
+def _cached(blocks: Mapping[str, Schema]) -> dict[str, Schema]:
+    return {kind: {**fields, "cache_control": option} for kind, fields in blocks.items()}
+
+
+_MEDIA: Final = _cached(
+    {
+        "text": {"text": text},
+        "image": {
+            "source": schema.tagged(
+                {"base64": {"media_type": _media_type, "data": _image_data}}, _other_source
+            )
+        },
+        "document": {
+            "source": schema.tagged({"text": {"media_type": label, "data": extra}}, _other_source),
+            **dict.fromkeys(("title", "context"), extra),
+            "citations": option,
+        },
+        "tool_reference": {"tool_name": label},
+    }
+)
+_BLOCKS: Final = _MEDIA | _cached(
+    {
+        "tool_use": {"id": label, "name": label, "input": extra},
+        "tool_result": {
+            "tool_use_id": label,
+            "is_error": option,
+            "content": schema.text_or(schema.array(schema.tagged(_MEDIA, schema.refuse_part))),
+        },
+        "thinking": {"thinking": extra, "signature": option},
+        "redacted_thinking": {"data": extra},
+    }
+)
+_TOOL_FIELDS: Final[Schema] = {
+    "type": schema.tag,
+    **dict.fromkeys(("name", "description", "input_schema", "input_examples"), extra),
+    **schema.options(
+        """
+        cache_control defer_loading display_height_px display_number display_width_px
+        eager_input_streaming max_characters strict
+        """
+    ),
+}
+_CUSTOM_TOOL: Final = schema.tagged({"custom": _TOOL_FIELDS}, schema.drop_type, default="custom")
+
+
+def _tool(builder: Builder, value: object, path: str) -> object:
+    if _CLIENT_TOOL.fullmatch(str(as_object(value).get("type"))):
+        return builder.rebuild(value, _TOOL_FIELDS, path)
+    return _CUSTOM_TOOL(builder, value, path)
+
+
+def _context_edit(builder: Builder, value: object, path: str) -> object:
+    """Keeps edits that clear context. Compaction runs the model once more, beyond the hold."""
+    if str(as_object(value).get("type")).startswith("clear_"):
+        return option(builder, value, path)
+    return builder.drop(path)
+
+
+class Messages(Api):
+    """`/v1/messages`."""
+
+    path = "messages"
+    required = ("messages",)
+    keep_alive = named_event({"type": "ping"})
+    rules: ClassVar[Schema] = {
+        **SAMPLING,
+        **schema.options("cache_control metadata output_format stop_sequences tool_choice"),
+        "messages": schema.conversation(
+            schema.message(
+                {
+                    "role": label,
+                    "content": schema.text_or(schema.array(schema.tagged(_BLOCKS, _other_block))),
+                }
+            )
+        ),
+        "system": schema.text_or(
+            schema.array(schema.tagged({"text": _MEDIA["text"]}, schema.refuse_part))
+        ),
+        "tools": schema.array(_tool),
+        "thinking": nested(schema.options("type budget_tokens display")),
+        "output_config": nested(schema.options("effort format")),
+        "context_management": nested({"edits": schema.array(_context_edit)}),
+        "container": schema.refuse("Server-side tools have no price here. Remove it."),
+        "speed": schema.refuse("Only the standard speed has a price.", "standard"),
+        "inference_geo": schema.refuse("The provider chooses the region. Remove it.", "global"),
+    }
+
+    def upstream_body(self, request: Request, cap: int | None, *, stream: bool) -> Json:
+        """Also keeps the thinking budget below a cap that the gateway has lowered."""
+        cap = cap or request.cap  # this API requires one
+        body = super().upstream_body(request, cap, stream=stream)
+        budget = body.get("thinking", {}).get("budget_tokens")
+        if type(budget) is int and budget >= cap:
+            body["thinking"] = {**body["thinking"], "budget_tokens": cap - 1}
+            if cap <= _MIN_THINKING_TOKENS <= budget:
+                del body["thinking"]
+        return body
+
+    def forwarded_headers(self, headers: Mapping[str, str]) -> dict[str, str]:
+        """Returns the API version, and the beta flags that change no price."""
+        version = headers.get("anthropic-version", "")
+        found = {"anthropic-version": version if _HEADER_VALUE.fullmatch(version) else _VERSION}
+        flags = (each.strip() for each in headers.get("anthropic-beta", "").split(","))
+        betas = [x for x in flags if _HEADER_VALUE.fullmatch(x) and not x.startswith(_PRICED_BETAS)]
+        if betas:
+            found["anthropic-beta"] = ",".join(betas[:50])
+        return found
+
+    def reader(self, request: Request, tracker: UsageTracker) -> "MessageReader":
+        """See `Api`."""
+        return MessageReader(request, tracker)
+
+    def error_body(self, error: ApiError) -> Json:
+        """Returns an error in Anthropic's format, with the code besides."""
+        default = "api_error" if error.status >= 500 else "invalid_request_error"
+        kind, message = _ERROR_TYPES.get(error.status, default), error.message
+        if error.code == CONTEXT_LENGTH and _TOO_LONG not in message:
+            message = f"{_TOO_LONG}: {message}"
+        return {"type": "error", "error": {"type": kind, "message": message, "code": error.code}}
+
+
+class MessageReader(Reader):
+    """Reads a message. Its `message_delta` event has the usage, and waits for the charge."""
+
+    def __init__(self, request: Request, tracker: UsageTracker) -> None:
+        super().__init__(request, tracker)
+        self._last_delta: Json = {"type": "message_delta", "delta": {}}
+        self._blocks: dict[str, tuple[Json, list[Json]]] = {}  # each with its deltas, by index
+
+    def read_event(self, data: bytes) -> bytes:
+        """See `Reader`."""
+        event = {"type": "done"} if data == DONE else parse_response(data)
+        kind = event.get("type")
+        if kind == "error" or event.get("error") or {"code", "message"} <= event.keys():
+            raise upstream_error(self._request.route, self._request.model, event)
+        if type(kind) is not str:
+            raise malformed_response()
+        if kind in {"content_block_delta", "content_block_start"}:
+            self._read_block(event)
+        elif kind == "message_start":
+            self._body = as_object(event.get("message"))
+            self._body["model"] = self._request.model
+            self._add_usage(self._body.get("usage"))
+            if self._usage:
+                self._body["usage"] = without_cost(self._usage)
+        elif kind == "message_delta":
+            delta = as_object(event.get("delta"))
+            self._last_delta = {**event, "delta": self._last_delta["delta"] | delta}
+            self.is_complete |= bool(delta.get("stop_reason"))
+            self._add_usage(event.get("usage"))
+            return b""
+        elif kind in {"message_stop", "done"}:
+            self.is_done = True
+            self.is_complete |= kind == "message_stop"
+            return b""
+        elif kind == "ping":
+            self.pings += 1
+            return b""
+        return named_event(event) if self._request.is_stream else b""
+
+    def read_body(self, data: bytes) -> bytes:
+        """See `Reader`."""
+        body = parse_response(data)
+        if body.get("error"):
+            raise upstream_error(self._request.route, self._request.model, body)
+        if type(body.get("content")) is not list or self._request.is_stream:
+            raise malformed_response()
+        if text := generated_text(body["content"]):
+            self._tracker.add_output(text)
+        self._add_usage(body.get("usage"))
+        self._body, self.is_complete, self.is_done = body, True, True
+        return b""
+
+    def end_stream(self, summary: Summary) -> bytes:
+        """See `Reader`."""
+        own = {"usage": self._final_usage(summary), "tallystick": summary.details}
+        return named_event({**self._last_delta, **own}) + named_event({"type": "message_stop"})
+
+    def fail_stream(self, error: ApiError, details: Json) -> bytes:
+        """See `Reader`."""
+        return named_event({**self._request.api.error_body(error), "tallystick": details})
+
+    def response(self) -> Json:
+        """See `Reader`."""
+        content = [_assembled(*each) for each in self._blocks.values()]
+        body = {**self._body, **self._last_delta["delta"]}
+        return {**body, "content": content} if content else body
+
+    def _read_block(self, event: Json) -> None:
+        is_start = event["type"] == "content_block_start"
+        part = as_object(event.get("content_block" if is_start else "delta"))
+        text = part.get("partial_json") or part.get("name") or generated_text(part)
+        if text and type(text) is str:
+            self._tracker.add_output(text)
+        if not self._request.is_stream:
+            block, deltas = self._blocks.setdefault(str(event.get("index")), ({}, []))
+            if is_start:
+                block.update(part)
+            else:
+                deltas.append(part)
+
+    def _add_usage(self, usage: object) -> None:
+        """Adds an event's counts, which are cumulative, and which may leave the prompt out."""
+        counts = {name: value for name, value in as_object(usage).items() if value is not None}
+        if self._usage and not any(counts.get(name) for name in _PROMPT_FIELDS):
+            counts = {name: value for name, value in counts.items() if name not in _PROMPT_FIELDS}
+        if counts:
+            self._usage = self._usage | counts
+            # An earlier event's output count does not cover what was generated since.
+            stale = {} if "output_tokens" in counts else {"output_tokens": None}
+            self._tracker.add_usage(self._usage | stale, excludes_cache=True)
+
+    def _truncated(self, body: Json, share: float) -> Json:
+        content = shortened(body.get("content", []), share)
+        return {**body, "content": content, "stop_reason": "max_tokens"}
+
+    def _usage_object(self, summary: Summary) -> Json:
+        cached, written = summary.usage[Meter.CACHE_READ], summary.cache_write_tokens
+        return {
+            "input_tokens": summary.usage.input_length - cached - written,
+            "cache_read_input_tokens": cached,
+            "cache_creation_input_tokens": written,
+            "output_tokens": summary.output_tokens,
+        }
+
+
+def _assembled(block: Json, deltas: list[Json]) -> Json:
+    """Returns a content block with its deltas applied."""
+    for name in ("text", "thinking", "signature", "partial_json"):
+        if pieces := [each[name] for each in deltas if type(each.get(name)) is str]:
+            block[name] = str(block.get(name) or "") + "".join(pieces)
+    if citations := [each["citation"] for each in deltas if "citation" in each]:
+        block["citations"] = citations
+    if block.get("type") == "tool_use":
+        try:
+            block["input"] = parse_response(block.pop("partial_json", "").encode(errors="replace"))
+        except UpstreamError:  # there are no arguments, or the cap has cut them off
+            block.setdefault("input", {})
+    return block

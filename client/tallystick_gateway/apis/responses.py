@@ -1,0 +1,270 @@
+"""OpenAI's Responses API.
+
+A hold is sized by what is in the request, so nothing may be kept on the model server: `store` is
+always false, and a request that refers to an earlier response, a conversation or a file is refused.
+"""
+
+from typing import ClassVar, Final
+
+from tallystick_gateway.apis import schema
+from tallystick_gateway.apis.base import (
+    SAMPLING,
+    Api,
+    Reader,
+    Request,
+    Summary,
+    generated_text,
+    shortened,
+)
+from tallystick_gateway.apis.chat import CUSTOM_TOOL, FUNCTION
+from tallystick_gateway.apis.schema import Builder, Schema, extra, label, option, text
+from tallystick_gateway.apis.sse import DONE, named_event
+from tallystick_gateway.apis.upstream_errors import upstream_error
+from tallystick_gateway.billing.tracker import UsageTracker
+from tallystick_gateway.errors import ApiError, malformed_response
+from tallystick_gateway.json_codec import Json, as_object, parse_response
+
+_SEND_ALL: Final = "Nothing is stored here: send the whole conversation, with store: false."
+_LAST_EVENTS: Final = frozenset({"response.completed", "response.incomplete", "response.failed"})
+_USAGE_NAMES: Final = {
+    "prompt_tokens": "input_tokens",
+    "completion_tokens": "output_tokens",
+    "total_tokens": "total_tokens",
+    "prompt_tokens_details": "input_tokens_details",
+    "completion_tokens_details": "output_tokens_details",
+}
+
+
+def _other_item(builder: Builder, kind: str, path: str) -> object:
+    if kind == "item_reference":
+        raise schema.unsupported(f"{path}.item_reference", _SEND_ALL)
+    if kind.endswith("_call"):  # the record of a server-side tool
+        return schema.drop_type(builder, kind, path)
+    raise schema.unsupported_content(
+        path, f"The type {kind!r} is not supported. Send messages, reasoning and tool calls."
+    )
+
+
+def _only_empty(builder: Builder, value: object, path: str) -> object:
+    """Keeps the empty `annotations` and `logprobs` that strict servers require in output text."""
+    return value if value == [] else builder.drop(path)
+
+
+_CONTENT: Final = schema.text_or(
+    schema.array(
+        schema.tagged(
+            {
+                "input_text": {"text": text},
+                "output_text": {
+                    "text": text,
+                    **dict.fromkeys(("annotations", "logprobs"), _only_empty),
+                },
+                "text": {"text": text},
+                "refusal": {"refusal": text},
+                "input_image": {
+                    "image_url": Builder.add_image,
+                    "detail": option,
+                    "file_id": schema.refuse("Send images in the request, encoded as base64."),
+                },
+            },
+            schema.refuse_part,
+        )
+    )
+)
+_REASONING_PARTS: Final = schema.array(
+    schema.tagged(
+        {kind: {"text": extra} for kind in ("summary_text", "reasoning_text", "text")},
+        schema.refuse_part,
+    )
+)
+_ITEM_LABELS: Final[Schema] = dict.fromkeys(("id", "status"), option)
+_CALL: Final[Schema] = {**_ITEM_LABELS, **dict.fromkeys(("call_id", "name", "namespace"), label)}
+_TYPED_ITEM: Final = schema.tagged(
+    {
+        "message": {**_ITEM_LABELS, "role": label, "phase": option, "content": _CONTENT},
+        "reasoning": {
+            **_ITEM_LABELS,
+            "summary": _REASONING_PARTS,
+            "content": _REASONING_PARTS,
+            "encrypted_content": extra,
+        },
+        "compaction": {**_ITEM_LABELS, "encrypted_content": extra},
+        "function_call": {**_CALL, "arguments": extra},
+        "custom_tool_call": {**_CALL, "input": extra},
+        "local_shell_call": {**_CALL, "action": extra},
+        "apply_patch_call": {**_CALL, "operation": extra},
+        **{
+            f"{tool}_call_output": {**_CALL, "output": _CONTENT}
+            for tool in ("function", "custom_tool", "local_shell", "apply_patch")
+        },
+    },
+    _other_item,
+    default="message",
+)
+_FUNCTIONS: Final[dict[str, Schema]] = {
+    "function": {**FUNCTION, "defer_loading": option},
+    "custom": CUSTOM_TOOL,
+}
+_TOOL: Final = schema.tagged(
+    {
+        **_FUNCTIONS,
+        "local_shell": {},
+        "apply_patch": {},
+        "namespace": {
+            **dict.fromkeys(("name", "description"), extra),
+            "tools": schema.array(schema.tagged(_FUNCTIONS, schema.drop_type)),
+        },
+    },
+    schema.drop_type,
+)
+
+
+def _item(builder: Builder, value: object, path: str) -> object:
+    item = as_object(value)
+    if item.get("type") in (None, "message") and type(item.get("role")) is not str:
+        if item.keys() == {"id"}:
+            return _other_item(builder, "item_reference", path)
+        raise schema.expected(path, "an object with a role or a type")
+    if item and item.get("type") is None:  # llama.cpp requires it in the model's own messages
+        value = {**item, "type": "message"}
+    return _TYPED_ITEM(builder, value, path)
+
+
+class Responses(Api):
+    """`/v1/responses`."""
+
+    path = "responses"
+    cap_field = "max_output_tokens"
+    required = ("input",)
+    rules: ClassVar[Schema] = {
+        **SAMPLING,
+        **schema.options("include metadata parallel_tool_calls text tool_choice truncation"),
+        **dict.fromkeys(("previous_response_id", "conversation"), schema.refuse(_SEND_ALL, "")),
+        "input": schema.text_or(schema.conversation(_item)),
+        "instructions": text,
+        "tools": schema.array(_TOOL),
+        "reasoning": schema.nested(
+            {
+                **schema.options("context effort generate_summary summary"),
+                "mode": schema.refuse("Only the standard mode has a price.", "standard"),
+            }
+        ),
+        "store": lambda builder, value, path: value and builder.drop(path),
+        "prompt": schema.refuse("Stored prompts are not available. Send instructions."),
+        "background": schema.refuse("Use stream: true for long responses.", False),
+    }
+
+    def complete(self, request: Request, given: Json) -> None:
+        """Also turns storage off."""
+        super().complete(request, given)
+        request.fields["store"] = False
+
+    def reader(self, request: Request, tracker: UsageTracker) -> "ResponseReader":
+        """See `Api`."""
+        return ResponseReader(request, tracker)
+
+
+class ResponseReader(Reader):
+    """Reads a response. The last event contains all of it, and waits for the charge."""
+
+    def __init__(self, request: Request, tracker: UsageTracker) -> None:
+        super().__init__(request, tracker)
+        self._last_event: Json = {}
+        self._items: list[object] = []
+        self._item_has_deltas = False
+        self._sequence_number = -1
+
+    def read_event(self, data: bytes) -> bytes:
+        """See `Reader`."""
+        if data == DONE:
+            self.is_done = True
+            return b""
+        event = parse_response(data)
+        kind = event.get("type")
+        if kind == "error" or event.get("error") or {"code", "message"} <= event.keys():
+            raise upstream_error(self._request.route, self._request.model, event)
+        if type(kind) is not str:
+            raise malformed_response()
+        if type(event.get("sequence_number")) is int:
+            self._sequence_number = event["sequence_number"]
+        if kind in {"ping", "keepalive"}:
+            self.pings += 1
+            return b""
+        if kind in _LAST_EVENTS:
+            self._end(event)
+            return b""
+        self._count(kind, event)
+        if "model" in (response := as_object(event.get("response"))):
+            response["model"] = self._request.model
+        return named_event(event) if self._request.is_stream else b""
+
+    def _count(self, kind: str, event: Json) -> None:
+        if kind.endswith(".delta"):
+            if event.get("delta") and type(event["delta"]) is str:
+                self._item_has_deltas = True
+                self._tracker.add_output(event["delta"])
+        elif kind == "response.output_item.done":
+            if not self._request.is_stream:
+                self._items.append(event.get("item"))
+            if not self._item_has_deltas and (text := generated_text(event.get("item"))):
+                self._tracker.add_output(text)
+            self._item_has_deltas = False
+
+    def read_body(self, data: bytes) -> bytes:
+        """See `Reader`."""
+        body = parse_response(data)
+        if type(body.get("output")) is not list and not body.get("error"):
+            raise malformed_response()
+        status = "failed" if body.get("error") else body.get("status")
+        kind = f"response.{status}"
+        self._end(
+            {"type": kind if kind in _LAST_EVENTS else "response.completed", "response": body}
+        )
+        return b""
+
+    def end_stream(self, summary: Summary) -> bytes:
+        """See `Reader`."""
+        own = {"usage": self._final_usage(summary), "tallystick": summary.details}
+        response = {**self._body, "model": self._request.model, **own}
+        return named_event({**self._last_event, "response": response})
+
+    def fail_stream(self, error: ApiError, details: Json) -> bytes:
+        """See `Reader`."""
+        reason = {"code": error.code, "message": error.message}
+        if self.failed_in_stream:
+            own: Json = {"error": reason, "output": [], "usage": None, "tallystick": details}
+            response = {**self._body, "model": self._request.model, **own}
+            return named_event({**self._last_event, "response": response})
+        # The reference puts the fields at the top, and SDKs look for them under `error`.
+        event = {"type": "error", "sequence_number": self._sequence_number + 1, **reason}
+        return named_event({**event, "param": error.param, **error.body, "tallystick": details})
+
+    def response(self) -> Json:
+        """See `Reader`."""
+        return {**self._body, "output": self._body.get("output") or self._items}
+
+    def _end(self, event: Json) -> None:
+        if type(event.get("response")) is not dict:
+            raise malformed_response()
+        self._last_event, self._body, self.is_done = event, event["response"], True
+        has_failed = event["type"] == "response.failed"
+        is_counted = has_failed or self._tracker.has_output
+        if not is_counted and (text := generated_text(self._body.get("output"))):
+            self._tracker.add_output(text)
+        if usage := as_object(self._body.get("usage")):
+            self._usage = usage
+            self._tracker.add_usage(usage)
+        if has_failed:
+            self.failed_in_stream = True
+            raise upstream_error(self._request.route, self._request.model, self._body)
+        self.is_complete = True
+
+    def _truncated(self, body: Json, share: float) -> Json:
+        shorter: Json = {
+            x: shortened(body[x], share, "text") for x in ("output", "output_text") if x in body
+        }
+        reason = {"reason": "max_output_tokens"}
+        return {**body, **shorter, "status": "incomplete", "incomplete_details": reason}
+
+    def _usage_object(self, summary: Summary) -> Json:
+        return {_USAGE_NAMES[name]: each for name, each in super()._usage_object(summary).items()}

@@ -1,0 +1,274 @@
+"""Rebuilds a request from its allowed fields, at every level of nesting.
+
+The model server only sees what was rebuilt, so it cannot read a request differently from the
+gateway, which has sized a hold by it. A schema maps each allowed field to a rule, which checks the
+value and notes how it counts towards the prompt. Nulls and unknown fields are dropped, and named.
+"""
+
+from collections.abc import Callable, Mapping
+from typing import Any, Final, TypeAlias
+
+from tallystick_gateway.errors import ApiError, invalid_request
+from tallystick_gateway.json_codec import Json, dumps, utf8_size
+from tallystick_gateway.settings import Route
+
+DROP: Final = object()  # returned by a rule to drop its field or item
+_SHORT_OPTION_BYTES: Final = 128
+_SHOWN_CHARACTERS: Final = 64
+
+
+class Builder:
+    """What the rules have found in one request.
+
+    Attributes:
+        route: The requested route.
+        texts: Text that the model certainly reads.
+        extras: Values that a chat template may render or leave out, such as tools.
+        text_bytes: The size of `texts`.
+        label_bytes: The size of roles, ids and names.
+        tokens: Prompt tokens that were given as numbers.
+        messages: How many messages or inputs there are.
+        images: How many images there are.
+        image_bytes: Their encoded size.
+        dropped: The paths of what was dropped, in order.
+    """
+
+    def __init__(self, route: Route) -> None:
+        self.route = route
+        self.texts: list[str] = []
+        self.extras: list[object] = []
+        self.text_bytes = self.label_bytes = self.tokens = 0
+        self.messages = self.images = self.image_bytes = 0
+        self.dropped: dict[str, None] = {}
+
+    def drop(self, path: str) -> object:
+        """Notes a dropped field, and returns `DROP`."""
+        self.dropped[path] = None
+        return DROP
+
+    def rebuild(self, value: object, schema: "Schema", path: str = "") -> Json:
+        """Returns an object with only the fields that the schema allows.
+
+        Raises:
+            ApiError: A rule refuses a field.
+        """
+        if type(value) is not dict:
+            raise expected(path, "an object")
+        prefix, result = f"{path}." if path else "", {}
+        for name, given in value.items():
+            rule = schema.get(name)
+            if rule is None or given is None:
+                self.drop(prefix + name[:_SHOWN_CHARACTERS])
+            elif (rebuilt := rule(self, given, prefix + name)) is not DROP:
+                result[name] = rebuilt
+        return result
+
+    def add_image(self, data: object, path: str, *, prefix: str = "data:image/") -> str:
+        """Counts an image that is in the request itself.
+
+        Raises:
+            ApiError: The route takes no images, or the server would have to fetch this one.
+        """
+        if not self.route.image_tokens:
+            raise unsupported_content(path, "This model takes no images. Remove them.")
+        if type(data) is not str or not data.startswith(prefix):
+            raise unsupported_content(path, "Send images in the request, encoded as base64.")
+        self.images += 1
+        self.image_bytes += len(data)
+        return data
+
+
+Rule: TypeAlias = Callable[[Builder, Any, str], object]
+Schema: TypeAlias = Mapping[str, Rule]
+
+
+def expected(path: str, what: str) -> ApiError:
+    """Returns the error for a value of the wrong type."""
+    return invalid_request(path, f"Invalid {path}. Expected {what}.")
+
+
+def unsupported(path: str, remedy: str) -> ApiError:
+    """Returns the error for a field that would change the cost or the meaning if dropped."""
+    return invalid_request(path, f"{path} is not supported. {remedy}", "unsupported_parameter")
+
+
+def unsupported_content(path: str, remedy: str) -> ApiError:
+    """Returns the error for content whose tokens the gateway cannot bound."""
+    return invalid_request(path, f"Unsupported content in {path}. {remedy}", "unsupported_content")
+
+
+def text(builder: Builder, value: object, path: str) -> str:
+    """Rule for a string that the model reads."""
+    if type(value) is not str:
+        raise expected(path, "a string")
+    builder.texts.append(value)
+    builder.text_bytes += utf8_size(value)
+    return value
+
+
+def label(builder: Builder, value: object, path: str) -> str:
+    """Rule for a role, an id or a name."""
+    if type(value) is not str:
+        raise expected(path, "a string")
+    builder.label_bytes += len(value)
+    return value
+
+
+def extra(builder: Builder, value: object, _: str) -> object:
+    """Rule for any JSON that a chat template may render."""
+    if value:
+        builder.extras.append(value)
+    return value
+
+
+def option(builder: Builder, value: object, path: str) -> object:
+    """Rule for a setting. Some servers pass these to the template, so long ones count as prompt."""
+    if isinstance(value, int | float) or len(dumps(value)) <= _SHORT_OPTION_BYTES:
+        return value
+    return extra(builder, value, path)
+
+
+def tag(_: Builder, value: object, __: str) -> object:
+    """Rule for a `type` that `tagged` has checked."""
+    return value
+
+
+def ignored(*_: object) -> object:
+    """Rule for a field that the API reads separately, and does not forward as it is."""
+    return DROP
+
+
+def options(names: str) -> dict[str, Rule]:
+    """Returns the rule `option` for each name in a space-separated list."""
+    return dict.fromkeys(names.split(), option)
+
+
+def refuse(remedy: str, *harmless: object) -> Rule:
+    """Returns a rule that drops a field with a harmless value, and refuses any other."""
+
+    def rule(builder: Builder, value: object, path: str) -> object:
+        if value not in harmless:
+            raise unsupported(path, remedy)
+        return builder.drop(path)
+
+    return rule
+
+
+def nested(schema: Schema) -> Rule:
+    """Returns a rule for an object."""
+    return lambda builder, value, path: builder.rebuild(value, schema, path)
+
+
+def array(item: Rule) -> Rule:
+    """Returns a rule for an array."""
+
+    def rule(builder: Builder, value: object, path: str) -> object:
+        if type(value) is not list:
+            raise expected(path, "an array")
+        path += "[]"
+        return [rebuilt for each in value if (rebuilt := item(builder, each, path)) is not DROP]
+
+    return rule
+
+
+def text_or(other: Rule, as_text: Rule = text) -> Rule:
+    """Returns a rule for a string, or else for what `other` accepts."""
+    return lambda builder, value, path: (as_text if type(value) is str else other)(
+        builder, value, path
+    )
+
+
+def tagged(schemas: Mapping[str, Schema], otherwise: Rule, default: str = "") -> Rule:
+    """Returns a rule for an object whose `type` selects its schema.
+
+    Args:
+        schemas: By type, without the field `type`.
+        otherwise: Gets the type of any other object, and drops or refuses it.
+        default: The type of an object that has none.
+    """
+    with_tags = {name: {"type": tag, **schema} for name, schema in schemas.items()}
+
+    def rule(builder: Builder, value: object, path: str) -> object:
+        kind = value.get("type") if type(value) is dict else ""
+        kind = default if kind is None else kind
+        if type(kind) is not str or not kind:
+            raise expected(path, "an object with a type")
+        if kind not in with_tags:
+            return otherwise(builder, kind[:_SHOWN_CHARACTERS], path)
+        return builder.rebuild(value, with_tags[kind], path)
+
+    return rule
+
+
+def refuse_part(_: Builder, kind: str, path: str) -> object:
+    """Refuses a content part that is neither text nor an image."""
+    raise unsupported_content(path, f"The type {kind!r} is not supported. Send text or images.")
+
+
+def drop_type(builder: Builder, kind: str, path: str) -> object:
+    """Drops an item of an unknown type, such as a tool that the server would run."""
+    return builder.drop(f"{path}.{kind}")
+
+
+def conversation(item: Rule) -> Rule:
+    """Returns a rule for a non-empty array of messages."""
+    rebuild = array(item)
+
+    def rule(builder: Builder, value: object, path: str) -> object:
+        if type(value) is not list or not value:
+            raise expected(path, "an array with at least one item")
+        builder.messages += len(value)
+        return rebuild(builder, value, path)
+
+    return rule
+
+
+def message(schema: Schema) -> Rule:
+    """Returns a rule for an object that must have a role."""
+
+    def rule(builder: Builder, value: object, path: str) -> object:
+        if type(value) is not dict or type(value.get("role")) is not str:
+            raise expected(path, "an object with a role")
+        return builder.rebuild(value, schema, path)
+
+    return rule
+
+
+def inputs(builder: Builder, value: Any, path: str) -> object:  # noqa: ANN401 - any JSON
+    """Rule for a string, an array of token numbers, or an array of either."""
+    is_single = type(value) is not list or (value and type(value[0]) is int)
+    for each in [value] if is_single else value or [None]:
+        if type(each) is list and each and set(map(type, each)) == {int}:
+            builder.tokens += len(each)
+        elif type(each) is str:
+            text(builder, each, path)
+        else:
+            raise expected(path, "a string, an array of tokens, or an array of these")
+        builder.messages += 1
+    return value
+
+
+def integer(fields: Json, name: str, maximum: int | None = None) -> int | None:
+    """Returns a positive integer field; None if it is missing.
+
+    Raises:
+        ApiError: It has another value.
+    """
+    value = fields.get(name)
+    if type(value) is float and value.is_integer():
+        value = int(value)
+    if value is None or (type(value) is int and 1 <= value <= (maximum or value)):
+        return value
+    raise expected(name, f"an integer from 1 to {maximum}" if maximum else "a positive integer")
+
+
+def boolean(fields: Json, name: str) -> bool:
+    """Returns a boolean field; False if it is missing.
+
+    Raises:
+        ApiError: It has another value.
+    """
+    value = fields.get(name)
+    if value is not None and type(value) is not bool:
+        raise expected(name, "true or false")
+    return bool(value)

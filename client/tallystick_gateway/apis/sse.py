@@ -1,0 +1,72 @@
+"""Server-sent events, as specified in the HTML standard ("Parsing an event stream")."""
+
+from typing import Final
+
+from tallystick_gateway import limits
+from tallystick_gateway.errors import malformed_response
+from tallystick_gateway.json_codec import Json, dumps
+
+DONE: Final = b"[DONE]"
+KEEP_ALIVE: Final = b": keep-alive\n\n"
+_BOM: Final = b"\xef\xbb\xbf"
+
+
+class EventParser:
+    """Turns the bytes of a stream into the data of its events.
+
+    Every API repeats an event's name in its data, so names are not returned. Comments, other
+    fields, events without data, and an unterminated last event are dropped.
+    """
+
+    def __init__(self) -> None:
+        self._pending: list[bytes] = []
+        self._pending_bytes = 0
+        self._is_first = True
+        self._ended_in_cr = False
+
+    def feed(self, data: bytes) -> list[bytes]:
+        """Returns the data of the events that these bytes complete.
+
+        Raises:
+            UpstreamError: An event is longer than `limits.MAX_EVENT_BYTES`.
+        """
+        if self._ended_in_cr:
+            data = data.removeprefix(b"\n")
+        self._ended_in_cr = data.endswith(b"\r")
+        if b"\r" in data:
+            data = data.replace(b"\r\n", b"\n").replace(b"\r", b"\n")
+        if self._pending:
+            if b"\n\n" not in self._pending[-1][-1:] + data:
+                self._keep(data)
+                return []
+            data = b"".join([*self._pending, data])
+            self._pending, self._pending_bytes = [], 0
+        *blocks, rest = data.split(b"\n\n")
+        self._keep(rest)
+        if self._is_first and blocks:
+            blocks[0], self._is_first = blocks[0].removeprefix(_BOM), False
+        return [event for block in blocks if (event := _data_of(block))]
+
+    def _keep(self, data: bytes) -> None:
+        if data:
+            self._pending.append(data)
+            self._pending_bytes += len(data)
+            if self._pending_bytes > limits.MAX_EVENT_BYTES:
+                raise malformed_response()
+
+
+def _data_of(block: bytes) -> bytes:
+    if b"\n" not in block:
+        return block[5:].strip() if block.startswith(b"data:") else b""
+    lines = [line[5:].removeprefix(b" ") for line in block.split(b"\n") if line[:5] == b"data:"]
+    return b"\n".join(lines).strip()
+
+
+def data_event(value: object) -> bytes:
+    """Serializes an event without a name."""
+    return b"data: " + dumps(value) + b"\n\n"
+
+
+def named_event(value: Json) -> bytes:
+    """Serializes an event that is named after its `type`."""
+    return b"event: " + dumps(value["type"])[1:-1] + b"\ndata: " + dumps(value) + b"\n\n"

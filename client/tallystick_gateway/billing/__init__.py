@@ -1,0 +1,1 @@
+"""Counts tokens, prices them, and charges them under holds. Nothing here knows HTTP."""

@@ -1,0 +1,546 @@
+"""Creates, extends and settles the holds that pay for calls.
+
+    hold = await holds.reserve(payer, pricing, amount)  # the most that the call can cost
+    hold.record(used)                                   # before each write to the client
+    charge = await hold.settle(used)                    # captures it and releases the rest
+
+Invariants:
+
+- Nothing is served before the ledger has created the hold, or after it has expired. No more is
+  charged than it holds.
+- Every hold that can exist is in the journal, from before its RESERVE is sent until it has ended.
+  After a crash, `Holds.recover` charges what the journal recorded.
+- A charge is retried until the ledger has answered, however long that takes.
+- An open hold on the gateway's account that is not in the journal is an orphan, and is released at
+  startup. So an account belongs to one gateway.
+- An x402 payment is served once: only while its hold is open on the gateway's account, and only if
+  it is not in the journal yet.
+- One signer's trouble never marks the ledger as unreachable.
+
+Charges run as background tasks. A caller waits a limited time for the receipt.
+"""
+
+import asyncio
+import logging
+import time
+from collections.abc import Awaitable, Callable, Coroutine
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from math import inf
+from typing import Any, Final, TypeVar
+
+from tallystick import (
+    AccountId,
+    AsyncClient,
+    ConnectionFailed,
+    HoldId,
+    HoldNotFound,
+    IdConflict,
+    InvalidEnvelope,
+    MandateId,
+    NoLeader,
+    OutcomeUnknown,
+    Overloaded,
+    Quote,
+    QuoteNotFound,
+    Receipt,
+    RecordRefused,
+    StorageFull,
+    TallystickError,
+    TooLate,
+    UnknownKey,
+    Usage,
+    X402Payment,
+)
+from tallystick_gateway import limits
+from tallystick_gateway.billing.journal import Journal, OpenHold, Used
+from tallystick_gateway.billing.payer import Payer
+from tallystick_gateway.billing.pricing import Pricing
+from tallystick_gateway.billing.wait_queue import WaitQueue
+from tallystick_gateway.errors import ConfigurationError, JournalFull, PaymentRefused, Throttled
+
+_LOG: Final = logging.getLogger("tallystick.gateway")
+_NS_PER_S: Final = 1_000_000_000
+_NO_MANDATE: Final = MandateId(bytes(16))
+_T = TypeVar("_T")
+# After these errors, an x402 payment certainly holds no money for this call.
+PAYMENT_FAILED: Final = (
+    PaymentRefused,
+    RecordRefused,
+    UnknownKey,
+    TooLate,
+    IdConflict,
+    InvalidEnvelope,
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Charge:
+    """What a call was charged.
+
+    Attributes:
+        amount: In minor units.
+        receipt: The CAPTURE's receipt; None for a free call, or if the ledger has not answered yet.
+        loss: What the usage cost beyond the hold, which the provider bears.
+    """
+
+    amount: int = 0
+    receipt: Receipt | None = None
+    loss: int = 0
+
+
+class Hold:
+    """The hold of one call. `settle` must be called exactly once.
+
+    Attributes:
+        id: Its id on the ledger.
+        payer: Who pays.
+        amount: How much it holds, in minor units.
+        recorded: The usage that the journal has.
+        renew_at: When to extend its lifetime, in loop time.
+        serve_until: When to stop serving if that has failed, in loop time.
+    """
+
+    def __init__(
+        self, holds: "Holds", hold: HoldId, payer: Payer, pricing: Pricing, at_ns: int, amount: int
+    ) -> None:
+        self.id = hold
+        self.payer = payer
+        self.amount = amount
+        self.recorded: Used | None = None
+        self.renew_at = self.serve_until = 0.0
+        self._holds = holds
+        self._pricing = pricing
+        self._created_at_ns = at_ns
+        # The smallest extension that was refused. A refusal is a record, so none is repeated.
+        self._refused = inf if payer.signer or payer.mandate else 0
+
+    def cost(self, usage: Usage) -> int:
+        """Returns the price of a usage, in minor units."""
+        return self._pricing.bill(usage, self._created_at_ns)[0]
+
+    async def cover(self, usage: Usage) -> bool:
+        """Extends the hold if a usage costs more than it holds. Returns whether it is covered."""
+        missing = self.cost(usage) - self.amount
+        if missing <= 0:
+            return True
+        if missing >= self._refused:
+            return False
+        try:
+            await self._holds.extend(self, missing, limits.RESERVE_DEADLINE_S)
+        except TallystickError as error:
+            self._refused = missing if isinstance(error, RecordRefused) else 0
+            _LOG.info("Cannot extend the hold %s: %s", self.id.hex(), error)
+            return False
+        self.amount += missing
+        self._refused -= missing
+        return True
+
+    def record(self, used: Used) -> None:
+        """Writes the usage so far to the journal, so that it is charged even after a crash.
+
+        Raises:
+            JournalFull: It was not written. Serve no more.
+        """
+        self._holds.journal.record(self.id, Used(self._pricing.fit(used.usage), used.source))
+        self.recorded = used
+
+    async def settle(self, used: Used | None) -> Charge:
+        """Charges a usage, at most the hold, and releases the rest. None makes the call free."""
+        if used is not None:
+            try:
+                amount, served = self._pricing.bill(used.usage, self._created_at_ns)
+            except TallystickError as error:  # a rate card with a gap in a finer meter or a band
+                self._holds.count_uncharged(self.id, error)
+            else:
+                with suppress(JournalFull):  # it is charged all the same
+                    self.record(used)
+                if amount > self.amount:
+                    await self.cover(used.usage)
+                capture = partial(
+                    self._holds.client.holds.capture,
+                    self.id,
+                    amount,
+                    usage=served,
+                    source=used.source,
+                    final=True,
+                    deadline_s=limits.END_DEADLINE_S,
+                )
+                receipt = await self._holds.end(self, capture)
+                return Charge(min(amount, self.amount), receipt, max(0, amount - self.amount))
+        await self._holds.end(self, None)
+        return Charge()
+
+
+class Holds:
+    """The holds of one gateway.
+
+    Attributes:
+        uncharged: How many calls the ledger refused to charge.
+    """
+
+    def __init__(
+        self, client: AsyncClient, account: AccountId, journal: Journal, queue: WaitQueue
+    ) -> None:
+        """`client` signs with a METER key of the provider, who owns `account`."""
+        self.client = client
+        self.account = account
+        self.journal = journal
+        self.uncharged = 0
+        self._queue = queue
+        self._active: dict[HoldId, Hold] = {}
+        self._tasks: set[asyncio.Task[Any]] = set()
+        self._endings: set[asyncio.Task[Any]] = set()
+        self._reachable = asyncio.Event()
+        self._reachable.set()
+        self._probe: asyncio.Task[None] | None = None
+        self._throttled: dict[bytes, float] = {}  # until when, by principal or public key
+        self._submitting: set[HoldId] = set()  # x402 payments whose outcome is not known yet
+
+    @property
+    def is_unreachable(self) -> bool:
+        """Whether the ledger is known not to answer."""
+        return not self._reachable.is_set()
+
+    @property
+    def ending(self) -> int:
+        """How many holds wait for the ledger to end them."""
+        return max(0, len(self.journal.open_holds) - len(self._active))
+
+    def held_for(self, account: AccountId) -> int:
+        """Returns how much of an account the running calls hold."""
+        return sum(x.amount for x in self._active.values() if x.payer.account == account)
+
+    async def reserve(self, payer: Payer, pricing: Pricing, amount: int) -> Hold:
+        """Creates a hold, signed by the payer's SPEND key or under its mandate.
+
+        Raises:
+            FundsRefused, LimitExceeded, MandateRefused, FundsBusy: The customer cannot pay.
+            Throttled: The customer has used up its quota on the ledger.
+            JournalFull, ConnectionFailed: Nothing was sent.
+            TallystickError: As `client.holds.reserve`.
+        """
+        self._check_admission(payer.principal)
+        hold = await self._queue.reserve(
+            payer.account,
+            lambda: self._reserve(payer, pricing, amount),
+            limits.WAIT_FOR_HOLDS_S,
+            spender=(payer.account, payer.mandate or (payer.signer and payer.signer.public_key)),
+            amount=amount,
+        )
+        self._active[hold.id] = hold
+        now = asyncio.get_running_loop().time()
+        hold.renew_at = now + limits.HOLD_LIFE_S / 2
+        hold.serve_until = now + limits.HOLD_LIFE_S * 7 / 8
+        return hold
+
+    async def _reserve(self, payer: Payer, pricing: Pricing, amount: int) -> Hold:
+        journaled: list[HoldId] = []
+
+        def write_ahead(hold: HoldId) -> None:
+            if journaled:  # the SDK retries with a new id only if the last one was not created
+                self.journal.remove(journaled.pop())
+            valid_ns = int((limits.RESERVE_VALID_S + limits.CLOCK_MARGIN_S) * _NS_PER_S)
+            self.journal.add(hold, OpenHold(time.time_ns() + valid_ns, pricing.quote_hex))
+            journaled.append(hold)
+
+        quote = None if pricing.is_redeemed else pricing.quote
+        try:
+            created = await self.client.holds.reserve(
+                payer.account,
+                self.account,
+                amount,
+                terms=pricing.terms,
+                quote=quote,
+                expires_in_s=limits.HOLD_LIFE_S,
+                signer=payer.signer,
+                note_id=write_ahead,
+                valid_for_s=limits.RESERVE_VALID_S,
+                deadline_s=limits.RESERVE_DEADLINE_S,
+                mandate=payer.mandate or _NO_MANDATE,
+            )
+        except RecordRefused as error:
+            self.journal.remove(journaled[0])
+            if not isinstance(error, QuoteNotFound) or quote is pricing.quote:
+                raise
+            pricing.is_redeemed = False  # as after a restore from a backup
+            return await self._reserve(payer, pricing, amount)
+        except BaseException as error:  # the ledger may have created it, or may still do so
+            for hold in journaled:
+                self._spawn(self._end_from_journal(hold, self.journal.open_holds[hold]))
+            self._diagnose(error, payer.principal if payer.signer else None)
+            raise
+        pricing.is_redeemed = True
+        return Hold(self, created.id, payer, pricing, created.receipt.timestamp_ns, amount)
+
+    async def accept(self, payment: X402Payment, pricing: Pricing) -> Hold:
+        """Submits an x402 payment, whose account and terms the caller has checked.
+
+        Raises:
+            PaymentRefused: It was used before, or names another principal than its signer's.
+            Throttled, JournalFull, ConnectionFailed: As `reserve`.
+            TallystickError: As `AsyncClient.submit` and `Receipt.require_ok`.
+        """
+        self._check_admission(payment.signer)  # not the principal, which is only a claim yet
+        hold_id, reserve = payment.hold, payment.reserve
+        if hold_id in self._submitting or hold_id in self.journal.open_holds:
+            raise PaymentRefused("This payment is in use.")
+        self._submitting.add(hold_id)
+        try:
+            receipt = await self._submit(payment)
+            self.journal.add(hold_id, OpenHold(quote=pricing.quote_hex))
+        except PAYMENT_FAILED:
+            self._submitting.discard(hold_id)
+            raise
+        except BaseException as error:  # the ledger may have created it, or may still do so
+            self._spawn(self._release_payment(payment))
+            self._diagnose(error, payment.signer)
+            raise
+        self._submitting.discard(hold_id)
+        self._queue.hold_added(reserve.payer_account)
+        payer = Payer(reserve.payer_account, payment.principal)
+        hold = Hold(self, hold_id, payer, pricing, receipt.timestamp_ns, reserve.maximum)
+        left_s = (reserve.expires_at_ns - time.time_ns()) / _NS_PER_S
+        hold.serve_until = asyncio.get_running_loop().time() + left_s * 7 / 8
+        hold.renew_at = inf
+        self._active[hold_id] = hold
+        return hold
+
+    async def _submit(self, payment: X402Payment) -> Receipt:
+        """Returns the receipt of a payment whose hold is open.
+
+        The hold's id depends on the signer's principal, which the payer only claims. A false claim
+        shows in the hold's creation time, because no two records have the same timestamp.
+        """
+        deadline_s = limits.RESERVE_DEADLINE_S
+        receipt = await self.client.submit(payment.envelope, deadline_s=deadline_s)
+        receipt.require_ok()
+        (row,) = await self.client.holds.get([payment.hold], deadline_s=deadline_s)
+        if row is None or row.created_at_ns != receipt.timestamp_ns:
+            raise PaymentRefused("The payment names another principal than its signer's.")
+        if not row.is_open:
+            raise PaymentRefused("This payment was used before.")
+        return receipt
+
+    async def _release_payment(self, payment: X402Payment) -> None:
+        """Releases the hold of an unserved payment, as soon as it appears on the ledger."""
+        pause_s, now_ns = limits.FIRST_PAUSE_S, time.time_ns()
+        until_ns = min(payment.valid_until_ns, now_ns + int(limits.HOLD_LIFE_S * _NS_PER_S))
+        is_certain = False
+        while not is_certain:
+            await asyncio.sleep(pause_s)
+            pause_s = min(2 * pause_s, limits.LONGEST_PAUSE_S)
+            has_expired = time.time_ns() > until_ns + int(limits.CLOCK_MARGIN_S * _NS_PER_S)
+            with suppress(TallystickError):
+                (row,) = await self.client.holds.get([payment.hold])
+                is_certain = has_expired
+                # A hold on another account is not this payment's, whatever its payer claims.
+                if row is not None and row.is_open and row.payee_account == self.account:
+                    await self._end_with_retries(payment.hold, None)
+                    is_certain = True
+        self._submitting.discard(payment.hold)
+
+    async def extend(self, hold: Hold, additional: int, deadline_s: float) -> None:
+        """Adds to a hold's amount, and renews its lifetime."""
+        serve_until = asyncio.get_running_loop().time() + limits.HOLD_LIFE_S * 7 / 8
+        await self.client.holds.extend(
+            hold.id,
+            additional,
+            expires_in_s=limits.HOLD_LIFE_S,
+            under_mandate=hold.payer.signer is None,
+            signer=hold.payer.signer,
+            deadline_s=deadline_s,
+        )
+        hold.serve_until = serve_until
+
+    async def end(
+        self, hold: Hold, capture: Callable[[], Awaitable[Receipt]] | None
+    ) -> Receipt | None:
+        """Captures or releases a hold in the background; returns the receipt if it comes soon."""
+
+        async def end() -> Receipt | None:
+            receipt = await self._end_with_retries(hold.id, capture)
+            self._queue.hold_ended(hold.payer.account)
+            return receipt
+
+        del self._active[hold.id]
+        task = self._spawn_ending(end())
+        timeout_s = 0 if self.is_unreachable else limits.RECEIPT_WAIT_S
+        done, _ = await asyncio.wait([task], timeout=timeout_s)
+        return task.result() if done else None
+
+    def count_uncharged(self, hold: HoldId, error: Exception) -> None:
+        """Logs and counts a call that cannot be charged."""
+        self.uncharged += 1
+        _LOG.error("The hold %s was not charged: %s", hold.hex(), error)
+
+    async def recover(self, *, release_orphans: bool = False) -> None:
+        """Ends the holds that an earlier process left open. Call it before the first `reserve`.
+
+        Args:
+            release_orphans: Release open holds even though there is no journal.
+
+        Raises:
+            ConfigurationError: There is no journal, but the account has open holds.
+            TallystickError: The ledger is unreachable, or this key may not read the account.
+        """
+        rows = await self.client.holds.list_open(self.account)
+        journaled = dict(self.journal.open_holds)
+        orphans = {row.hold: OpenHold() for row in rows if row.hold not in journaled}
+        if orphans and self.journal.is_new and not release_orphans:
+            raise ConfigurationError(
+                f"There is no journal, but {len(orphans)} holds are open on the account. They "
+                "may be another gateway's, or this gateway's disk was wiped.",
+                advice="Give each gateway its own account. If this is the only one, start it with "
+                "--release, which makes the calls under these holds free.",
+            )
+        self.journal.compact()
+        for hold, entry in orphans.items():
+            try:
+                self.journal.add(hold, entry)  # so that it cannot be used as an x402 payment
+            except JournalFull:
+                self._submitting.add(hold)
+        for hold, entry in (journaled | orphans).items():
+            self._spawn_ending(self._end_from_journal(hold, entry))
+        self._spawn(self._renew_forever())
+
+    async def close(self) -> None:
+        """Waits for pending charges. Those that take too long stay in the journal."""
+        if self._endings:
+            await asyncio.wait(self._endings, timeout=limits.CLOSE_WAIT_S)
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+        self.journal.close()
+
+    async def _end_from_journal(self, hold: HoldId, entry: OpenHold) -> None:
+        async def capture(used: Used) -> Receipt:
+            charged = await self.client.holds.capture_usage(
+                hold,
+                used.usage,
+                source=used.source,
+                final=True,
+                quote=Quote.from_hex(entry.quote) if entry.quote else None,
+                deadline_s=limits.END_DEADLINE_S,
+            )
+            return charged.receipt
+
+        charge = None if entry.used is None else partial(capture, entry.used)
+        await self._end_with_retries(hold, charge, entry.until_ns)
+
+    async def _end_with_retries(
+        self, hold: HoldId, capture: Callable[[], Awaitable[Receipt]] | None, until_ns: int = 0
+    ) -> Receipt | None:
+        """Ends a hold, however many attempts that takes. Returns the receipt of the capture.
+
+        Args:
+            hold: The hold.
+            capture: Charges it; None to release it.
+            until_ns: Until when the ledger may still create it.
+        """
+        pause_s, receipt = limits.FIRST_PAUSE_S, None
+        while True:
+            try:
+                if capture is None:
+                    await self.client.holds.release(hold, deadline_s=limits.END_DEADLINE_S)
+                else:
+                    receipt = await capture()
+                break
+            except (RecordRefused, LookupError) as error:
+                may_appear = isinstance(error, HoldNotFound | LookupError)
+                if not may_appear or time.time_ns() > until_ns:
+                    if capture is None or await self._was_captured(hold):
+                        break
+                    self.count_uncharged(hold, error)
+                    capture = None
+                    continue
+            except TallystickError as error:
+                self._diagnose(error)
+            if self.is_unreachable:
+                with suppress(TimeoutError):
+                    await asyncio.wait_for(self._reachable.wait(), pause_s)
+            else:
+                await asyncio.sleep(pause_s)
+            pause_s = min(2 * pause_s, limits.LONGEST_PAUSE_S)
+        self.journal.remove(hold)
+        return receipt
+
+    async def _was_captured(self, hold: HoldId) -> bool:
+        """Whether an earlier attempt or process has charged the hold."""
+        with suppress(TallystickError):
+            (row,) = await self.client.holds.get([hold])
+            return row is not None and not row.is_open and row.captured > 0
+        return False
+
+    async def _renew_forever(self) -> None:
+        while True:
+            await asyncio.sleep(limits.HOLD_LIFE_S / 8)
+            now = asyncio.get_running_loop().time()
+            for hold in [each for each in self._active.values() if each.renew_at < now]:
+                hold.renew_at = now + limits.HOLD_LIFE_S / 2
+                self._spawn(self._renew(hold))
+
+    async def _renew(self, hold: Hold) -> None:
+        try:
+            await self.extend(hold, 0, limits.END_DEADLINE_S)
+        except TallystickError as error:
+            hold.renew_at = 0.0  # retry in the next round
+            _LOG.warning("Cannot renew the hold %s: %s", hold.id.hex(), error)
+
+    def _check_admission(self, signer: bytes) -> None:
+        if self.is_unreachable:
+            raise ConnectionFailed("The ledger is unreachable.")
+        left_s = self._throttled.get(signer, -inf) - asyncio.get_running_loop().time()
+        if left_s > 0:
+            raise Throttled(left_s)
+
+    def _diagnose(self, error: BaseException, customer: bytes | None = None) -> None:
+        """Throttles the customer that signed a failed envelope, or checks on the ledger.
+
+        Raises:
+            Throttled: The error is about that customer's own quota.
+        """
+        is_quota = isinstance(error, Overloaded) and not isinstance(error, StorageFull)
+        if isinstance(error, Overloaded) and is_quota and customer is not None:
+            if len(self._throttled) >= limits.MAX_CACHE_ENTRIES:
+                self._throttled.clear()
+            self._throttled[customer] = asyncio.get_running_loop().time() + limits.THROTTLE_S
+            raise Throttled(max(limits.THROTTLE_S, error.retry_after_s)) from error
+        if isinstance(error, ConnectionFailed | NoLeader | OutcomeUnknown | Overloaded):
+            # A customer can cause an unknown outcome, so that is left to the probe to judge.
+            if customer is None or isinstance(error, ConnectionFailed | NoLeader):
+                self._mark_unreachable(error)
+            if self._probe is None or self._probe.done():
+                self._probe = self._spawn(self._probe_until_reachable())
+
+    def _mark_unreachable(self, error: BaseException) -> None:
+        if not self.is_unreachable:
+            self._reachable.clear()
+            _LOG.warning("The ledger does not answer: %s", error)
+
+    async def _probe_until_reachable(self) -> None:
+        while True:
+            if self.is_unreachable:
+                await asyncio.sleep(limits.PROBE_EVERY_S)
+            try:
+                await self.client.status(linearizable=True, deadline_s=limits.PROBE_DEADLINE_S)
+                break
+            except TallystickError as error:
+                self._mark_unreachable(error)
+        if self.is_unreachable:
+            self._reachable.set()
+            _LOG.warning("The ledger answers again.")
+
+    def _spawn(self, work: Coroutine[Any, Any, _T]) -> "asyncio.Task[_T]":
+        task = asyncio.get_running_loop().create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task
+
+    def _spawn_ending(self, work: Coroutine[Any, Any, _T]) -> "asyncio.Task[_T]":
+        """Starts a task that `close` waits for."""
+        task = self._spawn(work)
+        self._endings.add(task)
+        task.add_done_callback(self._endings.discard)
+        return task

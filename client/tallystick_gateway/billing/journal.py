@@ -1,0 +1,249 @@
+"""The write-ahead journal of open holds: an append-only text file.
+
+    quote NUMBER HEX               a quote that later lines refer to as @NUMBER
+    open HOLD UNTIL QUOTE          a RESERVE is about to be sent; the ledger may execute it UNTIL
+    used HOLD input=7,output=20 1  the call's usage so far, and who counted it; the last one wins
+    done HOLD                      the hold has ended, or was never made
+
+Each line is written before the action that it describes: `open` before the RESERVE is sent, `used`
+before the output that it pays for. After a crash, the file therefore names every hold that may
+exist, and at least what its customer received.
+
+Lines are not synced. They survive the death of the process, but a power failure can lose the last
+seconds. An unterminated last line is ignored; any other invalid line prevents the start.
+
+The file is compacted at startup and whenever it has grown. Version 1 has no `quote` lines: its
+`open` lines contain the quote itself.
+"""
+
+import logging
+import os
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from types import MappingProxyType
+from typing import Final
+
+from tallystick import CaptureSource, HoldId, Usage, parse_usage
+from tallystick.texts.text_files import write_text
+from tallystick_gateway import limits
+from tallystick_gateway.errors import ConfigurationError, JournalFull
+
+_LOG: Final = logging.getLogger("tallystick.gateway")
+_HEADERS: Final = ("tallystick-gateway-journal 1", "tallystick-gateway-journal 2")
+_PRIVATE: Final = 0o600
+_TEST_WRITE: Final = " " * 8_192  # without a newline, so a reader ignores it
+
+
+@dataclass(frozen=True, slots=True)
+class Used:
+    """A call's usage, and who counted it."""
+
+    usage: Usage
+    source: CaptureSource = CaptureSource.PROVIDER_REPORTED
+
+    @property
+    def is_estimate(self) -> bool:
+        """Whether any of it is not the model server's own count."""
+        return self.source is not CaptureSource.PROVIDER_REPORTED
+
+
+@dataclass(slots=True)
+class OpenHold:
+    """A hold that may be open.
+
+    Attributes:
+        until_ns: Until when the ledger may still create it, in nanoseconds since 1970.
+        quote: The quote that prices it, in hexadecimal; empty for a rate card.
+        used: What to charge, in meters that have a price; None for nothing.
+    """
+
+    until_ns: int = 0
+    quote: str = ""
+    used: Used | None = None
+
+
+class Journal:
+    """The open holds of one gateway, in memory and on disk.
+
+    Attributes:
+        is_new: Whether there was no file.
+    """
+
+    def __init__(self, path: Path) -> None:
+        """Reads the file if there is one. Call `compact` before the first write.
+
+        Raises:
+            ConfigurationError: The file is unreadable or damaged.
+        """
+        self._path = path
+        self._open: dict[HoldId, OpenHold] = {}
+        self._quotes: dict[str, int] = {}
+        self._file = -1
+        self._length = self._compact_at = 0
+        self._is_full = False
+        self.is_new = not path.exists()
+        if not self.is_new:
+            self._read()
+
+    @property
+    def open_holds(self) -> Mapping[HoldId, OpenHold]:
+        """A live view of the holds that may be open."""
+        return MappingProxyType(self._open)
+
+    def compact(self) -> None:
+        """Rewrites the file with only the open holds. On a full disk, keeps the existing file.
+
+        Raises:
+            ConfigurationError: There is no file, and none can be written.
+        """
+        quotes: dict[str, int] = {}
+        lines = [f"{_HEADERS[-1]}\n"]
+        for hold, entry in self._open.items():
+            lines.append(_open_lines(hold, entry, quotes))
+            if entry.used is not None:
+                lines.append(_used_line(hold, entry.used))
+        text = "".join(lines)
+        try:
+            write_text(self._path, text, mode=_PRIVATE)
+        except (OSError, ConfigurationError) as error:
+            if not self._length:
+                raise ConfigurationError(f"Cannot write {self._path}: {error}") from error
+        else:
+            self.close()
+            self._length, self._quotes = len(text), quotes
+        self._compact_at = self._length + limits.JOURNAL_BYTES
+        if self._file < 0:
+            try:
+                self._file = os.open(self._path, os.O_WRONLY | os.O_APPEND)
+                os.ftruncate(self._file, self._length)
+            except OSError as error:
+                raise ConfigurationError(f"Cannot write {self._path}: {error}.") from error
+
+    def add(self, hold: HoldId, entry: OpenHold) -> None:
+        """Records a hold that is about to be created.
+
+        Raises:
+            JournalFull: Nothing was recorded.
+        """
+        is_new_quote = entry.quote not in self._quotes
+        try:
+            self._append(_open_lines(hold, entry, self._quotes))
+        except JournalFull:
+            if is_new_quote:
+                self._quotes.pop(entry.quote, None)
+            raise
+        self._open[hold] = entry
+        self._compact_if_due()
+
+    def record(self, hold: HoldId, used: Used) -> None:
+        """Records a call's usage so far.
+
+        Raises:
+            JournalFull: Nothing was recorded.
+        """
+        self._append(_used_line(hold, used))
+        self._open[hold].used = used
+        self._compact_if_due()
+
+    def remove(self, hold: HoldId) -> None:
+        """Forgets a hold that has ended. If the disk is full, the next start ends it again."""
+        if self._open.pop(hold, None) is not None:
+            with suppress(JournalFull):
+                self._append(f"done {hold.hex()}\n")
+                self._compact_if_due()
+
+    def is_writable(self) -> bool:
+        """Tests whether the disk has room for more lines."""
+        length = self._length
+        try:
+            self._append(_TEST_WRITE)
+        except JournalFull:
+            return False
+        self._length = length
+        os.ftruncate(self._file, length)
+        return True
+
+    @property
+    def is_full(self) -> bool:
+        """Whether the latest write failed."""
+        return self._is_full
+
+    def close(self) -> None:
+        """Closes the file."""
+        if self._file >= 0:
+            os.close(self._file)
+            self._file = -1
+
+    def _append(self, lines: str) -> None:
+        data = lines.encode()
+        try:
+            written = os.write(self._file, data)
+            while written < len(data):
+                written += os.write(self._file, data[written:])
+        except OSError as error:
+            with suppress(OSError):
+                os.ftruncate(self._file, self._length)  # no line may follow a partial one
+            if not self._is_full:
+                _LOG.error("Cannot write the journal %s: %s", self._path, error.strerror)
+            self._is_full = True
+            raise JournalFull(f"Cannot write the journal: {error.strerror}.") from error
+        self._is_full = False
+        self._length += written
+
+    def _compact_if_due(self) -> None:
+        if self._length > self._compact_at:
+            with suppress(ConfigurationError):  # the next write reports it
+                self.compact()
+
+    def _read(self) -> None:
+        try:
+            text = self._path.read_text(encoding="ascii")
+        except (OSError, ValueError) as error:
+            raise ConfigurationError(f"Cannot read {self._path}: {error}.") from error
+        header, *lines = text.split("\n")
+        if header not in _HEADERS:
+            raise ConfigurationError(f"{self._path} is not a gateway's journal.")
+        quotes: dict[str, str] = {}
+        for number, line in enumerate(lines[:-1], 2):
+            try:
+                self._replay(line.split(" "), quotes)
+            except (ValueError, LookupError) as error:
+                raise ConfigurationError(
+                    f"Line {number} of {self._path} is damaged.",
+                    advice="Remove the line. Its call may stay uncharged.",
+                ) from error
+        self._length = text.rfind("\n") + 1
+
+    def _replay(self, words: list[str], quotes: dict[str, str]) -> None:
+        if words[0] == "quote":
+            quotes[f"@{words[1]}"] = words[2]
+            return
+        hold = HoldId(bytes.fromhex(words[1]))
+        if words[0] == "open":
+            quote = quotes[words[3]] if words[3].startswith("@") else words[3]
+            self._open[hold] = OpenHold(int(words[2]), quote)
+        elif words[0] == "used":
+            usage = parse_usage(words[2]) if words[2] else Usage({})
+            self._open[hold].used = Used(usage, CaptureSource(int(words[3])))
+        elif words[0] == "done":
+            self._open.pop(hold, None)
+        else:
+            raise ValueError(words[0])
+
+
+def _open_lines(hold: HoldId, entry: OpenHold, quotes: dict[str, int]) -> str:
+    """Returns the `open` line, after a `quote` line if `quotes` lacks its quote, which it adds."""
+    line = f"open {hold.hex()} {entry.until_ns} "
+    if not entry.quote:
+        return f"{line}\n"
+    definition = ""
+    if entry.quote not in quotes:
+        quotes[entry.quote] = len(quotes)
+        definition = f"quote {quotes[entry.quote]} {entry.quote}\n"
+    return f"{definition}{line}@{quotes[entry.quote]}\n"
+
+
+def _used_line(hold: HoldId, used: Used) -> str:
+    return f"used {hold.hex()} {used.usage} {used.source:d}\n"

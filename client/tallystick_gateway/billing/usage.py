@@ -1,0 +1,185 @@
+"""Reads a model server's `usage` object. Every API and every kind of response uses this reader.
+
+The SDK's `read_usage` refuses whatever is ambiguous, which suits an import that a person can fix.
+A gateway has already served the call, so this reader never refuses. It reads the prompt and the
+output independently, keeps each detail that fits within its total, and lists unknown fields.
+
+- Cached tokens are in `cached_tokens` (of the details, or of the usage at Moonshot),
+  `num_cached_tokens` (Mistral), `prompt_cache_hit_tokens` (DeepSeek), or `cache_read_input_tokens`
+  (Anthropic, LiteLLM).
+- Reasoning is in `reasoning_tokens` (of the details, or of the usage at SGLang), `thinking_tokens`
+  (Anthropic), or only in `total_tokens` (proxies for Gemini).
+
+OpenAI's prompt count includes cached tokens; Anthropic's does not. Reasoning is part of the output
+count, unless the total shows that it comes on top (xAI).
+"""
+
+from dataclasses import dataclass
+from typing import Final, TypeAlias
+
+from tallystick import Meter
+from tallystick_gateway.json_codec import Json, as_object
+
+Counts: TypeAlias = dict[Meter, int]
+
+_PROMPT: Final = ("prompt_tokens", "input_tokens")
+_OUTPUT: Final = ("completion_tokens", "output_tokens")
+_PROMPT_DETAILS: Final = (
+    "prompt_tokens_details",
+    "input_tokens_details",
+    "prompt_token_details",
+    "input_token_details",
+)
+_OUTPUT_DETAILS: Final = (
+    "completion_tokens_details",
+    "output_tokens_details",
+    "output_token_details",
+)
+_CACHED: Final = ("cached_tokens", "num_cached_tokens", "prompt_cache_hit_tokens")
+_WRITTEN: Final = ("cache_write_tokens", "cache_creation_tokens", "cache_creation_input_tokens")
+_REASONING: Final = ("reasoning_tokens", "thinking_tokens")
+_LIFETIMES: Final = ("cache_creation", "cache_creation_token_details", "cache_write_tokens_details")
+_WRITE_METERS: Final = {
+    "ephemeral_5m_input_tokens": Meter.CACHE_WRITE_5M,
+    "ephemeral_1h_input_tokens": Meter.CACHE_WRITE_1H,
+    "ttl_12h_tokens": Meter.CACHE_WRITE_12H,
+}
+_PROMPT_METERS: Final = {
+    "audio_tokens": Meter.INPUT_AUDIO,
+    "image_tokens": Meter.INPUT_IMAGE,
+    "video_tokens": Meter.INPUT_VIDEO,
+}
+_OUTPUT_METERS: Final = {
+    "audio_tokens": Meter.OUTPUT_AUDIO,
+    "image_tokens": Meter.OUTPUT_IMAGE,
+    "video_tokens": Meter.OUTPUT_VIDEO,
+}
+_KNOWN: Final = frozenset(
+    {
+        *(*_PROMPT, *_OUTPUT, *_PROMPT_DETAILS, *_OUTPUT_DETAILS, *_CACHED, *_WRITTEN),
+        *(*_REASONING, *_LIFETIMES, *_PROMPT_METERS, "total_tokens", "cache_read_input_tokens"),
+        # These repeat other counts, or are not counts.
+        *("accepted_prediction_tokens", "rejected_prediction_tokens", "text_tokens"),
+        *("prompt_cache_miss_tokens", "service_tier", "inference_geo", "cost", "cost_details"),
+        *("cost_in_usd_ticks", "is_byok", "queue_time", "prompt_time", "completion_time"),
+        "total_time",
+    }
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Report:
+    """The counts in one usage object.
+
+    Attributes:
+        prompt: Disjoint input meters; None if the prompt count is missing or invalid.
+        output: Disjoint output meters; None likewise.
+        unknown_fields: Names of the fields that have a value and that this reader does not know.
+    """
+
+    prompt: Counts | None
+    output: Counts | None
+    unknown_fields: list[str]
+
+
+def read_usage(usage: Json, *, excludes_cache: bool = False) -> Report:
+    """Reads a usage object; `excludes_cache` is for Anthropic's format."""
+    prompt, output = _first(usage, _PROMPT), _first(usage, _OUTPUT)
+    total = _count(usage.get("total_tokens"))
+    if total is not None and prompt is None:
+        prompt = _count(total - (output or 0))
+    prompt_details = _details(usage, _PROMPT_DETAILS)
+    output_details = _details(usage, _OUTPUT_DETAILS)
+    cached = _largest(prompt_details, usage, _CACHED)
+    written = _largest(prompt_details, usage, _WRITTEN)
+    reasoning = _largest(output_details, usage, _REASONING)
+    anthropic_cached = _count(usage.get("cache_read_input_tokens")) or 0
+    surplus = 0
+    if prompt is not None:
+        cache = max(cached, anthropic_cached) + written
+        surplus = max(0, (total or 0) - prompt - (output or 0))
+        is_beside = excludes_cache and not cached
+        is_beside |= output is not None and surplus == cache != reasoning
+        is_beside |= bool(anthropic_cached) and cache > prompt
+        if is_beside:
+            prompt, surplus = prompt + cache, max(0, surplus - cache)
+    if output is None:
+        output = surplus or None
+    elif surplus:
+        output, reasoning = output + surplus, max(reasoning, surplus)
+    elif reasoning > output and total is None:
+        output += reasoning
+    return Report(
+        None
+        if prompt is None
+        else _split_prompt(prompt, max(cached, anthropic_cached), written, usage, prompt_details),
+        None if output is None else _split_output(output, reasoning, output_details),
+        [
+            name
+            for fields in (usage, prompt_details, output_details)
+            for name in fields.keys() - _KNOWN
+            if fields[name]
+        ],
+    )
+
+
+def _split_prompt(total: int, cached: int, written: int, usage: Json, details: Json) -> Counts:
+    """Splits a prompt into meters. Where details overlap, the cache discount comes first."""
+    counts = {Meter.INPUT: total}
+    _move(counts, Meter.INPUT, Meter.CACHE_READ, cached)
+    if written:
+        _move(counts, Meter.INPUT, Meter.CACHE_WRITE, written)
+        lifetimes = _details(details, _LIFETIMES) or _details(usage, _LIFETIMES)
+        for name, meter in _WRITE_METERS.items():
+            _move(counts, Meter.CACHE_WRITE, meter, lifetimes.get(name))
+    for name, meter in _PROMPT_METERS.items() if details else ():
+        _move(counts, Meter.INPUT, meter, details.get(name))
+    return counts
+
+
+def _split_output(total: int, reasoning: int, details: Json) -> Counts:
+    counts = {Meter.OUTPUT: total}
+    _move(counts, Meter.OUTPUT, Meter.REASONING, reasoning)
+    for name, meter in _OUTPUT_METERS.items() if details else ():
+        _move(counts, Meter.OUTPUT, meter, details.get(name))
+    return counts
+
+
+def _move(counts: Counts, source: Meter, target: Meter, value: object) -> None:
+    """Moves up to `value` tokens from one meter to a finer one."""
+    if value and (count := min(_count(value) or 0, counts.get(source, 0))):
+        counts[source] -= count
+        counts[target] = count
+
+
+def _count(value: object) -> int | None:
+    if type(value) is float and value.is_integer():
+        value = int(value)
+    return value if type(value) is int and value >= 0 else None
+
+
+def _first(usage: Json, names: tuple[str, ...]) -> int | None:
+    """Returns the first count above zero, else zero if one is there. Proxies fill in both names."""
+    found = None
+    for name in names:
+        if name in usage and (count := _count(usage[name])) is not None:
+            if count:
+                return count
+            found = 0
+    return found
+
+
+def _largest(details: Json, usage: Json, names: tuple[str, ...]) -> int:
+    largest = 0
+    for fields in (details, usage):
+        for name in names:
+            if name in fields:
+                largest = max(largest, _count(fields[name]) or 0)
+    return largest
+
+
+def _details(usage: Json, names: tuple[str, ...]) -> Json:
+    for name in names:
+        if usage.get(name):
+            return as_object(usage[name])
+    return {}

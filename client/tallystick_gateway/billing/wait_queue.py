@@ -1,0 +1,193 @@
+"""Lets a call wait for money that the same customer's other calls hold.
+
+A refused RESERVE is a record in the ledger's log, so polling would fill the log. Instead, a refused
+call waits until one of this gateway's holds on the account has ended, and then retries once. Calls
+retry in the order of their arrival, and new calls queue behind those that wait.
+
+Nobody waits for money that other payees hold, because the gateway is not notified of its release.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Hashable
+from dataclasses import dataclass
+from heapq import heappop, heappush
+from itertools import count
+from typing import Final, TypeVar
+
+from tallystick import (
+    AccountId,
+    CapExceeded,
+    CardRefused,
+    FundsHeld,
+    LimitExceeded,
+    QuoteRefused,
+    RecordRefused,
+)
+from tallystick_gateway import limits
+from tallystick_gateway.errors import FundsBusy
+
+_T = TypeVar("_T")
+MANDATE_EXCEEDED: Final = "MANDATE_EXCEEDED"
+# These may concern one model only, so they are not cached for the customer.
+_ABOUT_PRICES: Final = (CardRefused, QuoteRefused, CapExceeded)
+
+
+class _Account:
+    """The queue of one paying account.
+
+    Attributes:
+        active: Open holds and RESERVEs in flight.
+        ended: How many holds have ended.
+        refusal: The latest refusal for lack of money.
+    """
+
+    def __init__(self) -> None:
+        self.active = 0
+        self.ended = 0
+        self.refusal: RecordRefused | None = None
+        self._waiting: list[tuple[int, asyncio.Future[None]]] = []
+
+    @property
+    def waiting(self) -> int:
+        return sum(not turn.done() for _, turn in self._waiting)
+
+    async def wait(self, position: int, deadline: float, *, wake_first: bool) -> None:
+        """Waits for this call's turn to retry; lower positions go first.
+
+        Raises:
+            TimeoutError: The deadline, in loop time, came first.
+        """
+        turn = asyncio.get_running_loop().create_future()
+        heappush(self._waiting, (position, turn))
+        if wake_first:
+            self.wake_next()
+        try:
+            async with asyncio.timeout_at(deadline):
+                await turn
+        except (TimeoutError, asyncio.CancelledError):
+            if turn.done() and not turn.cancelled():
+                self.wake_next()  # the turn came at the last moment: pass it on
+            raise
+
+    def wake_next(self) -> None:
+        while self._waiting:
+            _, turn = heappop(self._waiting)
+            if not turn.done():
+                turn.set_result(None)
+                return
+
+
+@dataclass(frozen=True, slots=True)
+class _Refusal:
+    """A cached refusal.
+
+    Attributes:
+        error: What the ledger returned.
+        amount: The amount that it refused.
+        ended: How many of the account's holds had ended by then.
+        refused_at: When, in loop time.
+    """
+
+    error: RecordRefused
+    amount: int
+    ended: int
+    refused_at: float
+
+
+class WaitQueue:
+    """One queue for each paying account."""
+
+    def __init__(self, *, limits_report_holds: bool = True) -> None:
+        """`limits_report_holds`: whether a refusal by a limit says if holds are the cause."""
+        self._accounts: dict[AccountId, _Account] = {}
+        self._refusals: dict[Hashable, _Refusal] = {}
+        self._positions = count()
+        self._limits_report_holds = limits_report_holds
+
+    @property
+    def waiting(self) -> int:
+        """How many calls wait."""
+        return sum(each.waiting for each in [*self._accounts.values()])
+
+    async def reserve(
+        self,
+        account: AccountId,
+        reserve: Callable[[], Awaitable[_T]],
+        timeout_s: float,
+        *,
+        spender: Hashable,
+        amount: int,
+    ) -> _T:
+        """Creates a hold, and waits if this gateway's own holds have the money.
+
+        Args:
+            account: The paying account. Call `hold_ended` with it when the hold has ended.
+            reserve: Sends the RESERVE; called again after each wait.
+            timeout_s: How long to wait at most.
+            spender: Identifies whose limits apply.
+            amount: The size of the hold.
+
+        Raises:
+            FundsBusy: The money was not released in time.
+            TallystickError: What `reserve` raises.
+        """
+        queue = self._accounts.get(account) or self._accounts.setdefault(account, _Account())
+        loop = asyncio.get_running_loop()
+        position, deadline = next(self._positions), loop.time() + timeout_s
+        cached = self._cached_refusal(spender, amount, queue)
+        if cached is not None and not (queue.active and self._may_pass(cached)):
+            raise cached.with_traceback(None)
+        must_wait, wake_first = cached is not None or queue.waiting > 0, False
+        while True:
+            if must_wait:
+                try:
+                    await queue.wait(position, deadline, wake_first=wake_first)
+                except TimeoutError:
+                    raise FundsBusy from queue.refusal
+            queue.active += 1
+            ended = queue.ended
+            try:
+                result = await reserve()
+            except BaseException as error:
+                queue.active -= 1
+                if isinstance(error, RecordRefused) and not isinstance(error, _ABOUT_PRICES):
+                    queue.refusal = error
+                    self._cache(spender, _Refusal(error, amount, ended, loop.time()))
+                    if self._may_pass(error) and (queue.active or queue.ended != ended):
+                        must_wait, wake_first = True, queue.ended != ended
+                        continue
+                queue.wake_next()
+                raise
+            queue.wake_next()  # there may be money for more
+            return result
+
+    def hold_added(self, account: AccountId) -> None:
+        """Registers a hold that the customer created. Call `hold_ended` when it has ended."""
+        self._accounts.setdefault(account, _Account()).active += 1
+
+    def hold_ended(self, account: AccountId) -> None:
+        """Lets the account's next call retry."""
+        queue = self._accounts[account]
+        queue.active -= 1
+        queue.ended += 1
+        queue.wake_next()
+
+    def _cache(self, spender: Hashable, refusal: _Refusal) -> None:
+        if len(self._refusals) >= limits.MAX_CACHE_ENTRIES:
+            self._refusals.clear()
+        self._refusals[spender] = refusal
+
+    def _cached_refusal(
+        self, spender: Hashable, amount: int, queue: _Account
+    ) -> RecordRefused | None:
+        last = self._refusals.get(spender)
+        if last is None or amount < last.amount or queue.ended != last.ended:
+            return None
+        age_s = asyncio.get_running_loop().time() - last.refused_at
+        return last.error if age_s < limits.REFUSAL_CACHE_S else None
+
+    def _may_pass(self, error: RecordRefused) -> bool:
+        """Whether the end of other holds may remove the cause of a refusal."""
+        if isinstance(error, LimitExceeded):
+            return error.by_holds or not self._limits_report_holds
+        return isinstance(error, FundsHeld) or error.code == MANDATE_EXCEEDED

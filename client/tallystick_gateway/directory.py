@@ -1,0 +1,48 @@
+"""Ensures that a gateway's directory, and so its account, is used by one process only."""
+
+import fcntl
+import os
+from pathlib import Path
+from typing import Final
+
+from tallystick_gateway.errors import ConfigurationError
+
+JOURNAL: Final = "journal"
+_LOCK: Final = "lock"
+
+
+def lock_directory(directory: Path, *, was_moved: bool = False) -> int:
+    """Locks a directory until the returned file descriptor is closed.
+
+    The lock file contains its own inode number, which reveals a copy. Two gateways with one account
+    would release each other's holds.
+
+    Args:
+        directory: The gateway's directory.
+        was_moved: Accept a copy, because the original is no longer used.
+
+    Raises:
+        ConfigurationError: Another process has the lock, or the directory is a copy.
+    """
+    path = directory / _LOCK
+    try:
+        file = os.open(path, os.O_CREAT | os.O_RDWR | os.O_CLOEXEC, 0o600)
+    except OSError as error:
+        raise ConfigurationError(f"Cannot open {path}: {error.strerror}.") from error
+    try:
+        fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except OSError as error:
+        os.close(file)
+        raise ConfigurationError(f"Another gateway runs in {directory}.") from error
+    inode = str(os.fstat(file).st_ino).encode()
+    if was_moved or not os.fstat(file).st_size:
+        os.ftruncate(file, 0)
+        os.pwrite(file, inode, 0)
+    if os.pread(file, len(inode) + 1, 0) != inode:
+        os.close(file)
+        raise ConfigurationError(
+            f"{directory} was copied from another gateway, and has the same account.",
+            advice="Create each gateway with `tallystick gateway init`. If the original will never "
+            "run again, start this one once with --release.",
+        )
+    return file

@@ -1,0 +1,204 @@
+"""Counts the tokens that a model server has not reported, from this call's own content only.
+
+It uses the first of these that works:
+
+1. the server's tokenizer with its chat template: `/apply-template` and `/tokenize` (llama.cpp),
+   `/tokenize` with messages (vLLM), or `/v1/messages/count_tokens`;
+2. the route's tokenizer, or the server's `/tokenize`, on the text alone;
+3. the same request with a cap of one token, for the prompt;
+4. the fixed rates in `limits.py`.
+
+A tokenizer cannot count images, and does not know whether a template renders tools. So for such
+prompts, step 3 comes before step 2. An estimated prompt never gets the cache price: a hit that the
+server reports in step 3 may be the cancelled call's own.
+"""
+
+import asyncio
+import re
+from contextlib import closing, suppress
+from typing import Final
+
+from tallystick_gateway import limits
+from tallystick_gateway.apis.base import CHOICE_FIELDS, Request
+from tallystick_gateway.apis.sse import EventParser
+from tallystick_gateway.billing.journal import Used
+from tallystick_gateway.billing.tracker import UsageTracker
+from tallystick_gateway.errors import UpstreamError
+from tallystick_gateway.json_codec import Json, parse_response, utf8_size
+from tallystick_gateway.tokenizer import Tokenizer
+from tallystick_gateway.upstream import NETWORK_ERRORS, Upstreams, read_all
+
+_LAST_WORD: Final = re.compile(r"\s+\S{0,24}\s*\Z")
+_LABEL_BYTES: Final = 64  # per message; more than this may be a prompt in disguise
+_TEMPLATE_FIELDS: Final = ("model", "messages", "tools", "chat_template_kwargs")
+_COUNTED_FIELDS: Final = ("model", "messages", "system", "tools", "tool_choice", "thinking")
+
+
+def new_tracker(request: Request, prompt_estimate: int | None = None) -> UsageTracker:
+    """Returns a tracker for a request."""
+    return UsageTracker(
+        prompt_estimate=prompt_estimate or request.prompt_estimate(),
+        prompt_bound=request.prompt_bound(),
+        output_bound=request.output_bound,
+        choices=request.choices,
+        prompts=request.prompts,
+    )
+
+
+async def size_prompt(request: Request, tokenizer: Tokenizer) -> tuple[int, int]:
+    """Returns the most tokens that a prompt can have, and an estimate of them."""
+    if request.size_bytes > limits.MAX_ENCODED_BYTES:
+        return request.prompt_bound(), request.prompt_estimate()
+    prompt, extras = request.prompt, request.extras_json
+    texts = await tokenizer.count(prompt.texts, special_as_text=True)
+    rendered = await tokenizer.count([extras], special_as_text=True) if extras else 0
+    other_bytes = max(0, request.size_bytes - prompt.text_bytes - utf8_size(extras))
+    # Templates render tools with more whitespace, so these count twice.
+    content = texts + 2 * rendered + other_bytes + limits.TEMPLATE_TEXT_TOKENS
+    return request.prompt_bound(content), request.prompt_estimate(texts + rendered)
+
+
+def count_tokens_body(request: Request) -> Json:
+    """Returns the body for `/v1/messages/count_tokens`."""
+    return {name: request.fields[name] for name in _COUNTED_FIELDS if name in request.fields}
+
+
+class Estimator:
+    """Completes the usage of one call."""
+
+    def __init__(
+        self, request: Request, tokenizer: Tokenizer | None, upstreams: Upstreams | None
+    ) -> None:
+        """Without `upstreams`, the model server is not asked."""
+        self._request = request
+        self._tokenizer = tokenizer
+        self._upstreams = upstreams
+
+    async def used(self, tracker: UsageTracker, *, may_probe: bool = True) -> Used:
+        """Returns all that a call has used. `may_probe` allows the request for one token."""
+        if tracker.is_exact:
+            return tracker.used()
+        prompt = None if tracker.prompt else await self._prompt(may_probe=may_probe)
+        return tracker.used(prompt, await self._output(tracker))
+
+    async def prompt_only(self, tracker: UsageTracker) -> Used:
+        """Returns the usage of a call whose client disconnected before any output."""
+        return tracker.prompt_only(None if tracker.prompt else await self._prompt(may_probe=True))
+
+    async def _prompt(self, *, may_probe: bool) -> int | None:
+        request, prompt = self._request, self._request.prompt
+        steps = [self._prompt_by_text]
+        if may_probe and request.route.probe_usage and request.api.generates:
+            is_text = not (prompt.extras or prompt.images)
+            is_text &= prompt.label_bytes <= _LABEL_BYTES * prompt.messages
+            steps.insert(len(steps) if is_text else 0, self._prompt_by_probe)
+        if not prompt.images:
+            steps.insert(0, self._prompt_by_template)
+        for step in steps:
+            tokens = await step()
+            if tokens and tokens <= 2 * request.prompt_bound() + limits.MAX_OVERRUN_TOKENS:
+                return tokens
+        return None
+
+    async def _prompt_by_template(self) -> int | None:
+        request = self._request
+        if request.api.path == "messages":
+            counted = await self._post("messages/count_tokens", count_tokens_body(request))
+            return _token_count(counted)
+        if request.api.path != "chat/completions":
+            return None
+        rendered = (await self._post("/apply-template", request.fields)).get("prompt")
+        if type(rendered) is str:
+            body: Json = {"content": rendered, "add_special": True}
+        else:
+            body = {
+                name: request.fields[name] for name in _TEMPLATE_FIELDS if name in request.fields
+            }
+        return _token_count(await self._post("/tokenize", body))
+
+    async def _prompt_by_text(self) -> int | None:
+        request = self._request
+        if request.size_bytes > limits.MAX_ENCODED_BYTES:
+            return None
+        texts = [text for text in (*request.prompt.texts, request.extras_json) if text]
+        tokens = await self._tokenize(texts) if texts else 0
+        return None if tokens is None else request.prompt_estimate(tokens)
+
+    async def _prompt_by_probe(self) -> int | None:
+        """Sends the request again with a cap of one token, and returns the reported prompt."""
+        if self._upstreams is None:
+            return None
+        request, tracker = self._request, new_tracker(self._request)
+        stream = request.streams_upstream
+        body = self._upstreams.body(request, 1, stream=stream)
+        for name in (*CHOICE_FIELDS, "thinking_budget", "min_tokens"):
+            if request.prompts == 1 or name != "n":
+                body.pop(name, None)
+        reader, parser = request.api.reader(request, tracker), EventParser()
+        with suppress(TimeoutError, UpstreamError, *NETWORK_ERRORS):
+            async with asyncio.timeout(self._timeout_s):
+                response = await self._upstreams.post(request, request.api.path, body)
+                with closing(response):
+                    if response.status == 200 and response.content_type == "application/json":
+                        reader.read_body(await read_all(response))
+                    while response.status == 200 and not (tracker.prompt or reader.is_done):
+                        data = await response.content.readany()
+                        for event in parser.feed(data):
+                            reader.read_event(event)
+                        if not data:
+                            break
+        return tracker.prompt_tokens if tracker.prompt else None
+
+    async def _output(self, tracker: UsageTracker) -> int | None:
+        """Returns the tokens of the output that no report covers.
+
+        A stream can end inside a word, and a part of a word can take more tokens than all of it.
+        So the last word counts as one token.
+        """
+        texts, words = [], 0
+        for text in tracker.uncounted_texts():
+            last = _LAST_WORD.search(text, max(0, len(text) - 64))
+            cut = last.start() if last else 0 if len(text) <= 24 else len(text)
+            words += cut < len(text)
+            texts += [text[:cut]] if cut else []
+        if not texts and self._tokenizer is None:
+            return None
+        tokens = await self._tokenize(texts)
+        return None if tokens is None else tokens + words
+
+    async def _tokenize(self, texts: list[str]) -> int | None:
+        if self._tokenizer is not None:
+            return await self._tokenizer.count(texts)
+        text = "".join(texts)
+        body = {"model": self._request.fields["model"], "add_special_tokens": False}
+        # llama.cpp reads `content`; vLLM and SGLang read `prompt`.
+        return _token_count(await self._post("/tokenize", body | {"content": text, "prompt": text}))
+
+    async def _post(self, path: str, body: Json) -> Json:
+        """Returns the server's JSON response; an empty object if it has none for this."""
+        if self._upstreams is None:
+            return {}
+        try:
+            async with asyncio.timeout(self._timeout_s):
+                response = await self._upstreams.post(self._request, path, body)
+                with closing(response):
+                    if response.status == 200 and response.content_type == "application/json":
+                        return parse_response(await read_all(response))
+        except TimeoutError:
+            self._upstreams = None  # do not wait for it again
+        except (UpstreamError, *NETWORK_ERRORS):
+            pass
+        return {}
+
+    @property
+    def _timeout_s(self) -> float:
+        size = self._request.prompt_bound() / limits.COUNT_BYTES_PER_S
+        return min(limits.COUNT_TIMEOUT_S + size, limits.MAX_COUNT_TIMEOUT_S)
+
+
+def _token_count(response: Json) -> int | None:
+    """Returns the count in a tokenizer's response. llama.cpp has no tokens for unknown input."""
+    tokens = response.get("tokens")
+    count = len(tokens) if type(tokens) is list else 0
+    count = count or response.get("count") or response.get("input_tokens") or 0
+    return count if type(count) is int and count > 0 else None

@@ -1,0 +1,159 @@
+"""Bounds what a connection can cost before it has authenticated.
+
+uvicorn limits neither the size of headers nor the time until they arrive. This protocol adds both.
+A connection is idle unless the application is serving a call on it. Idle connections time out, and
+when there are too many, the oldest is closed: first among those that never had a call.
+"""
+
+import asyncio
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any, Final
+
+from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
+
+from tallystick_gateway import limits
+from tallystick_gateway.errors import ApiError
+from tallystick_gateway.json_codec import dumps
+
+CONNECTION: Final = "tallystick.connection"  # its key in the ASGI scope's state
+_TOO_LARGE: Final = dumps(
+    ApiError(
+        431, "headers_too_large", f"The request headers exceed {limits.MAX_HEADER_BYTES:,} bytes."
+    ).body
+)
+_TOO_LARGE_RESPONSE: Final = (
+    b"HTTP/1.1 431 Request Header Fields Too Large\r\ncontent-type: application/json\r\n"
+    b"connection: close\r\ncontent-length: %d\r\n\r\n%s" % (len(_TOO_LARGE), _TOO_LARGE)
+)
+
+
+class IdleConnections:
+    """The connections without a call, oldest first, each with the time when it became idle."""
+
+    def __init__(self, capacity: int) -> None:
+        self._capacity = capacity
+        self._unused: dict[Connection, float] = {}
+        self._used: dict[Connection, float] = {}
+
+    def add(self, connection: "Connection", *, has_served: bool) -> None:
+        """Marks a connection as idle from now on."""
+        self.remove(connection)
+        if len(self._unused) + len(self._used) >= self._capacity:
+            # A flood evicts its own connections, but never the last few, which may be new clients'.
+            is_flood = len(self._unused) > self._capacity // 4
+            self._close(next(iter(self._unused if is_flood else self._used or self._unused)))
+        (self._used if has_served else self._unused)[connection] = connection.loop.time()
+
+    def remove(self, connection: "Connection") -> None:
+        """Marks a connection as busy or closed."""
+        self._unused.pop(connection, None)
+        self._used.pop(connection, None)
+
+    async def expire(self) -> None:
+        """Closes connections that were idle for too long, until it is cancelled."""
+        while True:
+            await asyncio.sleep(limits.IDLE_TIMEOUT_S / 15)
+            oldest = asyncio.get_running_loop().time() - limits.IDLE_TIMEOUT_S
+            for connection, since in [*self._unused.items(), *self._used.items()]:
+                if since < oldest:
+                    self._close(connection)
+
+    def _close(self, connection: "Connection") -> None:
+        self.remove(connection)
+        connection.transport.abort()
+
+
+class Connection(HttpToolsProtocol):
+    """One client connection."""
+
+    def __init__(self, idle: IdleConnections, *args: Any, **kwargs: Any) -> None:  # noqa: ANN401
+        super().__init__(*args, **kwargs)
+        self.app_state = {**self.app_state, CONNECTION: self}
+        self._idle = idle
+        self._header_bytes = 0  # received outside a body; counts trailers, too
+        self._has_served = False
+        self._calls = 0  # the next one can start while the last one is cleaning up
+        self._stalled: asyncio.TimerHandle | None = None
+
+    @contextmanager
+    def busy(self) -> Iterator[None]:
+        """Keeps the connection open within the block."""
+        self._idle.remove(self)
+        self._has_served = True
+        self._calls += 1
+        try:
+            yield
+        finally:
+            self._calls -= 1
+            self._mark_idle()
+
+    def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
+        """Starts as idle."""
+        super().connection_made(transport)
+        self._mark_idle()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        """Forgets the connection."""
+        self._idle.remove(self)
+        self._cancel_stall_timer()
+        super().connection_lost(exc)
+
+    def data_received(self, data: bytes) -> None:
+        """Parses the data in slices, so that oversized headers and pipelines stop early."""
+        for start in range(0, len(data), limits.MAX_HEADER_BYTES):
+            piece = data[start : start + limits.MAX_HEADER_BYTES]
+            self._header_bytes += len(piece)
+            super().data_received(piece)
+            if self._header_bytes >= limits.MAX_HEADER_BYTES and not self.transport.is_closing():
+                if not self._calls:
+                    self.transport.write(_TOO_LARGE_RESPONSE)
+                self.transport.close()
+            if self.transport.is_closing():
+                return
+
+    def on_headers_complete(self) -> None:
+        """Closes the connection instead of queueing a request behind one that is running.
+
+        While a pipelined request waits, uvicorn neither reads nor reports a disconnect to the
+        running one. No client of these APIs pipelines.
+        """
+        self._header_bytes = 0
+        if not getattr(self.cycle, "response_complete", True):
+            self.transport.abort()
+            raise ConnectionAbortedError
+        super().on_headers_complete()
+
+    def on_body(self, body: bytes) -> None:
+        """Does not count a body as headers."""
+        self._header_bytes = 0
+        super().on_body(body)
+
+    def on_response_complete(self) -> None:
+        """Restarts the idle time."""
+        super().on_response_complete()
+        self._mark_idle()
+
+    def send_400_response(self, msg: str) -> None:
+        """Does not write to a connection that `on_headers_complete` has closed."""
+        if not self.transport.is_closing():
+            super().send_400_response(msg)
+
+    def pause_writing(self) -> None:
+        """Disconnects a client that stops reading for too long."""
+        super().pause_writing()
+        self._cancel_stall_timer()
+        self._stalled = self.loop.call_later(limits.CLIENT_TIMEOUT_S, self.transport.abort)
+
+    def resume_writing(self) -> None:
+        """See `pause_writing`."""
+        super().resume_writing()
+        self._cancel_stall_timer()
+
+    def _cancel_stall_timer(self) -> None:
+        if self._stalled is not None:
+            self._stalled.cancel()
+
+    def _mark_idle(self) -> None:
+        if not self._calls and self in self.connections:
+            self._idle.add(self, has_served=self._has_served)

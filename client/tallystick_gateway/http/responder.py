@@ -1,0 +1,78 @@
+"""Writes one HTTP response: JSON, or a stream of events."""
+
+import asyncio
+from collections.abc import Iterable, Mapping
+from typing import Final
+from urllib.parse import quote
+
+from starlette.types import Send
+
+from tallystick_gateway import limits
+from tallystick_gateway.metrics import Metrics
+
+_STREAM_HEADERS: Final = {
+    "content-type": "text/event-stream; charset=utf-8",
+    "cache-control": "no-store",
+    "x-accel-buffering": "no",
+}
+
+
+class Responder:
+    """One response. After it has ended, or its client has left, writes do nothing.
+
+    Attributes:
+        headers: Headers to send with it, whatever its status.
+        has_started: Whether the status line has been sent.
+    """
+
+    def __init__(self, send: Send, metrics: Metrics) -> None:
+        self.headers: dict[str, str] = {}
+        self.has_started = False
+        self._send = send
+        self._metrics = metrics
+        self._has_ended = False
+        self._lock = asyncio.Lock()  # keep-alives are written by a task of their own
+
+    @property
+    def is_blocked(self) -> bool:
+        """Whether a write is waiting for the client to read."""
+        return self._lock.locked()
+
+    def name_dropped(self, paths: Iterable[str]) -> None:
+        """Lists a request's dropped fields in a header, percent-encoded and bounded."""
+        names = ", ".join(quote(path, safe="[]", errors="replace") for path in paths)
+        if len(names) > limits.MAX_DROPPED_BYTES:
+            names = names[: limits.MAX_DROPPED_BYTES].rpartition(",")[0] + ", ..."
+        if names:
+            self.headers["x-tallystick-dropped"] = names
+
+    def abandon(self) -> None:
+        """Discards all further writes."""
+        self._has_ended = True
+
+    async def json(
+        self, status: int, body: bytes, headers: Mapping[str, str] | None = None
+    ) -> None:
+        """Sends a whole response."""
+        own = {"content-type": "application/json", "content-length": str(len(body))}
+        await self._write(status, own | dict(headers or {}), body, is_last=True)
+
+    async def events(self, data: bytes, *, is_last: bool = False) -> None:
+        """Sends events, after the headers of a stream if these are still due."""
+        await self._write(200, _STREAM_HEADERS, data, is_last=is_last)
+
+    async def _write(
+        self, status: int, headers: Mapping[str, str], body: bytes, *, is_last: bool
+    ) -> None:
+        async with self._lock:
+            if self._has_ended:
+                return
+            if not self.has_started:
+                self.has_started = True
+                self._metrics.responded(status)
+                pairs = [(k.encode(), v.encode()) for k, v in {**headers, **self.headers}.items()]
+                await self._send(
+                    {"type": "http.response.start", "status": status, "headers": pairs}
+                )
+            self._has_ended |= is_last
+            await self._send({"type": "http.response.body", "body": body, "more_body": not is_last})

@@ -1,0 +1,148 @@
+"""Parses and serializes JSON.
+
+orjson does the work. The standard library takes over for what orjson rejects but clients and model
+servers send: unpaired surrogates, integers beyond 64 bits, and `-Infinity` in log probabilities.
+"""
+
+import json
+from dataclasses import dataclass
+from math import isfinite
+from typing import Any, NoReturn, TypeAlias
+
+import orjson
+
+from tallystick_gateway import limits
+from tallystick_gateway.errors import ApiError, invalid_request, malformed_response
+
+Json: TypeAlias = dict[str, Any]
+
+
+class Verbatim:
+    """JSON text that `dumps` inserts as it is, such as a cost that must not become a float."""
+
+    def __init__(self, text: bytes) -> None:
+        self.text = text
+
+
+def dumps(value: object) -> bytes:
+    """Returns compact JSON."""
+    try:
+        return orjson.dumps(value, default=lambda each: orjson.Fragment(each.text))
+    except TypeError:
+        text = json.dumps(value, separators=(",", ":"), default=lambda each: json.loads(each.text))
+        return text.encode()
+
+
+def parse_response(data: bytes) -> Json:
+    """Parses a JSON object from a model server.
+
+    Raises:
+        UpstreamError: The data is not a JSON object.
+    """
+    try:
+        value = orjson.loads(data)
+    except ValueError:
+        try:
+            value = json.loads(data.decode("utf-8", "replace"), strict=False)
+        except (ValueError, RecursionError):
+            raise malformed_response() from None
+    if type(value) is not dict:
+        raise malformed_response()
+    return value
+
+
+def as_object(value: object) -> Json:
+    """Returns the value if it is an object, and an empty one otherwise."""
+    return value if type(value) is dict else {}
+
+
+def objects_in(value: object) -> list[Json]:
+    """Returns the objects in a list; none if the value is not a list."""
+    return [each for each in value if type(each) is dict] if type(value) is list else []
+
+
+def utf8_size(text: str) -> int:
+    """Returns the length of a string in UTF-8."""
+    return len(text) if text.isascii() else len(text.encode("utf-8", "surrogatepass"))
+
+
+@dataclass(frozen=True, slots=True)
+class JsonLimits:
+    """Bounds on the structure of a request, which decides how long parsing takes."""
+
+    containers: int = limits.MAX_JSON_CONTAINERS
+    values: int = limits.MAX_JSON_VALUES
+
+
+def parse_request(body: bytes, bounds: JsonLimits) -> Json:
+    """Parses a request body strictly: UTF-8, no duplicate keys, finite numbers, bounded nesting.
+
+    Raises:
+        ApiError: The body is invalid or exceeds a bound.
+    """
+    _check_size(body, bounds)
+    try:
+        # Decoded here, because `loads` would accept UTF-16, which `_check_size` cannot measure.
+        value = json.loads(
+            body.decode(),
+            object_pairs_hook=_without_duplicates,
+            parse_constant=_reject_number,
+            parse_float=_finite,
+        )
+    except RecursionError:
+        raise _too_deep() from None
+    except ValueError as error:
+        raise _invalid_json(f"The request body is not valid JSON: {error}.") from None
+    if type(value) is not dict:
+        raise _invalid_json("The request body must be a JSON object.")
+    level: list[Any] = [value]
+    for _ in range(limits.MAX_JSON_DEPTH):
+        level = [
+            child
+            for parent in level
+            for child in (parent.values() if type(parent) is dict else parent)
+            if type(child) is dict or type(child) is list
+        ]
+        if not level:
+            return value
+    raise _too_deep()
+
+
+def _check_size(body: bytes, bounds: JsonLimits) -> None:
+    def fits(text: bytes) -> bool:
+        containers = text.count(b"{") + text.count(b"[")
+        return containers <= bounds.containers and text.count(b",") <= bounds.values
+
+    if len(body) <= bounds.containers or fits(body):
+        return
+    # The brackets and commas may be inside strings, as in source code. Remove these and recount.
+    pieces = body.replace(b"\\\\", b"").replace(b'\\"', b"").split(b'"', 2 * bounds.values)
+    if not fits(b"".join(pieces[::2])):
+        raise _invalid_json(
+            f"The request body has more than {bounds.containers:,} arrays and objects, or more "
+            f"than {bounds.values:,} values. Split it into several requests."
+        )
+
+
+def _without_duplicates(pairs: list[tuple[str, object]]) -> Json:
+    found = dict(pairs)
+    if len(found) < len(pairs):
+        raise ValueError("duplicate key")
+    return found
+
+
+def _reject_number(text: str) -> NoReturn:
+    raise ValueError(f"{text[:20]} is not a finite number")
+
+
+def _finite(text: str) -> float:
+    number = float(text)
+    return number if isfinite(number) else _reject_number(text)
+
+
+def _too_deep() -> ApiError:
+    return _invalid_json(f"The request body is nested more than {limits.MAX_JSON_DEPTH} deep.")
+
+
+def _invalid_json(message: str) -> ApiError:
+    return invalid_request(None, message, "invalid_json")

@@ -1,0 +1,103 @@
+"""One call under its hold. The HTTP relay and the LiteLLM hook both charge through it."""
+
+import logging
+from typing import Final
+
+from tallystick import Meter, TallystickError, Usage
+from tallystick_gateway import limits
+from tallystick_gateway.apis.base import Request
+from tallystick_gateway.billing.holds import Charge, Hold
+from tallystick_gateway.billing.journal import Used
+from tallystick_gateway.billing.tracker import UsageTracker
+from tallystick_gateway.estimates import Estimator
+from tallystick_gateway.metrics import Metrics
+
+_LOG: Final = logging.getLogger("tallystick.gateway")
+
+
+class PaidCall:
+    """A call whose money is held. `settle` must be called exactly once.
+
+    Attributes:
+        request: What the client asked for.
+        hold: Its hold.
+        tracker: What it has used so far.
+        estimator: Completes that where the server has not counted.
+    """
+
+    def __init__(
+        self,
+        request: Request,
+        hold: Hold,
+        tracker: UsageTracker,
+        estimator: Estimator,
+        metrics: Metrics,
+        held_prompt_tokens: int,
+    ) -> None:
+        self.request = request
+        self.hold = hold
+        self.tracker = tracker
+        self.estimator = estimator
+        self._metrics = metrics
+        self._held_prompt = held_prompt_tokens
+        self._held_output = request.output_bound
+
+    @property
+    def is_within_hold(self) -> bool:
+        """Whether the hold was sized for the usage so far. Cheap enough for each chunk."""
+        tracker = self.tracker
+        return tracker.output_tokens <= self._held_output and (
+            tracker.prompt is None or tracker.prompt_tokens <= self._held_prompt
+        )
+
+    async def grow_hold(self) -> bool:
+        """Extends the hold for the usage so far, with headroom if the customer can afford it.
+
+        Until the server has counted the prompt, the part of the hold that is for the prompt is not
+        spent on output.
+
+        Returns:
+            Whether the usage so far is covered.
+        """
+        tracker, usage = self.tracker, self.tracker.used(self._held_prompt).usage
+        headroom = max(limits.HOLD_HEADROOM_TOKENS, self._held_output - tracker.output_tokens)
+        try:
+            while not await self.hold.cover(usage + Usage({Meter.OUTPUT: headroom})):
+                if not headroom:
+                    return False
+                headroom //= 4
+        except TallystickError:  # a rate card with a gap; `settle` reports it
+            return False
+        self._held_prompt = usage.input_length
+        self._held_output = tracker.output_tokens + headroom
+        return True
+
+    def record(self) -> None:
+        """Writes the usage so far to the journal. Call it before output goes to the client.
+
+        Raises:
+            JournalFull: It was not written.
+        """
+        self.hold.record(self.tracker.used())
+
+    async def settle(self, used: Used | None) -> Charge:
+        """Charges the call, and releases the rest of its hold. None makes it free."""
+        charge, model = await self.hold.settle(used), self.request.model
+        if used is not None:
+            self._metrics.charged(model, used, charge.loss)
+        if charge.loss:
+            hold = self.hold.id.hex()
+            _LOG.warning("A call to %s cost more than its hold %s, which cannot grow.", model, hold)
+        if self.tracker.unknown_fields:
+            self._metrics.unknown_fields(model, sorted(self.tracker.unknown_fields))
+        return charge
+
+    def paid_share(self, used: Used, charge: Charge) -> float:
+        """Returns the share of the output that a charge pays for, after the prompt."""
+        if not charge.loss:
+            return 1.0
+        total = charge.amount + charge.loss
+        prompt = self.hold.cost(self.tracker.prompt_only(used.usage.input_length).usage)
+        if not self.request.api.generates:
+            return charge.amount / total
+        return max(0, charge.amount - prompt) / max(1, total - prompt)

@@ -1,0 +1,89 @@
+"""Lets callers without an API key pay for each call with the x402 protocol.
+
+    caller ──request──▶ gateway                   402, with an offer
+           ──request, signed RESERVE──▶ gateway ──RESERVE──▶ ledger
+           ◀──response──                gateway ──CAPTURE──▶ ledger
+
+A caller that names its principal gets the route's prices in a quote. Others get those of the
+published rate card.
+
+No state is kept between the two requests: the second is priced again, and its payment must match.
+An offer names the gateway's own account, so a payment is valid at one gateway only. `Holds.accept`
+ensures that it is used once.
+"""
+
+import re
+import time
+from dataclasses import dataclass
+from typing import Final
+
+from tallystick import (
+    AccountId,
+    InvalidArgument,
+    LedgerId,
+    PrincipalId,
+    UnitId,
+    X402Offer,
+    X402Payment,
+)
+from tallystick_gateway import limits
+from tallystick_gateway.billing.pricing import Pricing
+from tallystick_gateway.errors import ApiError, PaymentRefused
+
+ANONYMOUS: Final = PrincipalId(bytes(16))
+_NS_PER_S: Final = 1_000_000_000
+# SDKs insist on an API key, so callers send `X402Scheme.api_key` in its place.
+_PLACEHOLDER: Final = re.compile("(?:x402(?:-([0-9a-f]{32}))?)?", re.IGNORECASE)
+
+
+def claimed_principal(api_key: str) -> PrincipalId | None:
+    """Returns the principal that an unpaid request names, or `ANONYMOUS`; None for a real key."""
+    found = _PLACEHOLDER.fullmatch(api_key)
+    if found is None:
+        return None
+    return PrincipalId(bytes.fromhex(found[1])) if found[1] else ANONYMOUS
+
+
+@dataclass(frozen=True, slots=True)
+class X402:
+    """Makes offers for a gateway's account, and checks payments against them."""
+
+    ledger_id: LedgerId
+    account: AccountId
+    unit: UnitId
+
+    def offer(self, pricing: Pricing, amount: int) -> dict[str, object]:
+        """Returns the entry of `accepts` for a call that can cost `amount`."""
+        life_s = int(limits.HOLD_LIFE_S)
+        offer = X402Offer(self.unit, self.account, amount, life_s, pricing.terms, pricing.quote)
+        return offer.requirements(self.ledger_id)
+
+    def parse(self, header: str) -> X402Payment:
+        """Parses PAYMENT-SIGNATURE, and verifies its signature.
+
+        Raises:
+            ApiError: It is invalid.
+        """
+        try:
+            return X402Payment.read(header, self.ledger_id)
+        except InvalidArgument as error:
+            raise ApiError(400, "invalid_payment", error.message) from error
+
+    def check(self, payment: X402Payment, pricing: Pricing, amount: int) -> None:
+        """Checks that a payment matches the offer.
+
+        Raises:
+            PaymentRefused: It does not.
+        """
+        reserve, now_ns = payment.reserve, time.time_ns()
+        min_life_ns = int(limits.HOLD_LIFE_S) * _NS_PER_S // 2
+        problems = {
+            "is to another account": reserve.payee_account != self.account,
+            "has other prices or tiers than the offer": reserve.terms != pricing.terms,
+            "is too small": reserve.maximum < amount,
+            "has expired": payment.valid_until_ns <= now_ns,
+            "expires too soon": reserve.expires_at_ns < now_ns + min_life_ns,
+        }
+        for problem, applies in problems.items():
+            if applies:
+                raise PaymentRefused(f"The payment {problem}.")
