@@ -336,7 +336,8 @@ class Messages(Format):
         return [delta, {"type": "message_stop"}]
 
     def body(self) -> Json:
-        body = {"id": "msg_1", "type": "message", "role": "assistant", "model": "fake"}
+        body = {"type": "message", "role": "assistant", "model": "fake"}
+        body["id"] = f"msg_{id(self.call)}"  # Claude Code merges messages with the same id
         body["content"] = [self.block(block) for block in self.call.choices[0].blocks()]
         return self.with_usage(body | self.stop(), self.usage())
 
