@@ -53,6 +53,9 @@ FUZZ_SECONDS ?= 15
 # What the kernel was given of the kept corpus: the specification has to agree.
 REPLAYED := .build/replayed-blocks
 FUZZ ?=
+# What `make test-real` installs.
+REAL := .build/real
+LLAMA_SERVER ?= $(or $(shell command -v llama-server),$(REAL)/llama/bin/llama-server)
 
 .PHONY: help
 help:
@@ -61,6 +64,7 @@ help:
 	@echo "make demo    three nodes settle real usage and survive a kill"
 	@echo "make test    the tests to run while working: minutes"
 	@echo "make test-all   all tests, Python and Rust, and the fuzzers"
+	@echo "make test-real  the gateway with a real model server and real clients"
 	@echo "make check   format, lint, types, then all tests"
 	@echo "make lint    the first three of these"
 	@echo "make bench   the benchmark; BENCH='--nodes 3 --profile packed --seconds 20'"
@@ -131,7 +135,7 @@ test: build
 
 .PHONY: test-all
 test-all: test
-	@$(MAKE) test-install test-rest test-faults fuzz-again
+	@$(MAKE) test-install test-rest test-faults test-real fuzz-again
 
 # What `make test` leaves out.
 .PHONY: test-rest
@@ -163,6 +167,40 @@ test-external: build
 		echo "Set EXTERNAL_DATA to the folder with the data: tests/external/README.md" >&2; exit 1; }
 	@$(BIN)/pytest tests/external \
 		$(if $(REPORTS),--junitxml=$(REPORTS)/external.xml) $(PYTEST_FLAGS)
+
+# The gateway between llama-server and client libraries. The first run downloads them, and models.
+.PHONY: test-real
+test-real: build $(LLAMA_SERVER) $(REAL)/chat.gguf $(REAL)/embed.gguf $(REAL)/node/vercel.mjs
+	@LLAMA_SERVER="$(abspath $(LLAMA_SERVER))" $(BIN)/pytest -m real tests/real \
+		$(if $(REPORTS),--junitxml=$(REPORTS)/real.xml) $(PYTEST_FLAGS)
+
+$(REAL)/llama/bin/llama-server:
+	@command -v micromamba >/dev/null || { \
+		echo "These tests need llama-server. Put it on PATH, set LLAMA_SERVER to its path, or" \
+			"install micromamba (https://mamba.readthedocs.io), which downloads it." >&2; exit 1; }
+	@echo "==> llama.cpp from conda-forge (1 GB)"
+	@micromamba create --quiet --yes --prefix "$(CURDIR)/$(REAL)/llama" \
+		--override-channels --channel conda-forge 'llama.cpp=9222=cpu*'
+
+# An environment of its own: LangChain brings a pytest plugin, and packages that uvicorn would use.
+$(REAL)/venv/.stamp: tests/real/requirements.txt constraints.txt
+	@echo "==> LangChain and the model converter's libraries"
+	@"$(PYTHON)" -m venv $(@D)
+	@$(@D)/bin/pip install --quiet -c constraints.txt --upgrade pip
+	@$(@D)/bin/pip install --quiet --no-compile -c constraints.txt -r $<
+	@touch $@
+
+$(REAL)/%.gguf: tests/real/convert.py | $(REAL)/venv/.stamp
+	@echo "==> downloading and converting the $* model"
+	@HF_HUB_DISABLE_TELEMETRY=1 $(REAL)/venv/bin/python -m tests.real.convert $* $@
+
+# Node looks for packages beside the script, so the script is copied there.
+$(REAL)/node/vercel.mjs: $(addprefix tests/real/clients/,vercel.mjs package.json package-lock.json)
+	@command -v npm >/dev/null || { \
+		echo "These tests need Node.js 18 or later: apt-get install nodejs npm" >&2; exit 1; }
+	@echo "==> the Vercel AI SDK"
+	@mkdir -p $(@D) && cp $^ $(@D)
+	@cd $(@D) && npm ci --loglevel=error --ignore-scripts --no-audit --no-fund
 
 # The tests in Rust; then the specification judges what the kernel was given of the kept corpus.
 .PHONY: test-core

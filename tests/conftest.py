@@ -127,7 +127,7 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
     if collection_path == ROOT / "tests/external" and not os.environ.get("EXTERNAL_DATA"):
         return True
     marker = config.option.markexpr
-    if marker not in {"thorough", "install", "faults"} or collection_path.suffix != ".py":
+    if marker not in {"thorough", "install", "faults", "real"} or collection_path.suffix != ".py":
         return None
     is_without = f"mark.{marker}" not in collection_path.read_text(encoding="utf-8")
     return True if is_without else None
