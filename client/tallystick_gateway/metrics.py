@@ -57,7 +57,8 @@ class Metrics:
     def charged(self, model: str, used: Used, loss: int) -> None:
         """Counts a charge."""
         for meter, count in used.usage:
-            self._tokens.labels(model, _DIRECTIONS[meter.group]).inc(count)
+            if meter.group in _DIRECTIONS:
+                self._tokens.labels(model, _DIRECTIONS[meter.group]).inc(count)
         if used.is_estimate:
             self._estimates.labels(model).inc()
         if loss:

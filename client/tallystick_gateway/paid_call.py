@@ -41,6 +41,7 @@ class PaidCall:
         self._metrics = metrics
         self._held_prompt = held_prompt_tokens
         self._held_output = request.output_bound
+        self._recorded_usages = self._recorded_output = -1
 
     @property
     def is_within_hold(self) -> bool:
@@ -78,7 +79,13 @@ class PaidCall:
         Raises:
             JournalFull: It was not written.
         """
-        self.hold.record(self.tracker.used())
+        tracker = self.tracker
+        more = tracker.output_tokens - self._recorded_output
+        if tracker.usages == self._recorded_usages and more >= 0:
+            self.hold.record_more(more)
+        else:
+            self.hold.record(tracker.used())
+            self._recorded_usages, self._recorded_output = tracker.usages, tracker.output_tokens
 
     async def settle(self, used: Used | None) -> Charge:
         """Charges the call, and releases the rest of its hold. None makes it free."""

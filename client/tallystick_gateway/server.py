@@ -86,7 +86,7 @@ class Gateway:
             stack.push_async_callback(application.close)
             idle = IdleConnections(_idle_capacity(self.settings))
             _run_in_background(stack, idle.expire())
-            server = _Server(self.settings, application.asgi(), idle)
+            server = _Server(self.settings, application, idle)
             self.url = server.start()
             stack.push_async_callback(server.stop)
             self._stack = stack.pop_all()

@@ -10,11 +10,17 @@ from tests.gateway.conftest import HELLO, INPUT, OUTPUT, PRICES
 from tests.gateway.test_leaving import until
 from tests.gateway.test_refusals import leave_only
 
-from tallystick import LimitOf, Scope, Signer, SigningKey
+from tallystick import LimitOf, Meter, Scope, Signer, SigningKey
 from tallystick_gateway import Gateway, Payer, limits
+from tallystick_gateway.billing.journal import Journal
 
 SECRET = "upstream-0123456789abcdef"
 AT_END = {"running_usage": False}
+
+
+def journaled_output(place):
+    holds = Journal(place.directory / "journal").open_holds.values()
+    return [each.used.usage[Meter.OUTPUT] for each in holds if each.used]
 
 
 def error(message="No.", **more):
@@ -168,7 +174,7 @@ async def test_a_full_journal_is_reported_and_serves_nothing_unrecorded(place, m
     real_write, place.model.stops_at = os.write, 2
     async with Gateway(place.settings()) as gateway:
         stream = asyncio.create_task(place.chat(gateway, stream=True))
-        await until(lambda: "output=2" in (place.directory / "journal").read_text())
+        await until(lambda: journaled_output(place) == [2])
         with monkeypatch.context() as full:
             full.setattr(os, "write", write)
             place.model.goes_on.set()

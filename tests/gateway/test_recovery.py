@@ -218,3 +218,16 @@ async def test_a_start_on_a_full_disk_charges_what_is_left_and_only_that(
         await until(lambda: place.held == 0)
     assert place.earned == 2 * 7 * INPUT
     assert "not charged" not in caplog.text
+
+
+def test_the_fast_path_journals_the_same_usage(tmp_path: Path) -> None:
+    journal = begun(tmp_path / "journal")
+    for hold in HOLDS[:2]:
+        journal.add(hold, OpenHold())
+    journal.record(HOLDS[0], USED)
+    journal.record(HOLDS[1], Used(Usage({Meter.INPUT: 5, Meter.OUTPUT: 1})))
+    journal.record_more(HOLDS[1], 2)
+    journal.compact()
+    journal.record_more(HOLDS[1], 6)
+    for each in (journal, Journal(tmp_path / "journal")):
+        assert [entry.used for entry in each.open_holds.values()] == [USED, USED]

@@ -39,6 +39,7 @@ from tallystick import (
     IdConflict,
     InvalidEnvelope,
     MandateId,
+    Meter,
     NoLeader,
     OutcomeUnknown,
     Overloaded,
@@ -97,7 +98,6 @@ class Hold:
         id: Its id on the ledger.
         payer: Who pays.
         amount: How much it holds, in minor units.
-        recorded: The usage that the journal has.
         renew_at: When to extend its lifetime, in loop time.
         serve_until: When to stop serving if that has failed, in loop time.
     """
@@ -108,7 +108,6 @@ class Hold:
         self.id = hold
         self.payer = payer
         self.amount = amount
-        self.recorded: Used | None = None
         self.renew_at = self.serve_until = 0.0
         self._holds = holds
         self._pricing = pricing
@@ -144,7 +143,16 @@ class Hold:
             JournalFull: It was not written. Serve no more.
         """
         self._holds.journal.record(self.id, Used(self._pricing.fit(used.usage), used.source))
-        self.recorded = used
+
+    def record_more(self, output_tokens: int) -> None:
+        """Like `record`, for the same usage plus estimated output."""
+        if Meter.OUTPUT in self._pricing.meters:
+            self._holds.journal.record_more(self.id, output_tokens)
+
+    @property
+    def recorded(self) -> Used | None:
+        """The usage that the journal has."""
+        return self._holds.journal.open_holds[self.id].used
 
     async def settle(self, used: Used | None) -> Charge:
         """Charges a usage, at most the hold, and releases the rest. None makes the call free."""

@@ -3,17 +3,18 @@
     quote NUMBER HEX               a quote that later lines refer to as @NUMBER
     open HOLD UNTIL QUOTE          a RESERVE is about to be sent; the ledger may execute it UNTIL
     used HOLD input=7,output=20 1  the call's usage so far, and who counted it; the last one wins
+    more HOLD 12                   that usage, plus so many estimated output tokens
     done HOLD                      the hold has ended, or was never made
 
 Each line is written before the action that it describes: `open` before the RESERVE is sent, `used`
-before the output that it pays for. After a crash, the file therefore names every hold that may
-exist, and at least what its customer received.
+or `more` before the output that it pays for. After a crash, the file therefore names every hold
+that may exist, and at least what its customer received.
 
 Lines are not synced. They survive the death of the process, but a power failure can lose the last
 seconds. An unterminated last line is ignored; any other invalid line prevents the start.
 
-The file is compacted at startup and whenever it has grown. Version 1 has no `quote` lines: its
-`open` lines contain the quote itself.
+The file is compacted at startup and whenever it has grown. Version 1 has no `quote` and `more`
+lines: its `open` lines contain the quote itself.
 """
 
 import logging
@@ -25,7 +26,7 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import Final
 
-from tallystick import CaptureSource, HoldId, Usage, parse_usage
+from tallystick import CaptureSource, HoldId, Meter, Usage, parse_usage
 from tallystick.texts.text_files import write_text
 from tallystick_gateway import limits
 from tallystick_gateway.errors import ConfigurationError, JournalFull
@@ -56,12 +57,22 @@ class OpenHold:
     Attributes:
         until_ns: Until when the ledger may still create it, in nanoseconds since 1970.
         quote: The quote that prices it, in hexadecimal; empty for a rate card.
-        used: What to charge, in meters that have a price; None for nothing.
+        base: The usage of the latest `used` line, in meters that have a price.
+        more_output: The tokens of the latest `more` line after it.
     """
 
     until_ns: int = 0
     quote: str = ""
-    used: Used | None = None
+    base: Used | None = None
+    more_output: int = 0
+
+    @property
+    def used(self) -> Used | None:
+        """What to charge; None for nothing."""
+        if self.base is None or not self.more_output:
+            return self.base
+        usage = self.base.usage + Usage({Meter.OUTPUT: self.more_output})
+        return Used(usage, CaptureSource.GATEWAY_COUNTED)
 
 
 class Journal:
@@ -102,8 +113,9 @@ class Journal:
         lines = [f"{_HEADERS[-1]}\n"]
         for hold, entry in self._open.items():
             lines.append(_open_lines(hold, entry, quotes))
-            if entry.used is not None:
-                lines.append(_used_line(hold, entry.used))
+            if entry.base is not None:
+                lines.append(_used_line(hold, entry.base))
+                lines.append(f"more {hold.hex()} {entry.more_output}\n")
         text = "".join(lines)
         try:
             write_text(self._path, text, mode=_PRIVATE)
@@ -144,7 +156,18 @@ class Journal:
             JournalFull: Nothing was recorded.
         """
         self._append(_used_line(hold, used))
-        self._open[hold].used = used
+        entry = self._open[hold]
+        entry.base, entry.more_output = used, 0
+        self._compact_if_due()
+
+    def record_more(self, hold: HoldId, output_tokens: int) -> None:
+        """Records the estimated output since the latest `record`. This is the fast path.
+
+        Raises:
+            JournalFull: Nothing was recorded.
+        """
+        self._append(f"more {hold.hex()} {output_tokens}\n")
+        self._open[hold].more_output = output_tokens
         self._compact_if_due()
 
     def remove(self, hold: HoldId) -> None:
@@ -226,7 +249,10 @@ class Journal:
             self._open[hold] = OpenHold(int(words[2]), quote)
         elif words[0] == "used":
             usage = parse_usage(words[2]) if words[2] else Usage({})
-            self._open[hold].used = Used(usage, CaptureSource(int(words[3])))
+            entry = self._open[hold]
+            entry.base, entry.more_output = Used(usage, CaptureSource(int(words[3]))), 0
+        elif words[0] == "more":
+            self._open[hold].more_output = int(words[2])
         elif words[0] == "done":
             self._open.pop(hold, None)
         else:

@@ -80,6 +80,7 @@ class UsageTracker:
     Attributes:
         prompt: The server's count of the prompt; None until it has reported one.
         prompt_tokens: The sum of `prompt`, or an estimate until then.
+        usages: How many usage objects have arrived.
         chunks: How many chunks with output have arrived.
         unknown_fields: Usage fields that the reader did not know.
     """
@@ -104,7 +105,7 @@ class UsageTracker:
         """
         self.prompt: Counts | None = None
         self.prompt_tokens = prompt_estimate
-        self.chunks = 0
+        self.usages = self.chunks = 0
         self.unknown_fields: set[str] = set()
         self._max_prompt = 2 * prompt_bound + limits.MAX_OVERRUN_TOKENS
         self._max_output = output_bound + limits.MAX_OVERRUN_TOKENS
@@ -141,6 +142,7 @@ class UsageTracker:
         self, usage: Json, choice: int | None = None, *, excludes_cache: bool = False
     ) -> None:
         """Records a usage object; `choice` is the only choice of the chunk that carried it."""
+        self.usages += 1
         report = read_usage(usage, excludes_cache=excludes_cache)
         self.unknown_fields.update(report.unknown_fields)
         prompt, output = report.prompt, report.output

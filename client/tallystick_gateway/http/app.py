@@ -11,7 +11,7 @@ from typing import Final
 
 from starlette.datastructures import URL, Headers
 from starlette.middleware.cors import CORSMiddleware
-from starlette.types import ASGIApp, Receive, Scope, Send
+from starlette.types import Receive, Scope, Send
 
 from tallystick import X402Offer
 from tallystick_gateway import limits, refusals
@@ -111,6 +111,13 @@ class Application:
         self._abandoned = RateLimit(settings.max_abandoned)
         self._counts = RateLimit(limits.MAX_COUNTS_PER_MINUTE)
         self._calls: set[asyncio.Task[None]] = set()
+        self._with_cors = CORSMiddleware(  # there are no cookies, so even any origin is safe
+            self._handle,
+            allow_origins=settings.cors_origins,
+            allow_methods=("GET", "POST"),
+            allow_headers=("*",),
+            expose_headers=_EXPOSED_HEADERS,
+        )
         service.metrics.gauge("calls", "Calls that are running", lambda: self._slots.in_use)
         service.metrics.gauge("overloaded", "1 while overloaded", lambda: self.is_overloaded)
 
@@ -119,15 +126,10 @@ class Application:
         """Whether new calls are refused, whoever sends them."""
         return self._slots.is_full or self._service.monitor.is_overloaded
 
-    def asgi(self) -> ASGIApp:
-        """Returns the application with CORS. There are no cookies, so any origin can be safe."""
-        return CORSMiddleware(
-            self._handle,
-            allow_origins=self._service.settings.cors_origins,
-            allow_methods=("GET", "POST"),
-            allow_headers=("*",),
-            expose_headers=_EXPOSED_HEADERS,
-        )
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Serves one request. Only those from browsers pay for the CORS middleware."""
+        is_browser = any(name == b"origin" for name, _ in scope["headers"])
+        await (self._with_cors if is_browser else self._handle)(scope, receive, send)
 
     async def close(self) -> None:
         """Waits until all calls are settled. The web server has stopped by then."""

@@ -205,7 +205,7 @@ class Relay:
     async def _write(self, events: bytes, *, is_last: bool = False) -> None:
         events, self._preamble = self._preamble + events, b""
         self._written_at = self._loop.time()
-        await self._responder.events(events, is_last=is_last)
+        await self._responder.write(events, is_last=is_last)
 
     async def _usage(self, on_abandoned: Callable[[], None]) -> Used | None:
         """Returns what to charge; None for nothing."""

@@ -1,6 +1,5 @@
 """Writes one HTTP response: JSON, or a stream of events."""
 
-import asyncio
 from collections.abc import Iterable, Mapping
 from typing import Final
 from urllib.parse import quote
@@ -31,12 +30,12 @@ class Responder:
         self._send = send
         self._metrics = metrics
         self._has_ended = False
-        self._lock = asyncio.Lock()  # keep-alives are written by a task of their own
+        self._writes = 0  # in progress; keep-alives come from a task of their own
 
     @property
     def is_blocked(self) -> bool:
         """Whether a write is waiting for the client to read."""
-        return self._lock.locked()
+        return self._writes > 0
 
     def name_dropped(self, paths: Iterable[str]) -> None:
         """Lists a request's dropped fields in a header, percent-encoded and bounded."""
@@ -55,24 +54,26 @@ class Responder:
     ) -> None:
         """Sends a whole response."""
         own = {"content-type": "application/json", "content-length": str(len(body))}
-        await self._write(status, own | dict(headers or {}), body, is_last=True)
+        await self._start(status, own | dict(headers or {}))
+        await self.write(body, is_last=True)
 
-    async def events(self, data: bytes, *, is_last: bool = False) -> None:
-        """Sends events, after the headers of a stream if these are still due."""
-        await self._write(200, _STREAM_HEADERS, data, is_last=is_last)
-
-    async def _write(
-        self, status: int, headers: Mapping[str, str], body: bytes, *, is_last: bool
-    ) -> None:
-        async with self._lock:
-            if self._has_ended:
-                return
-            if not self.has_started:
-                self.has_started = True
-                self._metrics.responded(status)
-                pairs = [(k.encode(), v.encode()) for k, v in {**headers, **self.headers}.items()]
+    async def write(self, data: bytes, *, is_last: bool = False) -> None:
+        """Sends a part of the body, after the headers of a stream if none were sent yet."""
+        if not self.has_started:
+            await self._start(200, _STREAM_HEADERS)
+        if not self._has_ended:
+            self._has_ended = is_last
+            self._writes += 1
+            try:
                 await self._send(
-                    {"type": "http.response.start", "status": status, "headers": pairs}
+                    {"type": "http.response.body", "body": data, "more_body": not is_last}
                 )
-            self._has_ended |= is_last
-            await self._send({"type": "http.response.body", "body": body, "more_body": not is_last})
+            finally:
+                self._writes -= 1
+
+    async def _start(self, status: int, headers: Mapping[str, str]) -> None:
+        if not self._has_ended:
+            self.has_started = True
+            self._metrics.responded(status)
+            pairs = [(k.encode(), v.encode()) for k, v in {**headers, **self.headers}.items()]
+            await self._send({"type": "http.response.start", "status": status, "headers": pairs})

@@ -16,8 +16,8 @@ from tallystick_cluster.dev.place import CUSTOMER, SHOP, UNIT, Place
 from tallystick_cluster.interrupts import ENDING
 from tallystick_cluster.layout import free_addresses
 from tallystick_gateway import ApiKeys, Gateway, Route, Settings, demo_model
-from tallystick_gateway.setup import issue_api_key, note_account, open_gateway, register_names
 from tallystick_gateway.settings import FILE_NAME
+from tallystick_gateway.setup import issue_api_key, note_account, open_gateway, register_names
 
 MODEL: Final = "demo"
 PRICES: Final = {"input": "0.15", "output": "0.60"}
