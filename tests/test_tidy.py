@@ -19,6 +19,7 @@ RULES: tuple[Rule, ...] = (
     python_rules.never_written,
     python_rules.no_assert,
     python_rules.node_floors,
+    python_rules.sdk_layers,
     python_rules.one_environment,
     python_rules.nodes_by_roster,
     rust_rules.rust_determinism,
@@ -63,6 +64,8 @@ BAD: tuple[tuple[Rule, str, str], ...] = (
     (python_rules.layers, COMMAND, "import tallystick_cluster\n"),
     (python_rules.layers, NODE, "import typer\n"),
     (python_rules.node_floors, NODE, "from tallystick_node.peers.identity import NodeIdentity\n"),
+    (python_rules.sdk_layers, "client/tallystick/keys/a.py", "from tallystick import client\n"),
+    (python_rules.sdk_layers, "client/tallystick/unlisted.py", "x = 1\n"),
     (python_rules.layers, NODE, "def f() -> None:\n    from tallystick import Client\n"),
     (python_rules.layers, "cluster/tallystick_cluster/a.py", "import tallystick_loadtests\n"),
     (python_rules.money_without_floats, LEDGER, "x = 1.0\n"),
@@ -128,6 +131,7 @@ GOOD: tuple[tuple[Rule, str, str], ...] = (
     (python_rules.never_written, NODE, "try:\n    f()\nexcept OSError:\n    model.eval()\n"),
     (python_rules.no_assert, TEST, "assert x\n"),
     (python_rules.node_floors, NODE, "from tallystick_node import limits\n"),
+    (python_rules.sdk_layers, COMMAND, "from tallystick.client import Client\n"),
     (python_rules.node_floors, SHELL, "from tallystick_node.peers import identity\n"),
     (python_rules.one_environment, SDK, "x = environment.now_ns() - loop.time()\n"),
     (python_rules.one_environment, COMMAND, "x = time.time_ns()\n"),
@@ -201,7 +205,11 @@ def test_allowed_imports_are_used(sources: list[Source], monkeypatch: pytest.Mon
     needed = {
         (finding.path, finding.name)
         for source in sources
-        for rule in (python_rules.deterministic_imports, python_rules.layers)
+        for rule in (
+            python_rules.deterministic_imports,
+            python_rules.layers,
+            python_rules.sdk_layers,
+        )
         for finding in rule(source)
     }
     assert set(allowed) <= needed

@@ -17,17 +17,18 @@ from types import TracebackType
 from typing import ClassVar, Self
 
 from tallystick import limits as bounds
-from tallystick.connection import Connection
-from tallystick.core import ClientCore
-from tallystick.envelopes import Stored
+from tallystick.base.client_base import ClientCore
+from tallystick.base.connection import Connection
+from tallystick.base.method_groups import Group, replaced_methods
+from tallystick.building.envelopes import Stored
+from tallystick.cross_ledger.bridges import Bridges
 from tallystick.errors import OutcomeUnknown, TallystickError
-from tallystick.groups import Group, replaced_methods
 from tallystick.keys.keyfile import Signer
 from tallystick.old_names import AsyncOldNames
 from tallystick.reading.node_status import NodeStatus
 from tallystick.reading.reads import EnvelopeInfo, envelope_request
 from tallystick.resources.accounts import Accounts
-from tallystick.resources.bridges import Bridges
+from tallystick.resources.audit_log import Trail
 from tallystick.resources.cards import Cards
 from tallystick.resources.channels import Channels
 from tallystick.resources.claims import Claims
@@ -41,14 +42,13 @@ from tallystick.resources.limits import Limits
 from tallystick.resources.mandates import Mandates
 from tallystick.resources.names import Names
 from tallystick.resources.netting import Netting
-from tallystick.resources.orders import Orders
 from tallystick.resources.payments import Payments
 from tallystick.resources.price_lists import PriceLists
 from tallystick.resources.principals import Principals
 from tallystick.resources.proofs import Proofs
+from tallystick.resources.proposals import Orders
 from tallystick.resources.rows import Rows
 from tallystick.resources.rules import Rules
-from tallystick.resources.trail import Trail
 from tallystick.resources.units import Units
 from tallystick.resources.zones import Zones
 from tallystick.results import Receipt

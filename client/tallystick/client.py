@@ -13,9 +13,9 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Self
 
 from tallystick.async_client import AsyncClient
-from tallystick.blocking import Blocking, awaited, run, start, waits
+from tallystick.base.blocking_calls import Blocking, awaited, run, start, waits
+from tallystick.base.connection import Connection
 from tallystick.blocking_groups import BlockingOldNames
-from tallystick.connection import Connection
 from tallystick.holding.blocking_hold import BlockingHold
 from tallystick.transport.stream import MessageOutcome, SubmitStream
 

@@ -20,9 +20,13 @@ MAX_PARKED_MESSAGES: Final = 1_024
 MAX_PARKED_BYTES: Final = 32 << 10
 # A message that follows an answer within that time goes over an open call (transport/line.py). The
 # call ends when none has come for as long. Nodes give calls a minute when a connection is to end.
+# A message that follows an answer within that time goes over an open call
+# (transport/persistent_stream.py). The call ends when none has come for as long. Nodes give calls a
+# minute when a connection is to end.
 LINE_IDLE_S: Final = 1.0
 LINE_LIFE_S: Final = 45.0
-# A link (transport/link.py) without a message for so long ends; nodes keep it for five minutes.
+# A link (transport/direct_connection.py) without a message for so long ends; nodes keep it for five
+# minutes.
 LINK_IDLE_S: Final = 60.0
 # Threads that sign what leaves together, and how many envelopes are worth one more of them.
 SIGNING_THREADS: Final = min(4, os.cpu_count() or 1)

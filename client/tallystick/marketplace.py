@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field, ValidationError
 
-from tallystick.draft import Draft, build
+from tallystick.building.draft import Draft, build
 from tallystick.errors import (
     ConfigurationError,
     InvalidArgument,

@@ -4,8 +4,8 @@
 documentation nor the commands use these names.
 """
 
-from tallystick.core import ClientCore
-from tallystick.groups import grouped
+from tallystick.base.client_base import ClientCore
+from tallystick.base.method_groups import grouped
 from tallystick.resources.accounts import Accounts
 from tallystick.resources.cards import Cards
 from tallystick.resources.channels import Channels

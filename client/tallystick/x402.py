@@ -33,11 +33,11 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, ClassVar, Final, Protocol, Self
 
-from tallystick.core import ClientCore
-from tallystick.draft import build
+from tallystick.base.client_base import ClientCore
+from tallystick.building.draft import build
 from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import Signer
-from tallystick.keys.quotes import Quote
+from tallystick.off_ledger.quotes import Quote
 from tallystick_ledger.checks import check_envelope
 from tallystick_ledger.envelope import Envelope
 from tallystick_ledger.errors import LedgerError

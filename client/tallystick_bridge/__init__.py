@@ -4,17 +4,18 @@
 
 A payer reserves money for the agent and names a payee on another ledger. The agent pays there and
 captures here, or gives the money back. It is a client of both ledgers and stores nothing itself.
-docs/bridges.md is its manual, and `carrier.py` says why each payment is made once.
+docs/bridges.md is its manual, and `payment_worker.py` says why each payment is made once.
 
-    around    commands, agent, web, metrics    the process and its ports
+    around    commands, relayer, metrics,      the process and its ports
+              http_server
               status                           what is under way, read from the ledgers
-    core      carrier                          pays or gives back, in rounds
+    core      payment_worker                   pays or gives back, in rounds
               refunds                          passes refunds on to payers
               holds, deliveries                what waits here, and what was done there
               routes, ledgers, settings        the terms of a route, and its two ledgers
 """
 
-from tallystick_bridge.agent import Agent, run
+from tallystick_bridge.relayer import Agent, run
 from tallystick_bridge.settings import Settings
 
 __all__ = ["Agent", "Settings", "run"]

@@ -8,10 +8,10 @@ from typing import Annotated, Any, Final
 
 import typer
 
-from tallystick.cli.output import Report, Table
-from tallystick.cli.phrases import counted
-from tallystick.cli.session import JsonOption
-from tallystick_bridge.agent import run as run_agent
+from tallystick.cli.support.formatting import counted
+from tallystick.cli.support.options import JsonOption
+from tallystick.cli.support.output import Report, Table
+from tallystick_bridge.relayer import run as run_agent
 from tallystick_bridge.settings import FILE_NAME, Settings
 from tallystick_bridge.status import RouteStatus, read_status
 

@@ -24,7 +24,7 @@ from tallystick import (
 from tallystick.environment import MACHINE
 from tallystick.keys.keyfile import is_key_file
 from tallystick.profile import find_key, find_profile
-from tallystick.texts.book import load_book
+from tallystick.texts.address_book import load_book
 from tallystick_bridge import limits
 from tallystick_bridge.settings import Settings
 

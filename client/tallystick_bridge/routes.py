@@ -24,8 +24,8 @@ from tallystick import (
     Signer,
     UnitRow,
 )
-from tallystick.bridging.offers import RouteOffer
-from tallystick.reading.witnesses import CLOCKS_DIFFER
+from tallystick.cross_ledger.offers import RouteOffer
+from tallystick.reading.confirmation import CLOCKS_DIFFER
 from tallystick.texts.amounts import format_amount, parse_amount
 from tallystick_bridge import limits
 from tallystick_bridge.ledgers import Ledger

@@ -14,9 +14,9 @@ from tallystick import (
     TallystickError,
 )
 from tallystick_bridge import deliveries, holds, limits
-from tallystick_bridge.agent import open_ledgers
 from tallystick_bridge.ledgers import Ledger
 from tallystick_bridge.refunds import NotYet, Refunds
+from tallystick_bridge.relayer import open_ledgers
 from tallystick_bridge.routes import Position, Route, open_route
 from tallystick_bridge.settings import Settings
 

@@ -29,7 +29,7 @@ from tallystick import (
     write_key_file,
 )
 from tallystick.environment import MACHINE
-from tallystick.texts.book import require_name
+from tallystick.texts.address_book import require_name
 from tallystick.texts.text_files import locked, read_json, write_text
 from tallystick_gateway import limits
 from tallystick_gateway.billing.payer import Payer

@@ -14,7 +14,7 @@ from typing import Final
 import grpc
 from cryptography import x509
 
-from tallystick.cli.output import CommandFailed
+from tallystick.cli.support.output import CommandFailed
 from tallystick_cluster import pki
 from tallystick_cluster.agreed import agreed_roster
 from tallystick_cluster.errors import ClusterError

@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final, Self
 
-from tallystick.draft import Draft
+from tallystick.building.draft import Draft
 from tallystick.environment import MACHINE
 from tallystick.keys.keyfile import Signer
 from tallystick_ledger.envelope import seal

@@ -27,7 +27,7 @@ from rich.table import Table as Drawn
 from tallystick_core import Kernel, cited_sequences
 
 from tallystick import Signer
-from tallystick.draft import Draft
+from tallystick.building.draft import Draft
 from tallystick.environment import Environment
 from tallystick_ledger import block
 from tallystick_ledger.bulk import captures, reserves, transfers, vouchers

@@ -25,7 +25,7 @@ from rich.console import Console
 from rich.table import Table
 
 from tallystick import AccountId, AsyncClient, Client, Signer, SigningKey
-from tallystick.texts.book import UnitEntry, load_book
+from tallystick.texts.address_book import UnitEntry, load_book
 from tallystick_cluster.interrupts import run_interruptible
 from tallystick_cluster.layout import free_addresses
 from tallystick_gateway import Route, demo_model, issue_api_key, open_gateway

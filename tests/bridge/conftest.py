@@ -10,7 +10,8 @@ import pytest
 import pytest_asyncio
 from tests.bridge.world import HOLD_S, Company, Party, Side, make_ledger
 
-from tallystick import AccountId, AsyncClient, Destination, HoldId, blocking
+from tallystick import AccountId, AsyncClient, Destination, HoldId
+from tallystick.base import blocking_calls
 from tallystick_bridge import Agent
 from tallystick_cluster.manage import start_node, stop_nodes, wait_ready
 
@@ -90,7 +91,7 @@ def sides(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Side]]:
             start_node(layout, 1)
         for layout in layouts.values():
             wait_ready(layout, 60)
-        yield [blocking.run(opened(symbol)) for symbol in layouts]
+        yield [blocking_calls.run(opened(symbol)) for symbol in layouts]
     finally:
         for layout in layouts.values():
             stop_nodes(layout)

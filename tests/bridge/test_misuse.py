@@ -28,9 +28,9 @@ from tallystick.resources.confirmed import Confirmed
 from tallystick.resources.history import History
 from tallystick.resources.holds import Holds
 from tallystick_bridge import holds, limits
-from tallystick_bridge.carrier import Carrier, _Payment
 from tallystick_bridge.ledgers import Ledger
 from tallystick_bridge.metrics import Metrics, RouteMetrics
+from tallystick_bridge.payment_worker import Carrier, _Payment
 from tallystick_bridge.status import read_status
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]

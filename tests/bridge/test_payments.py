@@ -21,7 +21,7 @@ from tallystick import (
     TooLate,
     Transfer,
 )
-from tallystick.bridging.offers import read_offers
+from tallystick.cross_ledger.offers import read_offers
 from tallystick_bridge import Agent, Settings, limits
 from tallystick_bridge.ledgers import Ledger
 from tallystick_bridge.status import read_status

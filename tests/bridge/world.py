@@ -28,7 +28,7 @@ from tallystick import (
     new_key_file,
     write_key_file,
 )
-from tallystick.texts.book import UnitEntry, load_book
+from tallystick.texts.address_book import UnitEntry, load_book
 from tallystick_bridge import Settings
 from tallystick_cluster.commands.cluster import make_cluster
 from tallystick_cluster.layout import ClusterLayout

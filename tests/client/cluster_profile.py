@@ -9,8 +9,8 @@ from typing import Any
 
 from tests.client.fake_node import FakeCluster
 
-from tallystick import blocking
-from tallystick.cli.book import FILE_NAME
+from tallystick.base import blocking_calls
+from tallystick.cli.support.address_book import FILE_NAME
 from tallystick.keys.keyfile import new_key_file, write_key_file
 from tallystick_ledger.genesis import Genesis
 
@@ -20,7 +20,7 @@ def cluster_in(tmp_path: Path, genesis: Genesis | None = None) -> Iterator[FakeC
     """A fake cluster that keeps wall time, and a profile for its operator."""
     made = FakeCluster(genesis=genesis)
     made.clock = made.ledger.clock = time.time_ns  # type: ignore[assignment]
-    blocking.run(made.__aenter__())
+    blocking_calls.run(made.__aenter__())
     (tmp_path / "genesis.bin").write_bytes(made.genesis.encode())
     (tmp_path / "keys").mkdir()
     write_key_file(tmp_path / "keys" / "operator.key", new_key_file(b"\x01" * 32))
@@ -30,7 +30,7 @@ def cluster_in(tmp_path: Path, genesis: Genesis | None = None) -> Iterator[FakeC
         "key = 'keys/operator.key'\n"
     )
     yield made
-    blocking.run(made.__aexit__())
+    blocking_calls.run(made.__aexit__())
 
 
 class _Snapshot:

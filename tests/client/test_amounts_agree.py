@@ -17,11 +17,11 @@ from tests.client.spelled_amounts import spelled
 from tests.client.test_cli import Run, cluster, run
 
 from tallystick import Client
-from tallystick.cli.book import load_book
-from tallystick.cli.groups import entries, load
-from tallystick.keys.exchanges import ExchangeQuote
-from tallystick.keys.quotes import Quote
-from tallystick.keys.vouchers import Voucher
+from tallystick.cli.command_table import entries, load
+from tallystick.cli.support.address_book import load_book
+from tallystick.off_ledger.exchange_quotes import ExchangeQuote
+from tallystick.off_ledger.quotes import Quote
+from tallystick.off_ledger.vouchers import Voucher
 from tallystick.texts.amounts import format_amount
 from tallystick_ledger import limits
 from tallystick_ledger.ids import Amount, CardId, ClaimId, TimestampNs

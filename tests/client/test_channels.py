@@ -8,7 +8,7 @@ import pytest
 from tests.client.conftest import Market
 
 from tallystick import Channel, SigningKey, Voucher, errors
-from tallystick.keys.vouchers import NO_COMMITMENT, commitment_to
+from tallystick.off_ledger.vouchers import NO_COMMITMENT, commitment_to
 from tallystick.resources.channels import id_in
 from tallystick_ledger import ed25519_zip215
 from tallystick_ledger.ids import ChannelId, LedgerId, Signature, TimestampNs

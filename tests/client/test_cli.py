@@ -17,10 +17,11 @@ from tests.client.cluster_profile import cluster_in, open_market
 from tests.client.fake_node import FakeCluster, Manner
 from tests.ledger.receipt_samples import GENESIS, note
 
-from tallystick import blocking, cli
-from tallystick.cli.book import FILE_NAME
-from tallystick.cli.groups import entries, load
-from tallystick.cli.output import CommandFailed
+from tallystick import cli
+from tallystick.base import blocking_calls
+from tallystick.cli.command_table import entries, load
+from tallystick.cli.support.address_book import FILE_NAME
+from tallystick.cli.support.output import CommandFailed
 from tallystick.errors import ConfigurationError
 from tallystick.keys.keyfile import read_key_file
 from tallystick_cluster.commands.audit import read_signed, roots_of
@@ -51,7 +52,7 @@ _load_once = cache(load)  # typer takes as long to make a command as most take t
 def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> Run:
     monkeypatch.chdir(tmp_path)
     monkeypatch.delenv("TALLYSTICK_PROFILE", raising=False)
-    monkeypatch.setattr("tallystick.cli.groups.load", _load_once)
+    monkeypatch.setattr("tallystick.cli.command_table.load", _load_once)
 
     def run_command(*arguments: str) -> Ran:
         monkeypatch.setattr(sys, "argv", ["tallystick", *arguments])
@@ -112,7 +113,7 @@ def test_a_missing_extra_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_missing_module_of_our_own_is_no_missing_extra(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(sys.modules, "tallystick.cli.key", None)
+    monkeypatch.setitem(sys.modules, "tallystick.cli.commands.key", None)
     with pytest.raises(ModuleNotFoundError):
         load("key")
 
@@ -170,9 +171,9 @@ def test_an_unknown_outcome_exits_4_with_the_id(
 def test_no_connection_exits_5(
     market: FakeCluster, run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("tallystick.cli.session._REACHABLE_WITHIN_S", 0.2)
+    monkeypatch.setattr("tallystick.cli.support.options._REACHABLE_WITHIN_S", 0.2)
     for node in market.nodes:
-        blocking.run(node.stop())
+        blocking_calls.run(node.stop())
     assert run("status").exit_code == 5
     ran = run("transfer", "till", "shop", "1", "-k", "alice")
     assert ran.exit_code == 5
@@ -538,7 +539,7 @@ def test_a_principal_gets_a_key_file_that_says_whose_it_is(run: Run, tmp_path: P
 
 
 def test_status_shows_all_nodes(market: FakeCluster, run: Run) -> None:
-    blocking.run(market.nodes[2].stop())
+    blocking_calls.run(market.nodes[2].stop())
     ran = run("status")
     assert ran.exit_code == 0
     assert ran.out.splitlines()[-1] == "2 of 3 nodes answer, node 1 leads."
@@ -546,7 +547,7 @@ def test_status_shows_all_nodes(market: FakeCluster, run: Run) -> None:
     nodes = run("status", "--digest", "--json").json["nodes"]
     assert nodes[0]["state_digest"] == nodes[1]["state_digest"]
     assert nodes[2]["error"] == "CONNECTION_FAILED"
-    blocking.run(market.nodes[0].stop())
+    blocking_calls.run(market.nodes[0].stop())
     assert "1 of 3 nodes answer, node 1 is their leader." in run("status").out
 
 

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from tests.client.test_cli import Run, cluster, market, run
 
-from tallystick.cli.groups import entries, load
+from tallystick.cli.command_table import entries, load
 
 __all__ = ["cluster", "market", "run"]
 
@@ -29,7 +29,7 @@ def person(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) 
     del capsys
     typed = Terminal()
     monkeypatch.setattr(sys, "stdin", typed)
-    monkeypatch.setattr("tallystick.cli.opened._is_terminal", lambda _: True)
+    monkeypatch.setattr("tallystick.cli.support.session._is_terminal", lambda _: True)
     return typed
 
 

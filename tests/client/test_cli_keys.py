@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from tests.client.test_cli import Run, cluster, market, run
 
-from tallystick.cli.book import FILE_NAME
+from tallystick.cli.support.address_book import FILE_NAME
 
 __all__ = ["cluster", "market", "run"]
 
@@ -149,7 +149,7 @@ def test_all_keys_of_a_principal_are_listed_with_their_state(run):
 def test_many_keys_are_told_in_time(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     added = run("key", "add", "first", "--scope", "read", "-k", "alice")
     assert "ended ones included" not in added.out
-    monkeypatch.setattr("tallystick.cli.opened._MANY_KEYS", 3)
+    monkeypatch.setattr("tallystick.cli.support.session._MANY_KEYS", 3)
     added = run("key", "add", "second", "--scope", "read", "-k", "alice")
     assert "3, ended ones included" in added.out
     opened = run("channel", "open", "till", "shop", "5", "USD", "-k", "alice")

@@ -14,7 +14,7 @@ from tests.client.fake_node import FakeCluster
 from tests.client.relay import Relay
 
 from tallystick import AsyncClient, errors, limits
-from tallystick.transport.dialling import is_this_machine, proxy_advice, proxy_variable
+from tallystick.transport.grpc_channels import is_this_machine, proxy_advice, proxy_variable
 from tallystick.transport.nodes import GET_ENVELOPE, GET_STATUS, Node, NodePool
 from tallystick_ledger.ids import AccountId
 from tallystick_ledger.keys import SigningKey

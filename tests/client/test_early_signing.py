@@ -7,10 +7,10 @@ import pytest
 from tests.client.conftest import Market
 
 from tallystick import Draft, Environment, InvalidArgument, Signer, SigningKey, limits
-from tallystick.draft import unsigned_alone
-from tallystick.envelopes import EarlySigning
+from tallystick.building.draft import unsigned_alone
+from tallystick.building.envelopes import EarlySigning
+from tallystick.building.transfer_fast_path import plain_transfer
 from tallystick.errors import InsufficientFunds
-from tallystick.plain_transfer import plain_transfer
 from tallystick_ledger import native
 from tallystick_ledger.envelope import seal
 

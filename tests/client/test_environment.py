@@ -5,7 +5,7 @@ from random import Random
 
 import tallystick
 from tallystick import Environment, Signer, SigningKey, make_exchange_quote, make_quote
-from tallystick.draft import Draft
+from tallystick.building.draft import Draft
 from tallystick.keys.keyfile import existing_or_new
 from tallystick_ledger.ids import AccountId, LedgerId, NameId, PrincipalId, UnitId
 from tallystick_ledger.records import QuoteLine

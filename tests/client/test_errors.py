@@ -7,11 +7,11 @@ import pytest
 
 import tallystick
 from tallystick import errors
-from tallystick.envelopes import Stored
+from tallystick.building.envelopes import Stored
 from tallystick.errors.refusals import record_refused, refused
 from tallystick.prices.errors import LineReason
 from tallystick.results import Receipt
-from tallystick.unsettled import unsettled
+from tallystick.transport.unconfirmed_refusals import unsettled
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import EnvelopeId, PrincipalId, SequenceNumber, TimestampNs
 

@@ -7,7 +7,7 @@ from tests.client.test_cli import Run, cluster, run
 from tests.client.test_cli import market as market_of_cli
 
 from tallystick import AsyncClient, errors
-from tallystick.keys.exchanges import ExchangeQuote, make_exchange_quote
+from tallystick.off_ledger.exchange_quotes import ExchangeQuote, make_exchange_quote
 from tallystick.reading.history import HistoryRecord
 from tallystick.statements.posting import Side, postings_of
 from tallystick_ledger import records

@@ -8,7 +8,7 @@ from tests.client.fake_node import Manner
 from tests.client.test_market import Shop, _small_card
 
 from tallystick import AsyncClient, errors
-from tallystick.texts.book import AccountEntry, UnitEntry, load_book
+from tallystick.texts.address_book import AccountEntry, UnitEntry, load_book
 from tallystick_ledger.records import Transfer
 
 

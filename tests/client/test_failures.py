@@ -7,7 +7,7 @@ from tests.client.conftest import Market
 from tests.client.fake_node import FakeNode, Manner
 
 from tallystick import OutcomeUnknown, Receipt, errors, limits
-from tallystick.envelopes import Stored
+from tallystick.building.envelopes import Stored
 from tallystick.reading.reads import Presence
 from tallystick.transport import submitter
 from tallystick_ledger.ids import AccountId, PrincipalId

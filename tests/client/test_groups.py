@@ -3,7 +3,7 @@
 import pytest
 from tests.client.test_cli import Run, run
 
-from tallystick.cli.groups import entries, panels
+from tallystick.cli.command_table import entries, panels
 
 __all__ = ["run"]  # a fixture
 

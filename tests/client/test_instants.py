@@ -6,7 +6,7 @@ from datetime import UTC, date, datetime, timedelta, tzinfo
 import pytest
 
 from tallystick.errors import InvalidArgument
-from tallystick.texts.instants import (
+from tallystick.texts.timestamps import (
     LAST_NS,
     format_instant,
     in_zone,

@@ -10,11 +10,11 @@ from tests.client.whole_command import tallystick
 from tests.ledger.test_members_file import LEARNER, Ledger, Story, genesis_of, story
 
 from tallystick import ConfigurationError, Introduction, InvalidArgument, RouteOffer, SigningKey
-from tallystick.bridging import introductions, offers, signed_texts
-from tallystick.bridging.introductions import make_introduction
-from tallystick.bridging.known import Known, known_histories
+from tallystick.cross_ledger import introductions, offers, signed_json
+from tallystick.cross_ledger.address_book import Known, known_histories
+from tallystick.cross_ledger.introductions import make_introduction
 from tallystick.profile import write_profile
-from tallystick.texts.book import FILE_NAME, AccountEntry, Book, UnitEntry
+from tallystick.texts.address_book import FILE_NAME, AccountEntry, Book, UnitEntry
 from tallystick_ledger.members_file import MembersFile
 
 __all__ = ["story"]
@@ -34,7 +34,7 @@ def made(ledger=THERE, account=b"a" * 16, key=KEY, exponent=2, **more) -> Introd
 def signed_anew(text: str, **changes: object) -> str:
     content = json.loads(text) | changes
     del content["signature"]
-    return signed_texts.sign_text(content.pop("format"), content, KEY)
+    return signed_json.sign_text(content.pop("format"), content, KEY)
 
 
 @pytest.fixture

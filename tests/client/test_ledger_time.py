@@ -9,7 +9,7 @@ import pytest
 from tests.client.conftest import Market
 
 from tallystick import PastCaptures, Receipt, RollingP95, Stored, errors
-from tallystick.envelopes import Sendable
+from tallystick.building.envelopes import Sendable
 from tallystick.resources import cards
 from tallystick.results import OUTCOME
 from tallystick.transport.outcomes import Waiting, interpret

@@ -12,7 +12,7 @@ import pytest
 from tests.client.test_cli import Run, cluster, market, run
 
 from tallystick import Client
-from tallystick.cli.groups import entries
+from tallystick.cli.command_table import entries
 from tallystick.prices import bundled_book
 
 __all__ = ["cluster", "market", "run"]  # fixtures
@@ -35,7 +35,7 @@ _imported_once = functools.cache(bundled_book)
 
 @pytest.fixture(autouse=True)
 def _books(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("tallystick.cli.usage.bundled_book", _imported_once)
+    monkeypatch.setattr("tallystick.cli.support.price_options.bundled_book", _imported_once)
 
 
 @pytest.fixture
@@ -208,7 +208,7 @@ PREAMBLE = """
 from pathlib import Path
 
 from tallystick import Client
-from tallystick.cli.book import load_book
+from tallystick.cli.support.address_book import load_book
 from tallystick.keys.keyfile import read_key_file
 
 here = Path()

@@ -16,7 +16,7 @@ from tests.ledger.test_members_file import CERTIFICATE, OPERATORS, Ledger, Story
 
 from tallystick.environment import Environment
 from tallystick.errors import ConfigurationError
-from tallystick.reading.members import Members
+from tallystick.reading.membership import Members
 from tallystick.texts.members_files import authorities
 from tallystick.transport.nodes import NodePool
 from tallystick_cluster import pki

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from tallystick.missing import not_installed
+from tallystick.errors.missing_extras import not_installed
 
 METADATA = """\
 Metadata-Version: 2.4
@@ -91,7 +91,7 @@ def test_commands_of_a_node_need_no_package_of_another_extra() -> None:
     program = (
         "import sys\n"
         "sys.modules |= dict.fromkeys(('psutil', 'aiohttp', 'starlette', 'uvicorn'))\n"
-        "from tallystick.cli.groups import entries, load\n"
+        "from tallystick.cli.command_table import entries, load\n"
         "names = [name for name, each in entries().items() if each.extra == 'node']\n"
         "assert 'node' in names\n"
         "for name in names: load(name)"

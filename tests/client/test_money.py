@@ -8,7 +8,7 @@ from tests.client.conftest import Market
 from tests.client.fake_node import Manner
 
 from tallystick import SigningKey, errors
-from tallystick.envelopes import Stored
+from tallystick.building.envelopes import Stored
 from tallystick.holding.sizing import PastCaptures, RollingP95
 from tallystick.reading.reads import Presence
 from tallystick_ledger.envelope import Envelope

@@ -10,7 +10,7 @@ import pytest_asyncio
 from tests.client.conftest import Market
 
 from tallystick import AsyncClient, LimitOf, errors
-from tallystick.texts.book import AccountEntry, UnitEntry, load_book
+from tallystick.texts.address_book import AccountEntry, UnitEntry, load_book
 from tallystick_ledger.records import LimitTarget
 
 IDS = re.compile(

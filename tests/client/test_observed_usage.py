@@ -9,11 +9,11 @@ from tests.client.conftest import Market
 from tests.client.test_market import Shop, _small_card
 
 from tallystick import errors, limits
-from tallystick.holding.finishing import Finisher
 from tallystick.holding.reservation import Hold, Reservation
 from tallystick.holding.sizing import PastCaptures, RollingP95
 from tallystick.prices import Unpriced
 from tallystick.reading.market import ListedCard
+from tallystick.transport.background_tasks import Finisher
 from tallystick_ledger.envelope import Envelope
 from tallystick_ledger.ids import NO_ID, NameId
 from tallystick_ledger.records import (

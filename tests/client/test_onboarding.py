@@ -14,7 +14,7 @@ from tests.client.fake_node import OPERATOR, Manner
 from tallystick import AsyncClient, Customer, errors
 from tallystick.keys.keyfile import KeyFile, write_key_file
 from tallystick.profile import write_profile
-from tallystick.texts.book import FILE_NAME, AccountEntry, Book, UnitEntry, load_book
+from tallystick.texts.address_book import FILE_NAME, AccountEntry, Book, UnitEntry, load_book
 from tallystick_ledger.records import LimitWindow
 
 

@@ -6,7 +6,7 @@ import pytest
 from tests.client.conftest import Market
 
 from tallystick import limits
-from tallystick.envelopes import split
+from tallystick.building.envelopes import split
 
 
 def counts(market: Market) -> list[int]:

@@ -6,10 +6,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from tallystick.blocking import Blocking, iterates
+from tallystick.base.blocking_calls import Blocking, iterates
 from tallystick.errors import ProtocolError
-from tallystick.reading import whole_ledger
-from tallystick.reading.paged import Paged
+from tallystick.reading import ledger_records
+from tallystick.reading.pagination import Paged
 from tallystick_proto.v1.ledger_pb2 import LogBlock
 
 
@@ -75,13 +75,13 @@ def test_records_before_a_damaged_block_are_returned(monkeypatch: pytest.MonkeyP
             raise ProtocolError("damaged")
         return content[0] + 1, [SimpleNamespace(sequence=content[0])]
 
-    monkeypatch.setattr(whole_ledger, "records_of", records_of)
+    monkeypatch.setattr(ledger_records, "records_of", records_of)
     count = 150
     blocks = [LogBlock(block=bytes([each])) for each in range(1, count + 1)]
-    parts = list(whole_ledger.parts_of(blocks))
+    parts = list(ledger_records.parts_of(blocks))
     assert [len(records) for _, records in parts] == [100, 50]
     assert [behind for behind, _ in parts] == [101, 151]
-    left = whole_ledger.parts_of([*blocks[:3], LogBlock(), *blocks[3:]])
+    left = ledger_records.parts_of([*blocks[:3], LogBlock(), *blocks[3:]])
     assert [each.sequence for each in next(left)[1]] == [1, 2, 3]
     with pytest.raises(ProtocolError):
         next(left)

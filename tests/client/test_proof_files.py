@@ -9,8 +9,8 @@ import pytest
 from tests.client.test_cli import Run, run
 from tests.ledger.receipt_samples import GENESIS, MINE, THEIRS, note, receipt
 
-from tallystick.cli.book import FILE_NAME as BOOK
-from tallystick.cli.book import AccountEntry, Book, UnitEntry
+from tallystick.cli.support.address_book import FILE_NAME as BOOK
+from tallystick.cli.support.address_book import AccountEntry, Book, UnitEntry
 from tallystick.texts.proof_files import parse_sent
 from tallystick_ledger.errors import ProofError
 from tallystick_ledger.ids import UnitId

@@ -6,7 +6,7 @@ import pytest
 from tests.client.conftest import Market
 
 from tallystick import errors
-from tallystick.keys.quotes import Quote, make_quote
+from tallystick.off_ledger.quotes import Quote, make_quote
 from tallystick.prices import Unpriced
 from tallystick_ledger.ids import NameId, TimestampNs
 from tallystick_ledger.records import NameKind, QuoteLine, ServedUsage

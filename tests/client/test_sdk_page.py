@@ -23,7 +23,7 @@ from tallystick import AsyncClient, Customer, errors
 from tallystick.keys.keyfile import KeyFile, write_key_file
 from tallystick.prices.errors import PriceError
 from tallystick.profile import write_profile
-from tallystick.texts.book import AccountEntry, UnitEntry, load_book
+from tallystick.texts.address_book import AccountEntry, UnitEntry, load_book
 
 
 @pytest.fixture(scope="module")

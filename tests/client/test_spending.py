@@ -7,7 +7,8 @@ import pytest
 from tests.client.conftest import Market
 from tests.client.fake_node import OPERATOR
 
-from tallystick import LimitOf, Signer, SigningKey, errors, zone_tables
+from tallystick import LimitOf, Signer, SigningKey, errors
+from tallystick.texts import zone_tables
 from tallystick_ledger.ids import TimestampNs, operator_principal
 from tallystick_ledger.records import LimitTarget, LimitWindow, Scope
 from tallystick_ledger.zones import SECOND_NS

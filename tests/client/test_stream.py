@@ -7,7 +7,7 @@ from tests.client.conftest import Market
 from tests.client.fake_node import Manner
 
 from tallystick import OutcomeUnknown, Receipt, errors, limits
-from tallystick.envelopes import pack, split
+from tallystick.building.envelopes import pack, split
 from tallystick.results import OUTCOME
 from tallystick.transport.stream import MessageOutcome, codes_of
 from tallystick_ledger.codes import Code

@@ -6,7 +6,7 @@ import pytest
 from tests.client.conftest import Market
 
 from tallystick import AsyncClient, Signer
-from tallystick.draft import Draft
+from tallystick.building.draft import Draft
 from tallystick.results import Created, Receipt
 from tallystick_ledger.ids import AccountId
 from tallystick_ledger.keys import SigningKey

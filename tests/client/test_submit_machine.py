@@ -28,10 +28,10 @@ from tests.client.sim_cluster import SimCluster, SimNode, SimPool
 from tests.simulator.virtual_loop import VirtualLoop
 
 from tallystick import AsyncClient, OutcomeUnknown, Receipt, Refused, Signer, errors
-from tallystick.envelopes import Stored
+from tallystick.building.envelopes import Stored
 from tallystick.environment import Environment
+from tallystick.reading.confirmation import Witnesses
 from tallystick.reading.reads import EnvelopeInfo, Presence
-from tallystick.reading.witnesses import Witnesses
 from tallystick.transport import delivery, submitter
 from tallystick.transport.outcomes import Step, Verdict, Waiting
 from tallystick.transport.stream import SubmitStream

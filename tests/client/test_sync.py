@@ -12,7 +12,8 @@ import pytest
 from tests.client.conftest import Market, populate
 from tests.client.fake_node import FakeCluster
 
-from tallystick import AsyncClient, Client, blocking, errors
+from tallystick import AsyncClient, Client, errors
+from tallystick.base import blocking_calls
 from tallystick.client import BlockingHold
 from tallystick.holding.reservation import Hold
 from tallystick_ledger.records import Transfer
@@ -22,8 +23,8 @@ from tallystick_ledger.state_rows import HoldStatus
 @pytest.fixture
 def shop() -> Iterator[tuple[Market, Client]]:
     cluster = FakeCluster()
-    blocking.run(cluster.__aenter__())
-    market = blocking.run(populate(cluster))
+    blocking_calls.run(cluster.__aenter__())
+    market = blocking_calls.run(populate(cluster))
     with Client(
         cluster.endpoints,
         cluster.genesis,
@@ -32,8 +33,8 @@ def shop() -> Iterator[tuple[Market, Client]]:
         surroundings=market.surroundings,
     ) as client:
         yield market, client
-    blocking.run(market.client.close())
-    blocking.run(cluster.__aexit__())
+    blocking_calls.run(market.client.close())
+    blocking_calls.run(cluster.__aexit__())
 
 
 def test_a_program_without_an_event_loop_keeps_a_journal_and_gets_the_receipt(

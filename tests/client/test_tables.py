@@ -5,7 +5,7 @@ import re
 
 import pytest
 
-from tallystick.cli.tables import print_table
+from tallystick.cli.support.tables import print_table
 
 HEADINGS = ("number>", "time, UTC", "what", "amount>", "with")
 PIECES = re.compile(r"[0-9a-f]{32}|[+-]?\d[\d.:-]*")

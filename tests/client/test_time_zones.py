@@ -7,9 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tallystick import zone_tables
 from tallystick.errors import InvalidArgument
-from tallystick.texts import time_zones
+from tallystick.texts import time_zones, zone_tables
 
 # British Columbia has kept -07:00 since November 2026, which databases before 2026 do not know.
 WINTER = datetime(2026, 12, 1, tzinfo=UTC), datetime(2027, 2, 1, tzinfo=UTC)

@@ -7,11 +7,11 @@ from typing import Any
 import pytest
 from tests.client.fake_node import make_genesis
 
-from tallystick.cli import trail
-from tallystick.cli.period import period_of
+from tallystick.cli.commands import trail
+from tallystick.cli.support.period import period_of
 from tallystick.errors import ConnectionFailed
-from tallystick.reading.trail import AuditRead, ReadsPage
-from tallystick.texts.book import AccountEntry, Book
+from tallystick.reading.audit_log import AuditRead, ReadsPage
+from tallystick.texts.address_book import AccountEntry, Book
 from tallystick_ledger.ids import AccountId, PrincipalId, PublicKey, TimestampNs
 from tallystick_ledger.members_file import History
 

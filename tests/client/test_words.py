@@ -10,13 +10,13 @@ import pytest
 from tests.client.statements.histories import random_ledger
 from tests.client.statements.test_projection import project
 
-from tallystick.cli.book import AccountEntry, Book, UnitEntry
-from tallystick.cli.history import RecordWriter
-from tallystick.cli.sheet import Sheet
-from tallystick.cli.words import EFFECTS, Names
+from tallystick.cli.commands.history import RecordWriter
+from tallystick.cli.support.address_book import AccountEntry, Book, UnitEntry
+from tallystick.cli.support.record_descriptions import EFFECTS, Names
+from tallystick.cli.support.statement_layout import Sheet
 from tallystick.reading.history import HistoryRecord
 from tallystick.statements.statement import BREAKDOWNS
-from tallystick.texts.instants import LAST_NS
+from tallystick.texts.timestamps import LAST_NS
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import (
     NO_ID,

@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from tallystick.cli.output import CommandFailed
-from tallystick.cli.zone import _read
+from tallystick.cli.commands.zone import _read
+from tallystick.cli.support.output import CommandFailed
 
 ZONE = """{
   "name": "Asia/Shanghai",

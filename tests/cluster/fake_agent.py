@@ -14,9 +14,10 @@ from pathlib import Path
 from tests.client.whole_command import tallystick
 from tests.cluster.nodes import Nodes
 
-from tallystick import AsyncClient, Client, HistoryFilter, Outcome, blocking
-from tallystick.bridging.offers import RouteOffer, sign_offers
-from tallystick.texts.book import load_book
+from tallystick import AsyncClient, Client, HistoryFilter, Outcome
+from tallystick.base import blocking_calls
+from tallystick.cross_ledger.offers import RouteOffer, sign_offers
+from tallystick.texts.address_book import load_book
 from tallystick_cluster.layout import ClusterLayout, create_cluster
 from tallystick_cluster.manage import stop_nodes
 from tallystick_cluster.terms import Terms
@@ -170,8 +171,8 @@ def world_in(home: Path) -> Iterator[World]:
         agents, file = [], home / "introduction"
         for name in ("swift", "rival"):
             agents.append(Agent(south, north, name))
-            url = blocking.run(agents[-1].start())
-            stack.callback(lambda agent=agents[-1]: blocking.run(agent.stop()))
+            url = blocking_calls.run(agents[-1].start())
+            stack.callback(lambda agent=agents[-1]: blocking_calls.run(agent.stop()))
             tallystick("account", "introduce", f"{name}.usd", "--url", url, "-o", file, "-p", south)
             tallystick("introduce", file, "--as", name, "-p", south)
         for name in ("provider", "other"):

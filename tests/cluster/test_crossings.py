@@ -11,9 +11,9 @@ from tests.cluster.two_ledgers import AMOUNT, PRICE, Side, Trip, reserve, side
 from tests.node.history_tools import until_ended
 
 from tallystick import SignedReceipt, verify_crossing
-from tallystick.bridging.introductions import make_introduction
-from tallystick.bridging.known import Known
-from tallystick.texts.book import FILE_NAME, AccountEntry, Book
+from tallystick.cross_ledger.address_book import Known
+from tallystick.cross_ledger.introductions import make_introduction
+from tallystick.texts.address_book import FILE_NAME, AccountEntry, Book
 from tallystick_cluster.commands.audit import Given, audit_both
 from tallystick_cluster.crossings.judge import Fault, Verdict
 from tallystick_ledger.members_file import MembersFile

@@ -20,8 +20,8 @@ def cluster_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterat
     """Where the cluster will be; its nodes are stopped at the end."""
     monkeypatch.setenv("HOME", str(tmp_path / "home"))
     # A person is told after seconds that no node answers; a busy machine may take longer.
-    monkeypatch.setattr("tallystick.cli.status._STATUS_DEADLINE_S", 60.0)
-    monkeypatch.setattr("tallystick.cli.session._REACHABLE_WITHIN_S", 60.0)
+    monkeypatch.setattr("tallystick.cli.commands.status._STATUS_DEADLINE_S", 60.0)
+    monkeypatch.setattr("tallystick.cli.support.options._REACHABLE_WITHIN_S", 60.0)
     made = tmp_path / CLUSTER_DIRECTORY
     yield made
     if (made / CLUSTER_FILE).exists():

@@ -17,7 +17,8 @@ from tests.cluster.test_first_payment import cluster_directory
 from tests.gateway import fake_model
 from tests.gateway.processes import gateway
 
-from tallystick import Client, blocking
+from tallystick import Client
+from tallystick.base import blocking_calls
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import wait_ready
 
@@ -86,10 +87,10 @@ class Reader:
 def model() -> Iterator[fake_model.FakeModel]:
     """The reader's own model server. An answer costs enough for the refunds of the page."""
     serving = fake_model.running()
-    served = blocking.run(serving.__aenter__())
+    served = blocking_calls.run(serving.__aenter__())
     served.tokens = 3_000
     yield served
-    blocking.run(serving.__aexit__(None, None, None))
+    blocking_calls.run(serving.__aexit__(None, None, None))
 
 
 def test_the_guides_lead_from_an_empty_directory_to_their_results(

@@ -16,8 +16,8 @@ from tallystick import (
     ReferenceTaken,
     RouteOffer,
 )
-from tallystick.bridging.introductions import make_introduction
-from tallystick.bridging.payments import BegunPayment, Route
+from tallystick.cross_ledger.introductions import make_introduction
+from tallystick.cross_ledger.payments import BegunPayment, Route
 from tallystick.transport.nodes import LIST_RECORDS, Node
 from tallystick_cluster.layout import create_cluster
 from tallystick_proto.v1.ledger_pb2 import ListRecordsResponse

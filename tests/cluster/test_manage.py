@@ -16,7 +16,7 @@ import psutil
 import pytest
 from tests.cluster.nodes import until
 
-from tallystick.cli.status import compare_digests
+from tallystick.cli.commands.status import compare_digests
 from tallystick.keys.keyfile import new_key_file, write_key_file
 from tallystick.profile import FILE_NAME, write_profile
 from tallystick_cluster import layout as layout_module

@@ -31,12 +31,12 @@ from tallystick import (
     SignedReceipt,
     Signer,
     SigningKey,
-    blocking,
     limits,
 )
-from tallystick.bridging.introductions import make_introduction
-from tallystick.bridging.known import Known, known_histories
-from tallystick.bridging.offers import sign_offers
+from tallystick.base import blocking_calls
+from tallystick.cross_ledger.address_book import Known, known_histories
+from tallystick.cross_ledger.introductions import make_introduction
+from tallystick.cross_ledger.offers import sign_offers
 from tallystick_ledger.crossings import verify_crossing
 from tallystick_ledger.records import Reserve, ReturnReason
 
@@ -139,7 +139,7 @@ def test_a_slow_agent_is_no_failure(world: World, alice: Client) -> None:
     assert f"Ask later: tallystick outcome alice.usd {hold.hex()}" in said
     record = next(each.record for each in alice.history("alice.usd") if each.made == hold)
     assert isinstance(record, Reserve)
-    blocking.run(world.swift.settle(hold, record))
+    blocking_calls.run(world.swift.settle(hold, record))
     assert alice.bridges.outcome(hold, raised.value.account, deadline_s=0).price == PRICE
 
 
@@ -287,7 +287,7 @@ def test_nodes_of_the_other_ledger_change(tmp_path: Path) -> None:
     with world_in(tmp_path) as world, Client.from_profile(world.south, key="alice") as alice:
         tallystick("cluster", "add", "--dir", world.north)
         while len(world.swift.there.endpoints) < 2:  # a look gives a new node half a second
-            blocking.run(world.swift.there.proofs.members())
+            blocking_calls.run(world.swift.there.proofs.members())
         tallystick("cluster", "remove", "--node", 1, "--dir", world.north)
         world.swift.answers = {"members": lambda _: status(404)}
         with pytest.raises(PaymentUnproved, match="proves nothing") as raised:

@@ -9,7 +9,7 @@ from tests.cluster.test_joining import pay, run
 from typer.testing import CliRunner
 
 from tallystick.cli import app
-from tallystick.cli.session import Options
+from tallystick.cli.support.options import Options
 from tallystick_cluster.commands import rekey as rekeying
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import RecoveryRefusedError

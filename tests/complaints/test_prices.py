@@ -6,7 +6,7 @@ from tests.differential.book import SECOND_NS, Book
 from tests.differential.cases_prices import MINUTE_NS, names_of, published_card
 
 from tallystick import errors
-from tallystick.draft import require_amount
+from tallystick.building.draft import require_amount
 from tallystick.prices import Card, Meter, PriceLine, Served, Unpriced, Usage, read_usage
 from tallystick_ledger.codes import Code
 

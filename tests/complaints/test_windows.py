@@ -7,7 +7,7 @@ from zoneinfo import ZoneInfo
 from tests.differential import raw
 from tests.differential.book import SECOND_NS, Book
 
-from tallystick import zone_tables
+from tallystick.texts import zone_tables
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import LedgerId
 from tallystick_ledger.zones import zone_id

@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from tallystick import Client, PrincipalId, Signer, SigningKey
-from tallystick.texts.book import AccountEntry, UnitEntry, load_book
+from tallystick.texts.address_book import AccountEntry, UnitEntry, load_book
 from tallystick_cluster.commands.cluster import make_cluster
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import start_all, stop_nodes

@@ -35,7 +35,7 @@ from tallystick import (
     X402Scheme,
 )
 from tallystick.keys.keyfile import KeyFile, write_key_file
-from tallystick.texts.book import AccountEntry, load_book
+from tallystick.texts.address_book import AccountEntry, load_book
 from tallystick_gateway import Gateway
 from tallystick_gateway.billing.holds import Holds
 from tallystick_ledger.records import Capture, Release, Reserve

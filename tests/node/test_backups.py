@@ -21,8 +21,8 @@ from tests.node.access_tools import World, world_in
 from tests.node.history_tools import client_of, new_market, node_at
 
 from tallystick import AccessDenied, Client, InsufficientFunds, InvalidArgument, Signer, SigningKey
-from tallystick.cli.output import CommandFailed
-from tallystick.cli.session import Options
+from tallystick.cli.support.options import Options
+from tallystick.cli.support.output import CommandFailed
 from tallystick.keys.keyfile import new_key_file, write_key_file
 from tallystick.profile import KEYS_DIRECTORY
 from tallystick_cluster import backing_up

@@ -16,11 +16,11 @@ import pytest
 from tests.node.access_tools import running_node
 
 from tallystick import AsyncClient, Environment, Signer, SigningKey
-from tallystick.envelopes import Stored
+from tallystick.building.envelopes import Stored
 from tallystick.errors import ConnectionFailed, OutcomeUnknown, Refused
 from tallystick.limits import MESSAGES_IN_FLIGHT
 from tallystick.results import OUTCOME
-from tallystick.transport.link import Link, open_link
+from tallystick.transport.direct_connection import Link, open_link
 from tallystick.transport.nodes import NodePool
 from tallystick.transport.submitter import Submitter
 from tallystick_cluster.layout import ClusterLayout

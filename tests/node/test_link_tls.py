@@ -17,7 +17,7 @@ from cryptography.hazmat.primitives.kdf.hkdf import HKDFExpand
 from tests.node.test_client_links import connect, envelope_of, ledger, make_principals, until_ended
 
 from tallystick.limits import MESSAGES_IN_FLIGHT
-from tallystick.transport.link import open_link
+from tallystick.transport.direct_connection import open_link
 from tallystick_ledger.records import Transfer
 from tallystick_proto.tls import MAX_RECORDS_WITHOUT_DATA, RECORDS_AT_ONCE, SecureTransport
 

@@ -13,8 +13,8 @@ from tests.node import history_tools
 from tests.node.history_tools import client_of, new_market, node_at
 from tests.node.test_backups import decided
 
-from tallystick.cli.output import CommandFailed
-from tallystick.cli.session import Options
+from tallystick.cli.support.options import Options
+from tallystick.cli.support.output import CommandFailed
 from tallystick.errors import InvalidArgument
 from tallystick.profile import KEYS_DIRECTORY
 from tallystick_cluster.commands import restore as module

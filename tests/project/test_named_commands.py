@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tallystick import AsyncClient, Signer, SigningKey
-from tallystick.cli.groups import entries, load
+from tallystick.cli.command_table import entries, load
 from tallystick_cluster.commands.cluster import FIRST_PAYMENT
 
 PAGES = ("README.md", "CHANGELOG.md", "docs/*.md")

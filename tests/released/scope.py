@@ -1,6 +1,6 @@
 """Which modules are public. docs/public-api.md says the same in prose.
 
-The patterns use the paths that releases had, so they stay when a module moves.
+The patterns use the paths that releases had, so they stay when a module moves. Add the new path.
 """
 
 from fnmatch import fnmatch
@@ -27,6 +27,9 @@ INTERNAL: Final = """
     tallystick.prices.adapters.* tallystick.prices.litellm_fields tallystick.prices.literals
     tallystick.texts.named_ids tallystick.texts.settings_files tallystick.texts.sinks
     tallystick.texts.text_files
+    tallystick.base* tallystick.building.transfer_fast_path
+    tallystick.cross_ledger.[!b]* tallystick.errors.limit_messages tallystick.errors.missing_extras
+    tallystick.texts.escaping
     tallystick_ledger.spec* tallystick_ledger.*.base tallystick_ledger.layout
     tallystick_ledger.link_proof tallystick_ledger.native tallystick_ledger.saved_*
     tallystick_ledger.settings

@@ -14,7 +14,7 @@ from tests.simulator.network import CLIENT, Network, Way
 from tests.simulator.virtual_loop import Process
 
 from tallystick import limits
-from tallystick.transport.link import Link
+from tallystick.transport.direct_connection import Link
 
 PORT: Final = 7402
 

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Final
 from tests.simulator.ledger import FUNDS, Party
 
 from tallystick import AsyncClient, OutcomeUnknown, Receipt, errors
-from tallystick.envelopes import Stored
+from tallystick.building.envelopes import Stored
 from tallystick_ledger.records import Transfer
 
 if TYPE_CHECKING:

@@ -42,7 +42,7 @@ from tests.simulator.virtual_loop import Process, ProcessEndedError, Result, Vir
 from tallystick import AsyncClient, Signer
 from tallystick.environment import Environment
 from tallystick.transport import nodes as sdk_nodes
-from tallystick.transport.link import Link
+from tallystick.transport.direct_connection import Link
 from tallystick_ledger.keys import SigningKey
 from tallystick_node import app, failure
 from tallystick_node.clients import links

@@ -35,6 +35,9 @@ ALLOWED_IMPORTS: Final[dict[tuple[str, str], str]] = {
     ("ledger/tallystick_ledger/native.py", "tallystick_core"): (
         "hashes the same trees faster where it is installed; Python does where it is not"
     ),
+    ("client/tallystick/base/card_reader.py", "tallystick.resources"): (
+        "reads the names in a rate card through `client.names`"
+    ),
 }
 
 # Amounts, prices, shares and everything they are computed from.
@@ -80,6 +83,12 @@ NODE_FLOORS: Final = (
     "writing",
     "clients",
 )
+# The SDK's folders and top-level modules, lowest first. Each imports only earlier ones.
+SDK_LAYERS: Final = """
+    limits environment errors results texts prices keys profile building off_ledger transport
+    reading base holding resources cross_ledger x402 old_names async_client blocking_groups client
+    statements marketplace cli
+""".split()  # noqa: SIM905 - shorter than one name per line
 COMMAND: Final = ("client/tallystick/cli/*",)
 _COMMAND_LINE: Final = frozenset({"rich", "typer"})
 # What each package finds installed, by the names of modules: see the extras in pyproject.toml.
@@ -234,6 +243,21 @@ def node_floors(source: Source) -> Iterator[Finding]:
         hit = _prefix_in(module, frozenset(f"tallystick_node.{name}" for name in above))
         if hit:
             yield Finding(source.path, line, f"{folder} is below {hit}, and may not import it")
+
+
+def sdk_layers(source: Source) -> Iterator[Finding]:
+    """Imports between the SDK's folders run one way."""
+    layer = source.path.removeprefix("client/tallystick/").split("/")[0].removesuffix(".py")
+    if not source.is_python or source.package != "tallystick" or layer == "__init__":
+        return
+    if layer not in SDK_LAYERS:
+        yield Finding(source.path, 1, f"add {layer} to SDK_LAYERS")
+        return
+    above = frozenset(f"tallystick.{name}" for name in SDK_LAYERS[SDK_LAYERS.index(layer) + 1 :])
+    for line, module in _imports(source.nodes()):
+        hit = _prefix_in(module, above)
+        if hit and (source.path, hit) not in ALLOWED_IMPORTS:
+            yield Finding(source.path, line, f"{layer} may not import {hit}", name=hit)
 
 
 def _imports(nodes: tuple[ast.AST, ...]) -> Iterator[tuple[int, str]]:

@@ -1,8 +1,8 @@
 """The `tallystick` command.
 
-Each group of subcommands is a module that is loaded when it is used; `groups` has the list. What
-all of them share: `--profile` and `--key` (see `tallystick.profile`), `--json` for programs, tables
-and progress on a terminal only, and a summary as the last line for people.
+Each group of subcommands is a module in `commands/` that is loaded when it is used; `command_table`
+has the list. What all of them share: `--profile` and `--key` (see `tallystick.profile`), `--json`
+for programs, tables and progress on a terminal only, and a summary as the last line for people.
 
 Exit codes:
 
@@ -27,9 +27,9 @@ from typing import Annotated
 
 import typer
 
-from tallystick.cli.exceptions import as_command_error
-from tallystick.cli.groups import LazyGroup
-from tallystick.cli.output import exit_code_of, print_error
+from tallystick.cli.command_table import LazyGroup
+from tallystick.cli.support.exceptions import as_command_error
+from tallystick.cli.support.output import exit_code_of, print_error
 
 app = typer.Typer(
     cls=LazyGroup,

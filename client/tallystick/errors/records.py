@@ -1,7 +1,7 @@
 """The errors for records that were refused; each class names the codes that it stands for."""
 
+from tallystick.errors.limit_messages import no_room
 from tallystick.errors.refusals import Receipt, RecordRefused
-from tallystick.limit_texts import no_room
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import AccountId, TimestampNs
 from tallystick_ledger.zones import SECOND_NS

@@ -5,7 +5,7 @@ from functools import wraps
 from types import TracebackType
 from typing import Concatenate, ParamSpec, Self, TypeVar
 
-from tallystick.blocking import Blocking, awaited, background_loop, returning, run, waits
+from tallystick.base.blocking_calls import Blocking, awaited, background_loop, returning, run, waits
 from tallystick.errors import TallystickError
 from tallystick.holding.reservation import Hold, Reservation
 from tallystick.results import Receipt

@@ -1,11 +1,11 @@
 """An open hold of this process, and how it ends.
 
 The end of a block `async with client.holds.reserve(...) as hold` charges what was observed in it,
-even after an error, or if the customer hung up and the framework cancelled the task (finishing.py).
-`observe` takes amounts, for flat holds. `observe_usage` takes counts, for holds with a rate card,
-and prices them as the ledger will.
+even after an error, or if the customer hung up and the framework cancelled the task
+(transport/background_tasks.py). `observe` takes amounts, for flat holds. `observe_usage` takes
+counts, for holds with a rate card, and prices them as the ledger will.
 
-While the block is open, its hold is extended, however long the answer takes (upkeep.py).
+While the block is open, its hold is extended, however long the answer takes (base/hold_renewal.py).
 A hold with a destination is its payee's to end: no block extends, charges or releases it.
 """
 
@@ -15,8 +15,11 @@ from dataclasses import dataclass
 from types import TracebackType
 from typing import Any, Final, Protocol, TypeAlias
 
-from tallystick.connection import Connection
-from tallystick.draft import require_amount
+from tallystick.base.card_reader import Catalogue
+from tallystick.base.connection import Connection
+from tallystick.base.hold_renewal import Upkeep
+from tallystick.base.refusal_details import in_unit
+from tallystick.building.draft import require_amount
 from tallystick.errors import (
     ConnectionFailed,
     FundsRefused,
@@ -27,16 +30,13 @@ from tallystick.errors import (
     Refused,
     TallystickError,
 )
-from tallystick.explanations import in_unit
-from tallystick.holding.finishing import Finisher, report
+from tallystick.holding.pricing import Tariff
 from tallystick.holding.sizing import Sizing, WorstCase
-from tallystick.holding.tariff import Tariff
-from tallystick.holding.upkeep import Upkeep
 from tallystick.keys.keyfile import Signer
 from tallystick.prices.lines import STANDARD
 from tallystick.prices.usage import Usage, parse_usage
-from tallystick.reading.catalogue import Catalogue
 from tallystick.results import Receipt
+from tallystick.transport.background_tasks import Finisher, report
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import HoldId, TimestampNs
 from tallystick_ledger.records import CaptureSource, Overrun, Reserve, ServedUsage

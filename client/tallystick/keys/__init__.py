@@ -1,1 +1,1 @@
-"""Signing keys, and documents that are signed without the ledger: vouchers and quotes."""
+"""Signing keys: key files, and the choice of signer."""

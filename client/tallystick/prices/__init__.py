@@ -22,9 +22,8 @@ error (`errors`), never a price of zero.
 """
 
 from tallystick.prices.adapters import Dialect, Reading, detect, join_events, read_usage
-from tallystick.prices.book import Book, Found, Offer
 from tallystick.prices.card import Card, Served
-from tallystick.prices.drafts import ImportPolicy
+from tallystick.prices.catalog import Book, Found, Offer
 from tallystick.prices.errors import (
     BookUnreadable,
     LineRefused,
@@ -33,6 +32,7 @@ from tallystick.prices.errors import (
     Unpriced,
     UsageRefused,
 )
+from tallystick.prices.importing import ImportPolicy
 from tallystick.prices.lines import ANY, STANDARD, LineFlag, PriceLine
 from tallystick.prices.load import Bundled, bundled_book, import_book, open_book
 from tallystick.prices.meters import METERS, Group, Meter

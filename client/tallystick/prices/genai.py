@@ -23,15 +23,15 @@ from dataclasses import dataclass, replace
 from datetime import date, datetime, time, timedelta
 from typing import Final
 
-from tallystick.prices.book import Book, cards_of
-from tallystick.prices.changes import apply_changes
-from tallystick.prices.drafts import Draft, ImportPolicy, Reader
+from tallystick.prices.catalog import Book, cards_of
 from tallystick.prices.errors import BookUnreadable
+from tallystick.prices.importing import Draft, ImportPolicy, Reader
 from tallystick.prices.limits import MINUTES_PER_DAY, NS_PER_MINUTE
 from tallystick.prices.lines import PriceLine, is_name
 from tallystick.prices.literals import Json, parse_json, parse_number
 from tallystick.prices.matching import ModelRules, Rule, RuleUnreadable, parse_rule
 from tallystick.prices.meters import Meter
+from tallystick.prices.overrides import apply_changes
 from tallystick.prices.report import ImportReport, Reason
 from tallystick.prices.windows import WHOLE_WEEK, WeekSet
 

@@ -20,8 +20,8 @@ from typing import Final, TypeVar
 
 from tallystick.errors import InvalidArgument
 from tallystick.prices.card import Card, Served
-from tallystick.prices.drafts import TOKENS
 from tallystick.prices.errors import Unpriced, UnpricedReason
+from tallystick.prices.importing import TOKENS
 from tallystick.prices.lines import ANY, LineFlag, PriceLine
 from tallystick.prices.literals import Exact, Literal, parse_number, power_of_ten
 from tallystick.prices.meters import Group, Meter

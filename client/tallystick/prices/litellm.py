@@ -30,15 +30,15 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import Final
 
-from tallystick.prices.book import Book, cards_of
-from tallystick.prices.changes import apply_changes
-from tallystick.prices.drafts import TOKENS, Draft, ImportPolicy, Reader
+from tallystick.prices.catalog import Book, cards_of
 from tallystick.prices.errors import BookUnreadable
+from tallystick.prices.importing import TOKENS, Draft, ImportPolicy, Reader
 from tallystick.prices.limits import MAX_U64, MINUTES_PER_DAY, MINUTES_PER_WEEK
 from tallystick.prices.lines import ANY, STANDARD, PriceLine, is_name
 from tallystick.prices.litellm_fields import PER_PIECE, Field, classify, is_price, is_token_price
 from tallystick.prices.literals import Exact, Json, parse_json, parse_number
 from tallystick.prices.meters import Meter
+from tallystick.prices.overrides import apply_changes
 from tallystick.prices.report import Action, ImportReport, Reason
 from tallystick.prices.windows import WHOLE_WEEK, WeekSet
 

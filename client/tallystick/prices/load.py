@@ -14,10 +14,10 @@ from pathlib import Path
 from typing import Final
 
 from tallystick.prices import data
-from tallystick.prices.book import Book
-from tallystick.prices.drafts import ImportPolicy
+from tallystick.prices.catalog import Book
 from tallystick.prices.errors import BookUnreadable
 from tallystick.prices.genai import import_genai
+from tallystick.prices.importing import ImportPolicy
 from tallystick.prices.limits import MAX_BOOK_BYTES
 from tallystick.prices.litellm import import_litellm
 from tallystick.prices.table import Seller, import_table, is_table

@@ -29,10 +29,10 @@ from functools import partial
 from typing import Any, Final
 
 from tallystick.errors import InvalidArgument
-from tallystick.prices.book import Book
 from tallystick.prices.card import Card
-from tallystick.prices.drafts import Draft, doubt_of, nearest_priced
+from tallystick.prices.catalog import Book
 from tallystick.prices.errors import LineRefused
+from tallystick.prices.importing import Draft, doubt_of, nearest_priced
 from tallystick.prices.ledger import BOOK_EXPONENT
 from tallystick.prices.limits import MAX_LABEL_CHARACTERS
 from tallystick.prices.lines import LineFlag, PriceLine

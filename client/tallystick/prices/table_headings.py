@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from enum import Enum, auto
 from typing import Final
 
-from tallystick.prices.drafts import TOKENS
+from tallystick.prices.importing import TOKENS
 from tallystick.prices.meters import BY_LABEL, Meter
 from tallystick.prices.table_units import Units, label_units, without_filler
 from tallystick_ledger.saved_documents import did_you_mean

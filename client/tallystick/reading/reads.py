@@ -20,7 +20,7 @@ import grpc.aio
 from google.protobuf.message import Message
 
 from tallystick import limits
-from tallystick.envelopes import Sendable, Stored
+from tallystick.building.envelopes import Sendable, Stored
 from tallystick.environment import Environment
 from tallystick.errors import (
     AccessDenied,
@@ -31,11 +31,11 @@ from tallystick.errors import (
     TallystickError,
 )
 from tallystick.errors.refusals import refused
-from tallystick.reading.bounds import Bounds
 from tallystick.reading.history import HistoryRecord, decode_records
 from tallystick.reading.netting_state import NettingState, decode_netting
 from tallystick.reading.node_status import NodeStatus, decode_status
-from tallystick.reading.paged import Paged
+from tallystick.reading.pagination import Paged
+from tallystick.reading.spending_limits import Bounds
 from tallystick.results import Receipt, outcome_of
 from tallystick.transport.nodes import (
     GET_ACCOUNTS,

@@ -6,7 +6,7 @@ available = await client.accounts.balance(account)
 
 from collections.abc import Sequence
 
-from tallystick.draft import build
+from tallystick.building.draft import build
 from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import Signer
 from tallystick.resources.base import Resource

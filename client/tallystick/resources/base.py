@@ -1,6 +1,6 @@
 """The base of all groups of methods."""
 
-from tallystick.connection import Connection
+from tallystick.base.connection import Connection
 
 
 class Resource:

@@ -13,14 +13,14 @@ from functools import partial
 from typing import Final
 
 from tallystick import limits
-from tallystick.connection import Connection
-from tallystick.draft import Draft, build
+from tallystick.base.card_reader import Catalogue
+from tallystick.base.connection import Connection
+from tallystick.building.draft import Draft, build
 from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import Signer
 from tallystick.prices.errors import Unpriced, UnpricedReason
 from tallystick.prices.lines import STANDARD
 from tallystick.prices.usage import Usage, parse_usage
-from tallystick.reading.catalogue import Catalogue
 from tallystick.reading.market import WITHDRAWN, ListedCard, Listing, offers_of
 from tallystick.reading.reads import all_rows
 from tallystick.resources.base import Resource

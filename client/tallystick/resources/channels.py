@@ -5,21 +5,21 @@
     voucher = channel.voucher(1_250)          # for each request; costs one signature
     await shop.channels.redeem(voucher)       # the payee, now and then: only the latest voucher
 
-A channel pays for any number of requests with two or three records. `tallystick.keys.vouchers`
-makes and checks vouchers. The payee can close a channel at once. If the payer closes it, the payee
-can still redeem vouchers until the challenge period is over.
+A channel pays for any number of requests with two or three records.
+`tallystick.off_ledger.vouchers` makes and checks vouchers. The payee can close a channel at once.
+If the payer closes it, the payee can still redeem vouchers until the challenge period is over.
 """
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from tallystick.draft import Draft, build, require_amount
+from tallystick.building.draft import Draft, build, require_amount
+from tallystick.building.references import reference_number
 from tallystick.errors import InvalidArgument, OutcomeUnknown, RecordRefused
 from tallystick.errors.refusals import record_refused
 from tallystick.keys.keyfile import Signer
-from tallystick.keys.vouchers import NO_COMMITMENT, Voucher
-from tallystick.references import reference_number
+from tallystick.off_ledger.vouchers import NO_COMMITMENT, Voucher
 from tallystick.resources.base import Resource
 from tallystick.results import Receipt, RecordResult
 from tallystick_ledger import bulk
@@ -62,7 +62,8 @@ class Channel:
 
         Args:
             cumulative: The total that the channel pays *so far*, with earlier vouchers.
-            commitment: 24 bytes for its purpose; see `tallystick.keys.vouchers.commitment_to`.
+            commitment: 24 bytes for its purpose; see
+                `tallystick.off_ledger.vouchers.commitment_to`.
 
         Raises:
             InvalidArgument: A value is not valid.

@@ -10,7 +10,7 @@ account can make no new hold for the payee. The ledger forgets a paid claim afte
 one never.
 """
 
-from tallystick.draft import build, require_amount
+from tallystick.building.draft import build, require_amount
 from tallystick.keys.keyfile import Signer
 from tallystick.resources.listing import Listing
 from tallystick.results import Receipt

@@ -14,7 +14,7 @@ from typing import TypeVar
 
 from google.protobuf.message import Message
 
-from tallystick.connection import Connection
+from tallystick.base.connection import Connection
 from tallystick.errors import ConnectionFailed, ProtocolError
 from tallystick.keys.keyfile import Signer
 from tallystick.reading.reads import decode_envelope, envelope_request

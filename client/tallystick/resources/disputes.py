@@ -6,7 +6,7 @@ await client.disputes.answer(receipt.sequence, 500, signer=payee)
 A dispute cites the record that paid by its sequence number, as `client.payments.refund` does.
 """
 
-from tallystick.draft import build, require_amount
+from tallystick.building.draft import build, require_amount
 from tallystick.keys.keyfile import Signer
 from tallystick.resources.listing import Listing
 from tallystick.results import Receipt

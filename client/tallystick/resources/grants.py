@@ -14,10 +14,10 @@ from decimal import Decimal
 from typing import Self
 
 from tallystick import limits
-from tallystick.draft import build, require_amount
+from tallystick.building.draft import build, require_amount
+from tallystick.building.references import reference_number
 from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import Signer
-from tallystick.references import reference_number
 from tallystick.resources.listing import Listing
 from tallystick.results import Created, Receipt
 from tallystick.texts.named_ids import Party

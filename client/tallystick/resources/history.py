@@ -12,9 +12,9 @@ from tallystick import limits
 from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import Signer
 from tallystick.reading.history import HistoryFilter, HistoryRecord, RecordPage, decode_page
-from tallystick.reading.paged import Paged
-from tallystick.reading.repeated import RepeatedReference, Uses, wanted_uses
-from tallystick.reading.whole_ledger import makers, parts_of, with_made
+from tallystick.reading.ledger_records import makers, parts_of, with_made
+from tallystick.reading.pagination import Paged
+from tallystick.reading.reused_references import RepeatedReference, Uses, wanted_uses
 from tallystick.resources.base import Resource
 from tallystick.resources.rows import Rows
 from tallystick.transport.nodes import GET_BLOCKS, LIST_RECORDS

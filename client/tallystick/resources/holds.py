@@ -29,21 +29,21 @@ from functools import partial
 from typing import Final
 
 from tallystick import limits
-from tallystick.blocking import Blocking, awaited, call, run, waits
-from tallystick.connection import Connection
-from tallystick.draft import Draft, build, require_amount
+from tallystick.base.blocking_calls import Blocking, awaited, call, run, waits
+from tallystick.base.card_reader import Catalogue
+from tallystick.base.connection import Connection
+from tallystick.building.draft import Draft, build, require_amount
+from tallystick.building.references import reference_number
 from tallystick.errors import InsufficientFunds, InvalidArgument
 from tallystick.holding.blocking_hold import BlockingHold, opens
+from tallystick.holding.pricing import Priced, mandated, tariff_of
 from tallystick.holding.reservation import AskPayer, Hold, Reservation
 from tallystick.holding.sizing import Sizing, WorstCase
-from tallystick.holding.tariff import Priced, mandated, tariff_of
 from tallystick.keys.keyfile import Signer
-from tallystick.keys.quotes import Quote
+from tallystick.off_ledger.quotes import Quote
 from tallystick.prices.lines import STANDARD
 from tallystick.prices.usage import Usage, parse_usage
 from tallystick.reading import open_holds
-from tallystick.reading.catalogue import Catalogue
-from tallystick.references import reference_number
 from tallystick.resources.accounts import Accounts
 from tallystick.resources.base import Resource
 from tallystick.resources.history import History

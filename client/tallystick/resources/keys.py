@@ -10,7 +10,7 @@ above. See docs/limits.md.
 
 from dataclasses import replace
 
-from tallystick.draft import build
+from tallystick.building.draft import build
 from tallystick.keys.keyfile import Signer
 from tallystick.reading.reads import all_rows
 from tallystick.resources.base import Resource

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Self, TypeVar
 
-from tallystick.draft import build, require_amount
+from tallystick.building.draft import build, require_amount
 from tallystick.keys.keyfile import Signer
 from tallystick.resources.base import Resource
 from tallystick.results import Receipt

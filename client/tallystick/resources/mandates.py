@@ -6,7 +6,7 @@ await client.payments.meter(theirs, mine, …, mandate=mandate.id, signer=payee)
 A mandate reserves nothing: the ledger refuses a charge that the account cannot pay.
 """
 
-from tallystick.draft import build, require_amount
+from tallystick.building.draft import build, require_amount
 from tallystick.keys.keyfile import Signer
 from tallystick.resources.listing import Listing
 from tallystick.results import Created, Receipt

@@ -10,7 +10,7 @@ from functools import partial
 from typing import Final
 
 from tallystick import limits
-from tallystick.draft import Draft, build
+from tallystick.building.draft import Draft, build
 from tallystick.errors import ProtocolError
 from tallystick.keys.keyfile import Signer
 from tallystick.reading.market import RegisteredName

@@ -9,7 +9,7 @@ await client.netting.settle_window(unit)
 A member that cannot pay blocks the settlement until the operator calls `fail_member`.
 """
 
-from tallystick.draft import build, require_amount
+from tallystick.building.draft import build, require_amount
 from tallystick.errors import InvalidArgument, NettingRefused
 from tallystick.keys.keyfile import Signer
 from tallystick.reading.netting_state import NettingState

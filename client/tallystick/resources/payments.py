@@ -16,13 +16,13 @@ Refunds, new prices and accepted disputes of a record together never return more
 from array import array
 from collections.abc import Sequence
 
-from tallystick.draft import Draft, build, require_amount
+from tallystick.building.draft import Draft, build, require_amount
+from tallystick.building.references import reference_number
+from tallystick.building.transfer_fast_path import plain_transfer
 from tallystick.errors import InvalidArgument
-from tallystick.keys.exchanges import ExchangeQuote
 from tallystick.keys.keyfile import Signer
-from tallystick.keys.quotes import Quote
-from tallystick.plain_transfer import plain_transfer
-from tallystick.references import reference_number
+from tallystick.off_ledger.exchange_quotes import ExchangeQuote
+from tallystick.off_ledger.quotes import Quote
 from tallystick.resources.base import Resource
 from tallystick.results import Receipt
 from tallystick_ledger import bulk

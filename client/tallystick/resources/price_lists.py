@@ -13,11 +13,11 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
-from tallystick.connection import Connection
+from tallystick.base.connection import Connection
 from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import Signer
 from tallystick.prices import ANY, Book, Card, Seller, open_book
-from tallystick.prices.book import Found
+from tallystick.prices.catalog import Found
 from tallystick.prices.ledger import (
     LedgerCard,
     at_rate,

@@ -10,12 +10,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from tallystick.draft import Draft, build, require_amount
+from tallystick.building.draft import Draft, build, require_amount
 from tallystick.errors import ConfigurationError, RecordRefused, TooLate
 from tallystick.keys.keyfile import KeyFile, Signer, existing_or_new, read_key_file, write_key_file
 from tallystick.resources.base import Resource
 from tallystick.results import Created
-from tallystick.texts.book import require_name
+from tallystick.texts.address_book import require_name
 from tallystick.texts.text_files import locked, read_json, sync_directory, write_text
 from tallystick_ledger.ids import (
     NO_ID,

@@ -15,7 +15,7 @@ from typing import TypeVar
 from tallystick import limits
 from tallystick.errors import InvalidArgument, ProtocolError
 from tallystick.keys.keyfile import Signer
-from tallystick.reading.paged import Paged
+from tallystick.reading.pagination import Paged
 from tallystick.resources.base import Resource
 from tallystick.texts.named_ids import Party
 from tallystick.transport.nodes import GET_ROWS

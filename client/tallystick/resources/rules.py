@@ -12,7 +12,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
-from tallystick.draft import build
+from tallystick.building.draft import build
 from tallystick.errors import (
     ConfigurationError,
     ConnectionFailed,

@@ -4,10 +4,10 @@ usd = (await client.units.create("USD", exponent=2, issuer=bank)).id
 await client.units.issue(usd, account, 10_000)
 """
 
-from tallystick.draft import build, require_amount
+from tallystick.building.draft import build, require_amount
+from tallystick.building.references import reference_number
 from tallystick.keys.keyfile import Signer
 from tallystick.reading.history import HistoryFilter, decode_records
-from tallystick.references import reference_number
 from tallystick.resources.base import Resource
 from tallystick.results import Created, Receipt
 from tallystick.texts.named_ids import Party

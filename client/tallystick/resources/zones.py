@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from tallystick import limits
-from tallystick.draft import build
+from tallystick.building.draft import build
 from tallystick.keys.keyfile import Signer
 from tallystick.resources.base import Resource
 from tallystick.results import Receipt
@@ -61,7 +61,7 @@ class Zones(Resource):
         Args:
             name: Such as Asia/Shanghai.
             version: 1 for a new zone, otherwise one more than that of the table in force.
-            table: Made by `tallystick.zone_tables.make` from the time-zone database.
+            table: Made by `tallystick.texts.zone_tables.make` from the time-zone database.
             signer: Who signs.
             deadline_s: When to give up.
 

@@ -28,7 +28,7 @@ from tallystick.statements.rows import (
     row_of,
     usage_row_of,
 )
-from tallystick.texts.sinks import for_csv, is_changed_by_spreadsheet
+from tallystick.texts.escaping import for_csv, is_changed_by_spreadsheet
 from tallystick.texts.text_files import replacing
 
 

@@ -32,7 +32,7 @@ from tallystick.errors import InvalidArgument
 from tallystick.statements.csv_files import Reader, write_rows
 from tallystick.statements.posting import Posting, Side
 from tallystick.statements.rows import NOBODY, NOTHING, Exported, Row, decimal_text
-from tallystick.texts.instants import format_instant, in_zone, month_of, start_of
+from tallystick.texts.timestamps import format_instant, in_zone, month_of, start_of
 from tallystick_ledger.ids import SequenceNumber
 
 _CHARGES: Final = {

@@ -21,7 +21,7 @@ from tallystick.statements.csv_files import Reader, write_rows
 from tallystick.statements.posting import GIVES_BACK, Posting, Side
 from tallystick.statements.rows import NOBODY, Exported, Names, Row, decimal_text
 from tallystick.statements.usage import Usage
-from tallystick.texts.instants import in_zone
+from tallystick.texts.timestamps import in_zone
 from tallystick_ledger.records import CaptureSource
 
 _CHARGES: Final = frozenset({"CAPTURE", "METER", "VOUCHER", "PAY_CLAIM"})

@@ -21,8 +21,8 @@ from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.statements.posting import Posting
 from tallystick.statements.rows import COLUMNS, USAGE_COLUMNS, Exported, Row, row_of, usage_row_of
 from tallystick.statements.usage import Usage
-from tallystick.texts.instants import in_zone
 from tallystick.texts.text_files import locked, replacing
+from tallystick.texts.timestamps import in_zone
 
 MAX_DECIMAL: Final = 10**38 - 1
 USAGE_DIRECTORY: Final = "_usage"

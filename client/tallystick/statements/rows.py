@@ -19,7 +19,7 @@ from typing import Any, Final
 
 from tallystick.statements.posting import Authority, Posting, Side
 from tallystick.statements.usage import Usage
-from tallystick.texts.instants import format_instant
+from tallystick.texts.timestamps import format_instant
 from tallystick_ledger.ids import AccountId, PrincipalId, SequenceNumber, TimestampNs
 
 Row = dict[str, Any]

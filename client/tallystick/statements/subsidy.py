@@ -19,10 +19,10 @@ from typing import Any, Final
 
 from tallystick.client import Client
 from tallystick.resources.grants import GrantState
-from tallystick.statements.follow import Compared, catch_up, compare
 from tallystick.statements.posting import GIVES_BACK, Posting, Side
 from tallystick.statements.projection import Projection
 from tallystick.statements.statement import Columns
+from tallystick.statements.sync import Compared, catch_up, compare
 from tallystick_ledger.ids import AccountId, PrincipalId, grant_account
 
 _CHARGES: Final = frozenset({"CAPTURE", "METER"})

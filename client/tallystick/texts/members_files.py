@@ -1,7 +1,7 @@
 """Members files as people and profiles keep them: who the nodes of a ledger were, and are.
 
 A profile's own file lies beside it. The client writes it, once the nodes of the ledger have changed
-(`tallystick.reading.members`).
+(`tallystick.reading.membership`).
 """
 
 import hashlib

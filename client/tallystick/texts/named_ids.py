@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Protocol, TypeAlias, TypeVar
 
 from tallystick.errors import ConfigurationError, InvalidArgument
+from tallystick.texts.address_book import AccountEntry, Book, load_book
 from tallystick.texts.amounts import format_amount, parse_amount
-from tallystick.texts.book import AccountEntry, Book, load_book
 from tallystick.texts.hexadecimal import bytes_of, digits_of
 from tallystick_ledger.ids import AccountId, PrincipalId, UnitId
 

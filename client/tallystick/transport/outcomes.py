@@ -17,7 +17,7 @@ with the results of the first ordering, or with what other nodes know of the env
 
 A single node that answers "this was not paid" is not trusted: it could order the envelope after the
 payer has paid again. So a refusal that no second node confirms is also an `OutcomeUnknown`
-(`tallystick.unsettled`), unless the ledger has only one node.
+(`tallystick.transport.unconfirmed_refusals`), unless the ledger has only one node.
 """
 
 import asyncio
@@ -29,7 +29,7 @@ from typing import Final, Generic, Protocol, TypeGuard, TypeVar
 import grpc
 import grpc.aio
 
-from tallystick.envelopes import Sendable, is_broken
+from tallystick.building.envelopes import Sendable, is_broken
 from tallystick.environment import MACHINE
 from tallystick.errors import (
     AccessDenied,
@@ -45,8 +45,8 @@ from tallystick.errors import (
 from tallystick.errors.refusals import refused
 from tallystick.limits import MAX_FULL_ANSWERS
 from tallystick.results import OUTCOME, Receipt, outcome_of, split_results
-from tallystick.transport.dialling import proxy_advice
-from tallystick.unsettled import unsettled
+from tallystick.transport.grpc_channels import proxy_advice
+from tallystick.transport.unconfirmed_refusals import unsettled
 from tallystick_ledger.codes import FIRST_RESULT_CODE, Code
 from tallystick_ledger.zones import SECOND_NS
 from tallystick_proto import wire

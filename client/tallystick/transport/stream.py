@@ -25,7 +25,7 @@ import grpc
 import grpc.aio
 
 from tallystick import limits
-from tallystick.envelopes import Stored, envelope_bytes, is_broken, split
+from tallystick.building.envelopes import Stored, envelope_bytes, is_broken, split
 from tallystick.environment import Environment
 from tallystick.errors import ConnectionFailed, InvalidArgument, Refused
 from tallystick.errors.refusals import refused

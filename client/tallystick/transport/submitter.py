@@ -21,12 +21,12 @@ from itertools import chain
 from typing import Any
 
 from tallystick import limits
-from tallystick.envelopes import EarlySigning, Sendable, sign
+from tallystick.building.envelopes import EarlySigning, Sendable, sign
 from tallystick.environment import Environment
 from tallystick.errors import InvalidArgument
 from tallystick.results import Receipt
 from tallystick.transport.delivery import Begun, Delivery
-from tallystick.transport.link import Answering
+from tallystick.transport.direct_connection import Answering
 from tallystick.transport.nodes import Node, NodePool
 from tallystick.transport.outcomes import (
     Lookup,

@@ -10,15 +10,15 @@ from typing import Annotated
 import typer
 from tallystick_core import Applied
 
-from tallystick.cli.genesis_file import read_genesis
-from tallystick.cli.ledger_files import files_of, history_of, origin_in_restored
-from tallystick.cli.output import CommandFailed, Report
-from tallystick.cli.phrases import counted, moment
+from tallystick.cli.support.formatting import counted, moment
+from tallystick.cli.support.genesis_file import read_genesis
+from tallystick.cli.support.ledger_files import files_of, history_of, origin_in_restored
+from tallystick.cli.support.output import CommandFailed, Report
 from tallystick.errors import ConfigurationError, InvalidArgument
-from tallystick.texts.instants import format_instant
 from tallystick.texts.members_files import GET_ONE
 from tallystick.texts.proof_files import parse_sent
 from tallystick.texts.text_files import read_text
+from tallystick.texts.timestamps import format_instant
 from tallystick_cluster.commands.audit_crossings import print_crossings
 from tallystick_cluster.commands.progress import progress
 from tallystick_cluster.crossings.extract import Extract

@@ -9,10 +9,10 @@ from typing import Any, Final, TypeVar
 
 import typer
 
-from tallystick.cli.output import Report, Table, fields_of, print_json, steps_of
+from tallystick.cli.support.output import Report, Table, fields_of, print_json, steps_of
 from tallystick.texts.amounts import format_amount
-from tallystick.texts.instants import format_instant
-from tallystick.texts.sinks import for_terminal
+from tallystick.texts.escaping import for_terminal
+from tallystick.texts.timestamps import format_instant
 from tallystick_cluster.crossings.judge import (
     Agent,
     Direction,

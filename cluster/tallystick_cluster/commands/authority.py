@@ -15,9 +15,9 @@ from cryptography import x509
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from tallystick.cli.opened import Session
-from tallystick.cli.output import CommandFailed, Table
-from tallystick.cli.session import Options, once_signed
+from tallystick.cli.support.options import Options, once_signed
+from tallystick.cli.support.output import CommandFailed, Table
+from tallystick.cli.support.session import Session
 from tallystick.errors import ConfigurationError, RecordRefused
 from tallystick.profile import load_profile
 from tallystick.texts.text_files import write_text

@@ -9,9 +9,9 @@ from typing import Annotated
 import typer
 
 from tallystick import Client
-from tallystick.cli.output import CommandFailed, Report
-from tallystick.cli.phrases import counted, moment
-from tallystick.cli.session import Options
+from tallystick.cli.support.formatting import counted, moment
+from tallystick.cli.support.options import Options
+from tallystick.cli.support.output import CommandFailed, Report
 from tallystick.errors import AccessDenied, ConfigurationError, LedgerForked, TallystickError
 from tallystick_cluster.backing_up import MIB, back_up
 from tallystick_cluster.commands.audit import open_store

@@ -13,8 +13,8 @@ from typing import Annotated, Any
 
 import typer
 
-from tallystick.cli.output import Report, Table
-from tallystick.cli.status import compare_digests
+from tallystick.cli.commands.status import compare_digests
+from tallystick.cli.support.output import Report, Table
 from tallystick.errors import InvalidArgument
 from tallystick.marketplace import PLAN_FILE
 from tallystick.profile import FILE_NAME, PATH_VARIABLE, find_profile, write_profile

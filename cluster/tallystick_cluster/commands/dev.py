@@ -8,7 +8,7 @@ from typing import Annotated, Final
 
 import typer
 
-from tallystick.cli.output import CommandFailed
+from tallystick.cli.support.output import CommandFailed
 from tallystick.errors import InvalidArgument
 from tallystick_cluster import manage
 from tallystick_cluster.commands.failures import reason_of

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from tallystick.cli.output import CommandFailed
+from tallystick.cli.support.output import CommandFailed
 from tallystick_cluster.errors import ClusterError, NodeFailedError, NotReadyError
 from tallystick_node.errors import JoiningError, NodeError
 

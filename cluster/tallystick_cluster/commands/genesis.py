@@ -10,12 +10,12 @@ from typing import Annotated
 import typer
 
 from tallystick import marketplace
-from tallystick.cli.genesis_file import read_genesis
-from tallystick.cli.output import CommandFailed, Report
-from tallystick.cli.phrases import duration
+from tallystick.cli.support.formatting import duration
+from tallystick.cli.support.genesis_file import read_genesis
+from tallystick.cli.support.output import CommandFailed, Report
 from tallystick.errors import ConfigurationError, InvalidArgument
+from tallystick.errors.missing_extras import not_installed
 from tallystick.keys.keyfile import read_key_file
-from tallystick.missing import not_installed
 from tallystick_cluster.commands.options import ReferenceDaysOption, RulesOption
 from tallystick_cluster.terms import DEFAULT_LIFETIME_S, DEFAULT_REFERENCE_DAYS, Terms
 from tallystick_ledger import checkpoints

@@ -15,10 +15,10 @@ from typing import Annotated
 import typer
 
 from tallystick import Receipt
-from tallystick.cli.opened import Session
-from tallystick.cli.output import Report
-from tallystick.cli.phrases import moment
-from tallystick.cli.session import Options, once_signed
+from tallystick.cli.support.formatting import moment
+from tallystick.cli.support.options import Options, once_signed
+from tallystick.cli.support.output import Report
+from tallystick.cli.support.session import Session
 from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.profile import load_profile
 from tallystick.texts.text_files import read_text, write_text

@@ -10,7 +10,7 @@ from typing import Annotated
 
 import typer
 
-from tallystick.cli.session import Options
+from tallystick.cli.support.options import Options
 from tallystick_cluster.commands.failures import command_errors
 from tallystick_cluster.commands.join import ledger_of
 from tallystick_node.config import NodeConfig

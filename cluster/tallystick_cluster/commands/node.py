@@ -14,7 +14,7 @@ from typing import Annotated
 
 import typer
 
-from tallystick.cli.output import CommandFailed, Report
+from tallystick.cli.support.output import CommandFailed, Report
 from tallystick.errors import InvalidArgument
 from tallystick.texts.text_files import write_text
 from tallystick_cluster import pki

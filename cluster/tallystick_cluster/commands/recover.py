@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from tallystick.cli.output import CommandFailed, Report
+from tallystick.cli.support.output import CommandFailed, Report
 from tallystick.errors import InvalidArgument
+from tallystick.errors.missing_extras import not_installed
 from tallystick.keys.keyfile import read_key_file
-from tallystick.missing import not_installed
 from tallystick.texts.text_files import read_text, write_text
 from tallystick_cluster.commands.failures import command_errors
 from tallystick_cluster.commands.progress import progress

@@ -11,9 +11,9 @@ from typing import Annotated, Final
 
 import typer
 
-from tallystick.cli.output import Report
-from tallystick.cli.session import Options
-from tallystick.missing import not_installed
+from tallystick.cli.support.options import Options
+from tallystick.cli.support.output import Report
+from tallystick.errors.missing_extras import not_installed
 from tallystick.texts.text_files import write_text
 from tallystick_cluster.commands.failures import command_errors
 from tallystick_cluster.commands.join import make_keys, sign

@@ -13,10 +13,10 @@ from typing import Annotated, Final
 import typer
 
 from tallystick import Client
-from tallystick.cli.genesis_file import read_genesis
-from tallystick.cli.output import CommandFailed
-from tallystick.cli.phrases import counted
-from tallystick.cli.session import Options
+from tallystick.cli.support.formatting import counted
+from tallystick.cli.support.genesis_file import read_genesis
+from tallystick.cli.support.options import Options
+from tallystick.cli.support.output import CommandFailed
 from tallystick.errors import ConfigurationError, InvalidArgument, TallystickError
 from tallystick.keys.keyfile import Signer, read_key_file
 from tallystick.profile import find_key

@@ -6,7 +6,7 @@ from typing import Annotated, Final
 
 import typer
 
-from tallystick.cli.output import CommandFailed
+from tallystick.cli.support.output import CommandFailed
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import NodeError
 from tallystick_node.failure import ExitCode

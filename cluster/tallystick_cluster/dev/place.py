@@ -17,8 +17,8 @@ from pathlib import Path
 from typing import Final
 
 from tallystick import Client, Signer, read_key_file
-from tallystick.cli.marketplace import carry_out
-from tallystick.cli.session import session
+from tallystick.cli.commands.marketplace import carry_out
+from tallystick.cli.support.options import session
 from tallystick.errors import ConfigurationError
 from tallystick.marketplace import PLAN_FILE, Plan
 from tallystick.profile import FILE_NAME, KEYS_DIRECTORY, write_profile

@@ -11,7 +11,7 @@ from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from typing import Final
 
-from tallystick.texts.book import load_book
+from tallystick.texts.address_book import load_book
 from tallystick_cluster.dev.place import CUSTOMER, SHOP, UNIT, Place
 from tallystick_cluster.interrupts import ENDING
 from tallystick_cluster.layout import free_addresses

@@ -15,7 +15,7 @@ from zoneinfo import ZoneInfo
 
 from tallystick import Signer, errors
 from tallystick.resources.limits import LimitOf
-from tallystick.zone_tables import make
+from tallystick.texts.zone_tables import make
 from tallystick_cluster.demo.checks import Check, check
 from tallystick_cluster.economy.books import Closing
 from tallystick_cluster.economy.cast import Registrar

@@ -9,10 +9,10 @@ from dataclasses import dataclass
 from typing import Final
 
 from tallystick import Client
-from tallystick.statements.follow import compare
 from tallystick.statements.posting import Posting
 from tallystick.statements.projection import Projection
 from tallystick.statements.statement import Statement
+from tallystick.statements.sync import compare
 from tallystick_cluster.economy.cast import Cast
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_ledger.ids import AccountId

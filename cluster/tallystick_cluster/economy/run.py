@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from tallystick.cli.book import FILE_NAME, AccountEntry, Book, UnitEntry
+from tallystick.cli.support.address_book import FILE_NAME, AccountEntry, Book, UnitEntry
 from tallystick.keys.keyfile import KeyFile, write_key_file
 from tallystick.profile import KEYS_DIRECTORY
 from tallystick_cluster.data import load_weights

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from tallystick import errors
-from tallystick.keys.vouchers import NO_COMMITMENT, Voucher, commitment_to
+from tallystick.off_ledger.vouchers import NO_COMMITMENT, Voucher, commitment_to
 from tallystick.reading.history import HistoryFilter
 from tallystick.resources.channels import Channel
 from tallystick.statements.posting import Side

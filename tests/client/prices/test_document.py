@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from tests.external.test_usage_prices import EXPECTED, READ
 
-from tallystick.cli.prices import app
+from tallystick.cli.commands.prices import app
 from tallystick.prices import Action, Book, import_book, parse_usage
 from tallystick.prices.genai import meter_of
 from tallystick.prices.litellm_fields import Field, classify

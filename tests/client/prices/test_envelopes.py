@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from tallystick.cli.usage import read_answer
+from tallystick.cli.support.price_options import read_answer
 from tallystick.prices import Book, UsageRefused, join_events, read_usage
 from tallystick.prices.errors import UsageReason
 

@@ -4,12 +4,12 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
-from tallystick.cli.period import texts_of
-from tallystick.cli.statement import BREAKDOWNS, _lines, _names_in
-from tallystick.cli.words import Names
+from tallystick.cli.commands.statement import BREAKDOWNS, _lines, _names_in
+from tallystick.cli.support.period import texts_of
+from tallystick.cli.support.record_descriptions import Names
 from tallystick.statements.posting import Authority, Posting, Side
 from tallystick.statements.statement import Columns, Consumed, Statement, break_down
-from tallystick.texts.book import AccountEntry, Book
+from tallystick.texts.address_book import AccountEntry, Book
 from tallystick_ledger.ids import (
     AccountId,
     NameId,

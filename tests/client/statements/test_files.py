@@ -28,7 +28,7 @@ from tallystick.statements.table import (
     write_parquet,
     write_usage_csv,
 )
-from tallystick.texts.instants import parse_instant, parse_zone
+from tallystick.texts.timestamps import parse_instant, parse_zone
 from tallystick_ledger.ids import SequenceNumber, TimestampNs
 
 HOUR_NS = 3_600 * 10**9

@@ -11,15 +11,15 @@ import pytest
 from tests.client.statements.histories import Told, random_ledger
 from tests.client.statements.test_projection import project
 
-from tallystick.cli.book import Book
-from tallystick.cli.export import Format, _Job, _Providers
-from tallystick.cli.opened import Measure
-from tallystick.cli.period import Period, period_of
+from tallystick.cli.commands.export import Format, _Job, _Providers
+from tallystick.cli.support.address_book import Book
+from tallystick.cli.support.period import Period, period_of
+from tallystick.cli.support.session import Measure
 from tallystick.errors import InvalidArgument
 from tallystick.reading.market import RegisteredName
 from tallystick.statements.projection import Projection
 from tallystick.statements.table import Reader
-from tallystick.texts.instants import LAST_NS
+from tallystick.texts.timestamps import LAST_NS
 from tallystick_ledger.ids import AccountId, NameId, PrincipalId
 from tallystick_ledger.records import NameKind
 

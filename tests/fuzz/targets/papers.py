@@ -10,9 +10,9 @@ from contextlib import suppress
 from typing import Final
 
 from tallystick.errors import InvalidArgument, ProtocolError
-from tallystick.keys.exchanges import ExchangeQuote
-from tallystick.keys.quotes import Quote
-from tallystick.keys.vouchers import Voucher
+from tallystick.off_ledger.exchange_quotes import ExchangeQuote
+from tallystick.off_ledger.quotes import Quote
+from tallystick.off_ledger.vouchers import Voucher
 from tallystick.reading.reads import decode_rows
 from tallystick_ledger import limits, records
 from tallystick_ledger.cont import cont_hash

@@ -7,8 +7,8 @@ from tests.simulator.faults.planting import planted
 from tests.simulator.scenes import answers, clocks, liars, programs
 
 from tallystick.holding.reservation import Hold
-from tallystick.reading.witnesses import Witnesses
-from tallystick.transport.link import Link
+from tallystick.reading.confirmation import Witnesses
+from tallystick.transport.direct_connection import Link
 from tallystick.transport.nodes import NodePool
 from tallystick.transport.outcomes import Waiting
 from tallystick_node.storage import Store

@@ -33,9 +33,9 @@ from typing import Final
 
 from tallystick.prices.adapters import anthropic, bedrock, cohere, gemini, openai, otel
 from tallystick.prices.adapters.base import Counts, Dialect, Null, Read, Reading
-from tallystick.prices.adapters.envelopes import BATCH, unwrapped
-from tallystick.prices.adapters.guard import check_all_read
 from tallystick.prices.adapters.streams import has_counts, join_events
+from tallystick.prices.adapters.unread_fields import check_all_read
+from tallystick.prices.adapters.wrapped_responses import BATCH, unwrapped
 from tallystick.prices.errors import UsageReason, UsageRefused
 from tallystick.prices.lines import STANDARD
 

@@ -21,7 +21,7 @@ from typing import Final
 
 from tallystick.prices.adapters import fees
 from tallystick.prices.adapters.base import Counts, Dialect, Reading, rest
-from tallystick.prices.adapters.served import region_among, tier_in
+from tallystick.prices.adapters.service_tiers import region_among, tier_in
 from tallystick.prices.errors import UsageReason, UsageRefused
 from tallystick.prices.meters import Meter
 from tallystick.prices.usage import Usage

@@ -11,7 +11,7 @@ Source: the API reference of ConverseResponse, TokenUsage, CacheDetail and Servi
 from typing import Final
 
 from tallystick.prices.adapters.base import Counts, Dialect, Reading, agreed, rest
-from tallystick.prices.adapters.served import tier_in
+from tallystick.prices.adapters.service_tiers import tier_in
 from tallystick.prices.errors import UsageReason, UsageRefused
 from tallystick.prices.meters import Meter
 from tallystick.prices.usage import Usage

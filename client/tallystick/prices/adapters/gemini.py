@@ -16,7 +16,7 @@ from typing import Final
 
 from tallystick.prices.adapters import fees
 from tallystick.prices.adapters.base import Counts, Dialect, Reading, agreed, rest
-from tallystick.prices.adapters.served import tier_in
+from tallystick.prices.adapters.service_tiers import tier_in
 from tallystick.prices.errors import UsageReason, UsageRefused
 from tallystick.prices.meters import SPEAKS, Meter
 from tallystick.prices.usage import Usage

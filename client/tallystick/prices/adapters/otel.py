@@ -18,7 +18,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from tallystick.prices.adapters.base import Counts, Dialect, Reading, agreed, rest, tier_of
-from tallystick.prices.adapters.served import tier_among
+from tallystick.prices.adapters.service_tiers import tier_among
 from tallystick.prices.errors import UsageReason, UsageRefused
 from tallystick.prices.lines import STANDARD
 from tallystick.prices.meters import Meter

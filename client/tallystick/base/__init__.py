@@ -1,0 +1,1 @@
+"""Internals that `Client` and `AsyncClient` share: the connection and method groups."""

@@ -1,0 +1,66 @@
+"""Adds the account, the amount and the record's index to the message of a refusal.
+
+The ledger answers with a code only, but the SDK knows the request. Services show these messages to
+their customers.
+"""
+
+from typing import Final
+
+from tallystick.building.draft import Draft
+from tallystick.errors import FundsHeld, InsufficientFunds, RecordRefused
+from tallystick.reading.card_cache import KeptCards
+from tallystick.texts.named_ids import NamedIds
+from tallystick_ledger.codes import Code
+from tallystick_ledger.ids import AccountId
+from tallystick_ledger.records import Capture, Raw, Record, Release, Reserve
+
+# The names of these fields in the records that take money.
+_AMOUNTS: Final = ("amount", "maximum", "additional", "deposit")
+_ACCOUNTS: Final = ("debit_account", "payer_account")
+
+
+def explain(error: RecordRefused, draft: Draft, ids: NamedIds, cards: KeptCards) -> RecordRefused:
+    """Returns the error, after adding details of the refused record."""
+    record, written, reason = draft.record_at(error.index), "", error.reason
+    if isinstance(error, InsufficientFunds | FundsHeld):
+        error.needed, error.account = _asked(record)
+        if error.needed is not None:
+            written = in_unit(error.needed, record, ids, cards)
+            amount = written or f"{error.needed} of its unit's smallest steps"
+            reason = f"{ids.account_text(error.account)} does not have {amount}."
+            if isinstance(error, FundsHeld):
+                reason = (
+                    f"{ids.account_text(error.account)} has {amount}, but holds pin a part of it."
+                )
+    if error.code == Code.RESERVED_NONZERO.name and _crosses(record):
+        reason = "A destination or a reason needs rules version 3, and this ledger has older rules."
+        error.advice = "Its operators can change it over: see `tallystick rules --help`."
+    error.say(reason, is_alone=draft.is_single)
+    if written:
+        error.message = error.message.replace("too low", f"too low for {written}")
+    return error
+
+
+def in_unit(amount: int, record: Record | Raw, ids: NamedIds, cards: KeptCards) -> str:
+    """Writes an amount that a record takes, such as `12.50 USD`; empty if its unit is not known.
+
+    The unit is that of the accounts, or of the quote or card that prices the record.
+    """
+    prices = getattr(record, "quote", None) or getattr(record, "terms", None) or record
+    unit = getattr(prices, "unit", None) or cards.unit_of(getattr(prices, "card", None))
+    accounts = (getattr(record, name, None) for name in (*_ACCOUNTS, "payee_account"))
+    return ids.write_known(amount, unit, {each for each in accounts if each})
+
+
+def _crosses(record: Record | Raw) -> bool:
+    """Whether a record has a field of holds that rules 1 and 2 lack."""
+    if isinstance(record, Release):
+        return record.reason != 0
+    return isinstance(record, Reserve | Capture) and record.destination is not None
+
+
+def _asked(record: Record | Raw) -> tuple[int | None, AccountId | None]:
+    """Returns the amount that a record takes and the account that pays, if it names them."""
+    needed = next(filter(None, (getattr(record, name, None) for name in _AMOUNTS)), None)
+    account = next(filter(None, (getattr(record, name, None) for name in _ACCOUNTS)), None)
+    return needed, None if account is None else AccountId(account)

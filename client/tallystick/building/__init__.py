@@ -1,0 +1,1 @@
+"""Builds records and signed envelopes."""

@@ -1,0 +1,226 @@
+"""Collects records into an envelope. The ids of new objects are known before anything is sent.
+
+draft = client.draft()
+shop = draft.add_creating(Account(AccountOperation.OPEN, unit=unit))
+draft.add(Transfer(mine, AccountId(shop), 1_000))
+receipt = await client.submit(draft.seal(atomic=True))
+"""
+
+from collections.abc import Callable
+from typing import Final, ParamSpec, Protocol, TypeVar
+
+from tallystick.building.envelopes import Stored, Unsigned
+from tallystick.environment import Environment
+from tallystick.errors import InvalidArgument
+from tallystick.keys.keyfile import Signer
+from tallystick_ledger import limits
+from tallystick_ledger.errors import LedgerError, RecordError
+from tallystick_ledger.ids import (
+    EnvelopeId,
+    LedgerId,
+    TimestampNs,
+    new_envelope_id,
+    object_id,
+)
+from tallystick_ledger.records import Raw, Record, decode, head_fields
+
+_NS_PER_MS: Final = 1_000_000
+_NS_PER_S: Final = 1_000_000_000
+
+_P = ParamSpec("_P")
+_R = TypeVar("_R")
+
+
+class Encodable(Protocol):
+    """What a draft needs of a `Record`."""
+
+    @property
+    def nonce_bytes(self) -> int:
+        """How many random bytes `encode` takes."""
+
+    def encode(self, nonce: bytes, /) -> bytes:
+        """Returns the bytes of the record and its CONTs."""
+
+
+class Draft:
+    """An envelope that is not signed yet.
+
+    Attributes:
+        ledger_id: The ledger that it is for.
+        signer: Signs it.
+        envelope_id: Its id, which does not change.
+        valid_until_ns: When it expires, in log time: it cannot be ordered afterwards.
+    """
+
+    __slots__ = (
+        "_parts",
+        "_random_bytes",
+        "_record_count",
+        "envelope_id",
+        "ledger_id",
+        "signer",
+        "valid_until_ns",
+    )
+
+    def __init__(
+        self, ledger_id: LedgerId, signer: Signer, valid_for_s: float, surroundings: Environment
+    ) -> None:
+        """Starts an envelope.
+
+        Args:
+            ledger_id: The ledger that it is for.
+            signer: Signs it.
+            valid_for_s: How long it can be ordered, from now.
+            surroundings: Clock and randomness.
+        """
+        self.ledger_id = ledger_id
+        self.signer = signer
+        self._random_bytes = surroundings.random_bytes
+        now_ms = surroundings.now_ns() // _NS_PER_MS
+        self.envelope_id: EnvelopeId = new_envelope_id(
+            now_ms, self._random_bytes(limits.ID_RANDOM_BYTES)
+        )
+        self.valid_until_ns = TimestampNs(now_ms * _NS_PER_MS + int(valid_for_s * _NS_PER_S))
+        self._parts: list[bytes] = []
+        self._record_count = 0
+
+    @property
+    def record_count(self) -> int:
+        """Records so far, CONTs included."""
+        return self._record_count
+
+    @property
+    def is_single(self) -> bool:
+        """Whether there is only one record, not counting CONTs."""
+        _, _, cont_count = head_fields(self._parts[0])
+        return self._record_count == 1 + cont_count
+
+    def record_at(self, index: int) -> Record | Raw:
+        """Returns the record that begins at `index`."""
+        records = b"".join(self._parts)
+        start = index * limits.RECORD_BYTES
+        _, _, cont_count = head_fields(records, start)
+        return decode(records[start : start + (1 + cont_count) * limits.RECORD_BYTES])
+
+    def add(self, record: Encodable) -> int:
+        """Appends a record; returns its index in the envelope.
+
+        Raises:
+            InvalidArgument: There is no room for it.
+        """
+        return self.add_encoded(record.encode(self.nonces(record.nonce_bytes)))
+
+    def add_creating(self, record: Record) -> bytes:
+        """Appends a record; returns the 16-byte id of what it creates.
+
+        Raises:
+            InvalidArgument: There is no room for it.
+        """
+        return self.id_at(self.add(record))
+
+    def add_encoded(self, records: bytes) -> int:
+        """Appends encoded records of 128 bytes each; returns the first one's index.
+
+        Raises:
+            InvalidArgument: There is no room for them.
+        """
+        index = self._record_count
+        count = index + len(records) // limits.RECORD_BYTES
+        if count > limits.MAX_RECORDS:
+            raise InvalidArgument(
+                f"An envelope holds {limits.MAX_RECORDS} records.", advice="Start another one."
+            )
+        self._parts.append(records)
+        self._record_count = count
+        return index
+
+    def id_at(self, index: int) -> bytes:
+        """Returns the 16-byte id of the object that the record at `index` creates."""
+        return object_id(self.ledger_id, self.signer.principal, self.envelope_id, index)
+
+    def next_id(self) -> bytes:
+        """Returns the id of the object that the next record will create."""
+        return self.id_at(self._record_count)
+
+    def nonces(self, length: int) -> bytes:
+        """Returns `length` random bytes."""
+        return self._random_bytes(length) if length else b""
+
+    def seal(self, *, atomic: bool = False) -> Stored:
+        """Signs the envelope. Its bytes are final, however often they are sent.
+
+        Args:
+            atomic: Whether all records take effect or none.
+
+        Raises:
+            InvalidArgument: There is no record.
+        """
+        return Stored(
+            self.unsigned(atomic=atomic).envelope,
+            self.envelope_id,
+            self.signer.principal,
+            self.valid_until_ns,
+            self._record_count,
+        )
+
+    def unsigned(self, *, atomic: bool = False) -> Unsigned:
+        """Returns the envelope, to be signed when it is sent.
+
+        Args:
+            atomic: Whether all records take effect or none.
+        """
+        records = self._parts[0] if len(self._parts) == 1 else b"".join(self._parts)
+        return Unsigned(
+            (
+                self.signer.key,
+                self.ledger_id,
+                self.envelope_id,
+                self.valid_until_ns,
+                records,
+                atomic,
+            ),
+            self.signer.principal,
+            self._record_count,
+        )
+
+
+def unsigned_alone(
+    record: Encodable, ledger_id: LedgerId, signer: Signer, valid_for_s: float, time: Environment
+) -> Unsigned:
+    """Returns what a `Draft` of one record returns, but sooner."""
+    now_ms = time.now_ns() // _NS_PER_MS
+    envelope_id = new_envelope_id(now_ms, time.random_bytes(limits.ID_RANDOM_BYTES))
+    until_ns = TimestampNs(now_ms * _NS_PER_MS + int(valid_for_s * _NS_PER_S))
+    records = record.encode(time.random_bytes(record.nonce_bytes) if record.nonce_bytes else b"")
+    wanted = (signer.key, ledger_id, envelope_id, until_ns, records, False)
+    return Unsigned(wanted, signer.principal, len(records) // limits.RECORD_BYTES)
+
+
+def build(make: Callable[_P, _R], *args: _P.args, **kwargs: _P.kwargs) -> _R:
+    """Returns `make(*args, **kwargs)`, a record.
+
+    Raises:
+        InvalidArgument: The record is not valid; nothing was sent. `code` is the one that the
+            ledger would answer, if any.
+    """
+    try:
+        return make(*args, **kwargs)
+    except LedgerError as error:
+        if not isinstance(error, RecordError):
+            raise InvalidArgument(f"{error}.") from error
+        problem = InvalidArgument(f"{error.detail}.", advice=error.code.advice)
+        problem.code = error.code.name
+        raise problem from error
+
+
+def require_amount(amount: int) -> int:
+    """Returns the amount.
+
+    Raises:
+        TypeError: It is not an int. Floats lose digits, and a bool is a mistake.
+    """
+    if type(amount) is not int:
+        raise TypeError(
+            f"an amount is an int in the unit's smallest step, not {type(amount).__name__}"
+        )
+    return amount

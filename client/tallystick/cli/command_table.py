@@ -1,0 +1,209 @@
+"""The list of subcommands, each of which is loaded only when it is used.
+
+`tallystick --help` must be fast, and must work if only the SDK is installed. So the list has the
+name, module and help text of each subcommand, and the module is imported when the subcommand runs.
+"""
+
+import inspect
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import is_dataclass
+from functools import cache, wraps
+from importlib import import_module
+from inspect import Parameter
+from typing import TYPE_CHECKING, Any, Final
+
+import typer
+from typer.core import TyperCommand, TyperGroup
+
+from tallystick.cli.support.command_entry import TITLES, Entry, Panels
+from tallystick.cli.support.help_types import use_plain_types
+
+if TYPE_CHECKING:
+    from typer._click.core import Command, Context
+
+# Typer gives these options to every app; they belong to a root command that knows all others.
+_COMPLETION: Final = frozenset({"install_completion", "show_completion"})
+# Each has a module `commands`, where it is installed; the SDK imports nothing else of them.
+_ABOVE: Final = ("tallystick_cluster", "tallystick_loadtests")
+
+
+def _own(place: str, help_text: str) -> Entry:
+    """Returns the entry of a module in `commands/`."""
+    return Entry(f"{__package__}.commands.{place}", help_text)
+
+
+# By who needs them.
+OWN: Final[Panels] = {
+    "Start here": {
+        "gateway": Entry(
+            "tallystick_gateway.commands:app",
+            "Sell access to a model server, billed per token.",
+            "gateway",
+        ),
+        "principal": _own("principal:app", "Register who takes part: companies, people, services."),
+        "unit": _own("unit:app", "Register currencies and tokens."),
+        "account": _own("account:app", "Open, show, freeze and close accounts."),
+        "transfer": _own("payments:transfer_app", "Pay from one account to another."),
+        "status": _own("status:app", "Show the status of all nodes."),
+    },
+    "Money": {
+        "issue": _own("payments:issue_app", "Issue new units."),
+        "burn": _own("payments:burn_app", "Destroy units you issued."),
+        "credit": _own("payments:credit_app", "Set an account's credit limit."),
+        "refund": _own("corrections:refund_app", "Return money that you were paid."),
+        "dispute": _own("corrections:dispute_app", "Ask for money back, or answer such a request."),
+        "exchange": _own("exchange:app", "Swap one unit for another at a quoted rate."),
+        "channel": _own("channel:app", "Pay for many requests with signed vouchers."),
+        "netting": _own("netting:app", "Offset what members owe each other, and settle the rest."),
+    },
+    "Between ledgers": {
+        "introduce": _own("introduce:app", "Add a payee on another ledger, or an agent."),
+        "outcome": _own("cross_ledger:app", "Show what became of a payment to another ledger."),
+        "bridge": Entry(
+            "tallystick_bridge.commands:app",
+            "Run an agent that carries payments between ledgers.",
+            "bridge",
+        ),
+    },
+    "Metering and prices": {
+        "market": _own("market:app", "Compare the prices of all sellers."),
+        "reserve": _own("hold:reserve_app", "Hold money for a seller before a request."),
+        "extend": _own("hold:extend_app", "Add money or time to a hold."),
+        "capture": _own("hold:capture_app", "Bill a hold for what was used."),
+        "release": _own("hold:release_app", "Return the rest of a hold to the payer."),
+        "hold": _own("hold:list_app", "List holds and what is left of them."),
+        "claim": _own("claim:app", "List, pay or waive what a hold did not cover."),
+        "meter": _own("meter:app", "Price a usage and pay for it in one step."),
+        "prices": _own("prices:app", "Look prices up in public price books, offline."),
+    },
+    "Selling": {
+        "card": _own("card:app", "Publish your prices as a rate card; show cards."),
+        "name": _own("name:app", "Register names of models, meters and regions."),
+        "quote": _own("quote:app", "Sign prices for one customer; check a quote."),
+        "reprice": _own(
+            "corrections:reprice_app", "Recalculate a charge and refund the difference."
+        ),
+        "bill": _own("bill:app", "Print what customers were charged in a month."),
+        "marketplace": _own("marketplace:app", "Set up an internal marketplace from a plan."),
+    },
+    "Limits and grants": {
+        "key": _own("key:app", "Make, delegate, revoke and recover signing keys."),
+        "limit": _own("limit:app", "Limit what keys and accounts spend."),
+        "mandate": _own("meter:mandate_app", "Let a seller charge an account, up to caps."),
+        "grant": _own("grant:grant_app", "Pay a share of another principal's usage."),
+        "list": _own("grant:list_app", "Register the sellers or models that a grant covers."),
+        "relation": _own("grant:relation_app", "Declare which principals are related."),
+        "rows": _own("rows:app", "List quotes, lists and all else that is kept."),
+        "zone": _own("zone:app", "Publish the time zones in which limits count days."),
+    },
+    "Operating nodes": {
+        "members": _own("members:app", "Follow the ledger's nodes as they join and leave."),
+        "rules": _own("rules:app", "Show the rules in force; change over to newer ones."),
+        "order": _own("proposal:app", "List and sign orders that need more operators."),
+    },
+    "Proofs and reports": {
+        "history": _own("history:app", "List what happened to an account."),
+        "repeated": _own("repeated:app", "List references that were used more than once."),
+        "show": _own("show:app", "Show what became of an envelope."),
+        "statement": _own("statement:app", "Summarise what accounts did in a period."),
+        "export": _own("export:app", "Write postings and charges to files."),
+        "receipt": _own("receipt:app", "Save a receipt that anybody can check."),
+        "verify": _own("receipt:verify_app", "Check a receipt, offline."),
+        "checkpoint": _own(
+            "checkpoint:app", "Save a signed checkpoint and check the log against it."
+        ),
+        "trail": _own("trail:app", "List what auditors read and operators did."),
+    },
+}
+
+
+@cache
+def panels() -> Panels:
+    """Returns all subcommands, with those of the installed packages above the SDK."""
+    brought: list[Panels] = [OWN]
+    for package in _ABOVE:
+        with suppress(ModuleNotFoundError):
+            brought.append(import_module(f"{package}.commands").COMMANDS)
+    found: dict[str, dict[str, Entry]] = {}
+    for title in TITLES:
+        those = [each for panels_of in brought for each in panels_of.get(title, {}).items()]
+        found[title] = dict(sorted(those, key=lambda each: not each[1].is_first))
+    return found
+
+
+@cache
+def entries() -> Mapping[str, Entry]:
+    """Returns all subcommands by their names."""
+    return {name: entry for panel in panels().values() for name, entry in panel.items()}
+
+
+def load(name: str) -> "Command":
+    """Returns the command behind an entry.
+
+    Raises:
+        ConfigurationError: What it needs is not installed.
+    """
+    entry = entries()[name]
+    module, _, attribute = entry.place.partition(":")
+    try:
+        app: typer.Typer = getattr(import_module(module), attribute)
+    except ModuleNotFoundError as error:
+        if not entry.extra:
+            raise
+        from tallystick.errors.missing_extras import not_installed  # noqa: PLC0415 - for --help
+
+        raise not_installed(f"`tallystick {name}`", error, entry.extra) from error
+    for each in app.registered_commands:
+        if each.callback is not None:
+            each.callback = _with_options(each.callback)
+    command = typer.main.get_command(app)
+    command.name = name
+    if isinstance(command, TyperGroup):
+        command.help = entry.help  # a command by itself has more to say
+    command.params = [each for each in command.params if each.name not in _COMPLETION]
+    use_plain_types(command)
+    return command
+
+
+def _with_options(command: Callable[..., None]) -> Callable[..., None]:
+    """Shows typer the fields of a command's `Options` as parameters of the command itself."""
+    signature = inspect.signature(command, eval_str=True)
+    own = list(signature.parameters.values())
+    if not own or not is_dataclass(own[0].annotation):
+        return command
+    kind = own.pop(0).annotation
+    fields = {
+        name: Parameter(name, Parameter.KEYWORD_ONLY, default=getattr(kind, name), annotation=hint)
+        for each in kind.__mro__  # the options of a subclass come first
+        for name, hint in inspect.get_annotations(each, eval_str=True).items()
+    }
+
+    @wraps(command)
+    def call(**given: object) -> None:
+        options = kind(**{name: given.pop(name) for name in fields})
+        command(options, **given)
+
+    vars(call)["__signature__"] = signature.replace(parameters=[*own, *fields.values()])
+    return call
+
+
+class LazyGroup(TyperGroup):
+    """The root command: knows all subcommands' names, loads the one that runs."""
+
+    def __init__(self, **attributes: Any) -> None:  # noqa: ANN401 - what typer passes on
+        """Fills the list with placeholders that have only a help line."""
+        super().__init__(**attributes)
+        use_plain_types(self)
+        for title, panel in panels().items():
+            for name, entry in panel.items():
+                self.commands[name] = TyperCommand(name, help=entry.help, rich_help_panel=title)
+
+    def resolve_command(
+        self, ctx: "Context", args: list[str]
+    ) -> "tuple[str | None, Command | None, list[str]]":
+        """Finds the subcommand that the arguments name, and loads it."""
+        name, command, rest = super().resolve_command(ctx, args)
+        if name is not None and name in entries():
+            command = load(name)
+        return name, command, rest

@@ -1,0 +1,263 @@
+"""`tallystick account`: accounts and what is on them."""
+
+from pathlib import Path
+from typing import Annotated, Any
+
+import typer
+
+from tallystick.cli.commands.introduce import report_of
+from tallystick.cli.support.address_book import AccountEntry, ReplaceOption, require_name
+from tallystick.cli.support.formatting import counted, joined
+from tallystick.cli.support.options import Options, receipt_data, session
+from tallystick.cli.support.output import CommandFailed, Table, fields_of, steps_of
+from tallystick.cli.support.session import Session, read_accounts
+from tallystick.errors import InvalidArgument
+from tallystick.profile import find_key
+from tallystick.texts.text_files import write_text
+from tallystick_ledger.ids import AccountId
+from tallystick_ledger.state_rows import AccountFlags, AccountRow
+
+app = typer.Typer(no_args_is_help=True, help="Open, read, freeze and close accounts.")
+
+_Account = Annotated[str, typer.Argument(help="The account's name in the address book, or its id.")]
+
+
+@app.command("open")
+def open_account(
+    options: Options,
+    unit: Annotated[str, typer.Option(help="The unit it holds: symbol or id.")],
+    owners: Annotated[
+        list[str] | None,
+        typer.Argument(
+            help="Principals whose keys are in keys/; each gets an account. Default: who signs.",
+            metavar="[OWNER]...",
+        ),
+    ] = None,
+    name: Annotated[
+        str, typer.Option(help="A name for the address book. Default: OWNER.UNIT, as alice.usd.")
+    ] = "",
+) -> None:
+    """Open an account for the signer's principal, or one for each owner."""
+    if owners and (options.key is not None or (name and len(owners) > 1)):
+        raise InvalidArgument(
+            "Each owner opens its account with its own key.", advice="Leave out --key and --name."
+        )
+    keys = [find_key(owner, options.profile) for owner in owners] if owners else [options.key]
+    made = [_open(options.profile, each, unit, name) for each in keys]
+    options.report(
+        made[0] if len(made) == 1 else {"accounts": made},
+        f"Opened {joined([each['name'] for each in made])}.",
+        [("account", each["account"]) for each in made],
+    )
+
+
+def _open(profile: Path | None, key: Path | None, unit: str, name: str) -> dict[str, Any]:
+    """Opens an account with a key and notes it; returns what `--json` says of it."""
+    if name:
+        require_name(name)
+    with session(profile, key, sends=True) as opened:
+        unit_id = opened.book.unit(unit)
+        symbol = opened.book.symbol(unit_id)
+        if not name:
+            owner = opened.client.signer.name
+            if not owner or not symbol:
+                raise InvalidArgument("The account needs a name.", advice="Add --name NAME.")
+            name = require_name(f"{owner}.{symbol.lower()}")
+        if name in opened.book.accounts:
+            raise InvalidArgument(f"There is an account {name} in the address book already.")
+        created = opened.client.accounts.open(unit_id)
+        opened.book.accounts[name] = AccountEntry(created.id, symbol)
+        opened.book.save()
+    return {
+        "name": name,
+        "account": created.hex,
+        "unit": unit_id.hex(),
+        "receipt": receipt_data(created.receipt),
+    }
+
+
+@app.command()
+def add(
+    options: Options,
+    name: Annotated[str, typer.Argument(help="A name for the address book.")],
+    account: Annotated[str, typer.Argument(help="The account's id.")],
+    unit: Annotated[
+        str, typer.Option(help="The unit it holds, by symbol, if this key cannot read it.")
+    ] = "",
+    replace: ReplaceOption = False,
+) -> None:
+    """Add an existing account to the address book."""
+    require_name(name)
+    with options.session() as opened:
+        account_id = opened.book.account(account)
+        unit_id = opened.book.unit(unit) if unit else None
+        row = opened.row_of(account_id)
+        if row is not None and unit_id not in (None, row.unit):
+            raise InvalidArgument(f"The account {account} does not hold {unit}.")
+        unit_id = unit_id if row is None else row.unit
+        symbol = "" if unit_id is None else opened.book.symbol(unit_id)
+        opened.book.accounts[name] = AccountEntry(account_id, symbol)
+        opened.book.save(replace=replace)
+    options.report({"name": name, "account": account_id.hex()}, f"Noted {name}.")
+
+
+@app.command()
+def introduce(
+    options: Options,
+    account: _Account,
+    out: Annotated[
+        Path | None, typer.Option("--out", "-o", help="Default: ACCOUNT.introduction")
+    ] = None,
+    url: Annotated[str, typer.Option(help="For an agent: where payers ask for its offers.")] = "",
+    name: Annotated[
+        str, typer.Option("--as", help="The name to suggest to payers, such as provider@north.")
+    ] = "",
+) -> None:
+    """Write a signed file that makes your account known to payers on other ledgers.
+
+    An agent writes one for payers on the same ledger, with the key that signs its offers.
+    """
+    with options.session(sends=True, owner=account) as opened:
+        name, _, ledger_name = name.partition("@")
+        made = opened.client.bridges.introduction(
+            account, name=name, ledger_name=ledger_name, url=url
+        )
+    path = out or Path(f"{account}.introduction")
+    try:
+        write_text(path, made.text)
+    except OSError as error:
+        raise CommandFailed(f"{path} cannot be written: {error.strerror}.") from error
+    summary = f"Written to {path}. Send it to payers, and the fingerprint by another way."
+    options.print(report_of(made, summary, file=str(path)))
+
+
+@app.command()
+def show(options: Options, account: _Account) -> None:
+    """Show what an account can spend, and its four columns. For its owner and auditors."""
+    with options.session(owner=account) as opened:
+        row = _row(opened, opened.book.account(account))
+        unit = row.unit
+        columns = [
+            ("available", row.available),
+            ("balance", row.balance),
+            ("credit limit", row.credit_limit),
+            ("credits posted", row.credits_posted),
+            ("debits posted", row.debits_posted),
+            ("credits pending", row.credits_pending),
+            ("debits pending", row.debits_pending),
+        ]
+        options.report(
+            _data(opened, row),
+            f"{opened.book.account_name(row.account)} can spend "
+            f"{opened.written(row.available, unit)}.",
+            [
+                ("account", row.account.hex()),
+                ("owner", opened.book.principal_name(row.owner)),
+                ("unit", opened.book.symbol(unit) or unit.hex()),
+                ("state", _state(row.flags)),
+                *((label, opened.written(steps, unit)) for label, steps in columns),
+            ],
+        )
+
+
+@app.command(name="list")
+def list_accounts(options: Options) -> None:
+    """List the accounts of the address book and what they can spend.
+
+    Without -k, each account is read with a key of its owner, if that is in keys/.
+    """
+    with options.session() as opened:
+        names = list(opened.book.accounts)
+        ids = [opened.book.accounts[name].id for name in names]
+        rows = opened.client.accounts.get_many(ids) if options.key else read_accounts(opened, ids)
+        found = [(name, row) for name, row in zip(names, rows, strict=True) if row is not None]
+        table = [
+            (
+                name,
+                opened.written(row.available, row.unit),
+                opened.written(row.debits_pending, row.unit),
+                _state(row.flags),
+                row.account.hex(),
+            )
+            for name, row in found
+        ]
+        data = [{"name": name} | _data(opened, row) for name, row in found]
+    missing = len(names) - len(found)
+    note = f"; no key here can see the other {missing}" if missing else ""
+    if missing and options.key:
+        note = f"; this key cannot see the other {missing}"
+    options.report(
+        {"accounts": data},
+        f"{counted(len(found), 'account')}{note}.",
+        table=Table(("name", "available>", "on hold>", "state", "account"), table),
+    )
+
+
+@app.command()
+def freeze(options: Options, account: _Account) -> None:
+    """Freeze one of your accounts: it cannot pay or be paid."""
+    with options.session(sends=True, owner=account) as opened:
+        receipt = opened.client.accounts.freeze(opened.book.account(account))
+    options.signed(receipt, f"Froze {account}.", account=account)
+
+
+@app.command()
+def unfreeze(options: Options, account: _Account) -> None:
+    """Unfreeze one of your accounts."""
+    with options.session(sends=True, owner=account) as opened:
+        receipt = opened.client.accounts.unfreeze(opened.book.account(account))
+    options.signed(receipt, f"Unfroze {account}.", account=account)
+
+
+_Reference = Annotated[str, typer.Option(help="The court's or authority's number of the order.")]
+
+
+@app.command()
+def suspend(options: Options, account: _Account, reference: _Reference) -> None:
+    """Suspend any account, by an order of the operators."""
+    with options.session(sends=True) as opened:
+        found = opened.book.account(account)
+        receipt = opened.client.accounts.suspend(found, reference)
+    options.signed(receipt, f"Suspended {account}.", account=account)
+
+
+@app.command()
+def resume(options: Options, account: _Account, reference: _Reference) -> None:
+    """Lift the suspension of an account, by an order of the operators."""
+    with options.session(sends=True) as opened:
+        found = opened.book.account(account)
+        receipt = opened.client.accounts.resume(found, reference)
+    options.signed(receipt, f"Resumed {account}.", account=account)
+
+
+@app.command()
+def close(options: Options, account: _Account) -> None:
+    """Close one of your accounts, for good. It must be empty."""
+    with options.session(sends=True, owner=account) as opened:
+        receipt = opened.client.accounts.close(opened.book.account(account))
+    options.signed(receipt, f"Closed {account}.", account=account)
+
+
+def _row(opened: Session, account: AccountId) -> AccountRow:
+    row = opened.client.accounts.get(account)
+    if row is None:
+        raise CommandFailed(
+            f"There is no account {account.hex()} that this key may see.",
+            advice="Check the id, and read with a key of its owner: -k NAME.",
+        )
+    return row
+
+
+def _state(flags: AccountFlags) -> str:
+    names = [flag.name.lower() for flag in AccountFlags if flag in flags and flag.name]
+    return ", ".join(names) or "open"
+
+
+def _data(opened: Session, row: AccountRow) -> dict[str, Any]:
+    return {
+        **fields_of(row, "account owner unit"),
+        "symbol": opened.book.symbol(row.unit) or None,
+        "flags": [flag.name for flag in AccountFlags if flag in row.flags],
+        **steps_of(row, "available balance credit_limit debits_pending debits_posted"),
+        **steps_of(row, "credits_pending credits_posted"),
+    }

@@ -1,0 +1,207 @@
+"""`tallystick bill`: what customers were charged in a month, and for what."""
+
+import time
+from collections.abc import Mapping
+from datetime import date
+from typing import Annotated, Any, Literal
+
+import typer
+
+from tallystick.cli.support.amounts import format_amount
+from tallystick.cli.support.formatting import counted
+from tallystick.cli.support.options import Options
+from tallystick.cli.support.output import CommandFailed, Report, Table
+from tallystick.cli.support.period import (
+    RebuildOption,
+    ZoneOption,
+    accounts_of,
+    exported_of,
+    period_of,
+    projection,
+    texts_of,
+)
+from tallystick.cli.support.record_descriptions import Names
+from tallystick.cli.support.session import Session
+from tallystick.errors import InvalidArgument
+from tallystick.prices.meters import BY_LABEL
+from tallystick.statements.bills import Bill, bills_of, purchases_of
+from tallystick.statements.sync import compare
+from tallystick.texts.timestamps import in_zone, parse_zone
+from tallystick_ledger.ids import AccountId
+
+app = typer.Typer(help="Print what customers were charged in a month.")
+
+_LAST = 1 << 16  # behind all meters that have a number
+_Bills = dict[tuple[bytes, tuple[str, int]], Bill]
+
+
+@app.command()
+def bill(
+    options: Options,
+    customer: Annotated[
+        str, typer.Argument(help="A customer, by name or account. Default: the totals of all.")
+    ] = "",
+    month: Annotated[
+        str, typer.Option(help="Such as 2026-12. Default: this month.", metavar="MONTH")
+    ] = "",
+    zone: ZoneOption = "UTC",
+    rebuild: RebuildOption = False,
+) -> None:
+    """Print a customer's bill, or the month's total by customer.
+
+    With a seller's key (-k), it shows what that seller charged. With a customer's own name and key,
+    it shows what all sellers charged that customer. It covers the key's accounts that are in the
+    address book.
+    """
+    month = month or in_zone(time.time_ns(), parse_zone(zone)).strftime("%Y-%m")
+    period = period_of(*_bounds(month), zone)
+    with options.session() as opened:
+        principal = opened.client.signer.principal
+        own_name = opened.book.principal_name(principal)
+        accounts = accounts_of(opened, None, principal.hex())
+        with projection(opened, accounts, rebuild=rebuild) as kept:
+            if compare(opened.client, kept, accounts).differing:
+                raise CommandFailed(
+                    "The projection differs from the ledger.", advice="Read it again: --rebuild."
+                )
+            payers: dict[bytes, bytes] = {}
+            for each in accounts:
+                payers.update(kept.sponsored(each).items())
+            own = set().union(*(kept.given(each) for each in accounts))
+            found = bills_of(exported_of(opened, kept, accounts, period), period.zone, payers, own)
+            paying = [each for each in accounts if each not in own]
+            wanted = set(paying) if customer == own_name else _accounts(opened, customer)
+            if customer:
+                found = {key: each for key, each in found.items() if key[0] in wanted}
+            named = [each for each in paying if each in wanted]
+            is_buyer = bool(named) and (customer == own_name or not found)
+            purchases: _Bills = {}
+            if is_buyer or not found:
+                exported = exported_of(opened, kept, named or paying, period)
+                purchases = purchases_of(exported, period.zone)
+        found = purchases if is_buyer else found
+        names = Names.of(opened)
+        models = {model for each in found.values() for model in each.models}
+        meters = {
+            meter for bill in found.values() for m in bill.models.values() for meter in m.used
+        }
+        texts = texts_of(opened, models | meters)
+    title = f"{customer or 'all customers'}, {month}, {zone}"
+    data = {
+        "month": month,
+        "time_zone": zone,
+        "view": "buyer" if is_buyer else "seller",
+        "bills": _data(found, names, texts),
+    }
+    summary = f"{title}: {_total(found, 'total') or 'nothing'}."
+    if estimates := sum(each.estimates for each in found.values()):
+        amount = _total(found, "estimated")
+        summary += f" Includes {counted(estimates, 'estimated charge')} ({amount})."
+    if purchases and not is_buyer:
+        summary += (
+            f" As a customer, you were charged {_total(purchases, 'total')}: "
+            f"tallystick bill {own_name} --month {month}"
+        )
+    table = _by_model(found, texts) if customer else _by_customer(found, names)
+    options.print(Report(data, summary, table=table))
+
+
+def _bounds(month: str) -> tuple[str, str]:
+    try:
+        first = date.fromisoformat(f"{month}-01")
+    except ValueError as error:
+        raise InvalidArgument(f"{month!r} is not a month.", advice="Write 2026-12.") from error
+    after = date(first.year + first.month // 12, first.month % 12 + 1, 1)
+    return first.isoformat(), after.isoformat()
+
+
+def _accounts(opened: Session, customer: str) -> set[AccountId]:
+    """Returns the accounts that a customer's name means: `acme` has `acme.USD` and the like."""
+    if not customer:
+        return set()
+    known = opened.book.accounts.items()
+    found = {entry.id for name, entry in known if name.rpartition(".")[0] == customer}
+    return found or {opened.book.account(customer)}
+
+
+def _by_customer(bills: _Bills, names: Names) -> Table:
+    rows = [
+        (
+            names.account(AccountId(customer)),
+            f"{each.charges:,}",
+            *(format_amount(steps, *unit) for steps in _amounts(each)),
+        )
+        for (customer, unit), each in sorted(
+            bills.items(), key=lambda item: names.account(AccountId(item[0][0]))
+        )
+    ]
+    return Table(("customer", "charges>", "charged>", "discount>", "given back>", "total>"), rows)
+
+
+def _by_model(bills: _Bills, texts: Mapping[bytes, str]) -> Table:
+    rows = []
+    for (_, unit), each in bills.items():
+        for model, made in each.models.items():
+            used = ", ".join(
+                f"{made.used[meter]:,} {text}" for meter, text in _meters(made.used, texts)
+            )
+            if made.estimates:
+                used = f"{used} ({counted(made.estimates, 'estimated charge')})".lstrip()
+            if made.charged or made.charges:
+                name = texts[model] if model else "other charges"
+                rows.append((name, f"{made.charges:,}", used, format_amount(made.charged, *unit)))
+        for what, steps in (("discount", each.discount), ("given back", each.given_back)):
+            if steps:
+                rows.append((what, "", "", format_amount(-steps, *unit)))
+    return Table(("for", "charges>", "used", "amount>"), rows)
+
+
+def _meters(used: Mapping[bytes, int], texts: Mapping[bytes, str]) -> list[tuple[bytes, str]]:
+    named = [(meter, texts[meter]) for meter in used]
+    return sorted(named, key=lambda each: (BY_LABEL.get(each[1], _LAST), each[1]))
+
+
+def _amounts(bill: Bill) -> tuple[int, int, int, int]:
+    return bill.charged, bill.discount, bill.given_back, bill.total
+
+
+def _total(bills: _Bills, amount: Literal["total", "estimated"]) -> str:
+    """Formats the sum of one amount of all bills, for each unit."""
+    sums: dict[tuple[str, int], int] = {}
+    for (_, unit), each in bills.items():
+        sums[unit] = sums.get(unit, 0) + getattr(each, amount)
+    return ", ".join(format_amount(steps, *unit) for unit, steps in sorted(sums.items()))
+
+
+def _data(bills: _Bills, names: Names, texts: Mapping[bytes, str]) -> list[dict[str, Any]]:
+    return [
+        {
+            "customer": names.account(AccountId(customer)),
+            "account": customer.hex(),
+            "unit": unit[0],
+            "charges": each.charges,
+            "estimated_charges": each.estimates,
+            "estimated_amount": str(each.estimated),
+            **dict(
+                zip(
+                    ("charged", "discount", "given_back", "total"),
+                    map(str, _amounts(each)),
+                    strict=True,
+                )
+            ),
+            "models": [
+                {
+                    "model": texts[model] if model else None,
+                    "charges": made.charges,
+                    "charged": str(made.charged),
+                    "estimated_charges": made.estimates,
+                    "estimated_amount": str(made.estimated),
+                    "used": {
+                        text: str(made.used[meter]) for meter, text in _meters(made.used, texts)
+                    },
+                }
+                for model, made in each.models.items()
+            ],
+        }
+        for (customer, unit), each in bills.items()
+    ]

@@ -1,0 +1,358 @@
+"""`tallystick card`: publish rate cards out of price books, and read those of all providers."""
+
+import time
+from typing import Annotated, Any, Final
+
+import typer
+
+from tallystick.cli.support.card_checks import (
+    NS_PER_S,
+    change_notes,
+    check_doubts,
+    gap_notes,
+    notice,
+    odd_names,
+)
+from tallystick.cli.support.ids import id_of
+from tallystick.cli.support.options import MAX_SECONDS, Options
+from tallystick.cli.support.output import CommandFailed, Report, Table, fields_of
+from tallystick.cli.support.price_advice import advised
+from tallystick.cli.support.price_options import (
+    BOOK_HELP,
+    FreeZerosOption,
+    RepairOption,
+    SameAsOption,
+    format_instant,
+    open_source,
+)
+from tallystick.cli.support.session import Session
+from tallystick.errors import InvalidArgument
+from tallystick.prices import ANY, ImportPolicy, Meter, Seller
+from tallystick.prices.windows import ALWAYS, Window
+from tallystick.reading.market import SOLD_AS, ListedCard, providers_of
+from tallystick.resources.cards import DEFAULT_NOTICE_S
+from tallystick.resources.price_lists import NO_CARD, PublishedCard, models_of
+from tallystick_ledger.ids import CardId
+from tallystick_ledger.records import Flags, NameKind
+from tallystick_ledger.state_rows import CardRow, PriceLineRow
+
+_NOTICE_HELP: Final = "Seconds until the prices take effect; 60 or more."
+
+app = typer.Typer(no_args_is_help=True, help="Publish and read rate cards.")
+
+
+@app.command()
+def publish(
+    options: Options,
+    source: Annotated[str, typer.Option("--from", metavar="BOOK", help=BOOK_HELP)],
+    provider: Annotated[str, typer.Option(help="The provider, as the book names it, or you.")],
+    model: Annotated[
+        list[str] | None, typer.Option(help="Only this model; repeatable. Default: all.")
+    ] = None,
+    unit: Annotated[str, typer.Option(help="The unit of the prices: symbol or id.")] = "USD",
+    rate: Annotated[
+        str,
+        typer.Option(
+            help="If the book has another unit: how much of yours equals one of the book's."
+        ),
+    ] = "",
+    called: Annotated[
+        str, typer.Option("--as", help="Your name as a provider. Default: the book's.")
+    ] = "",
+    names_from: Annotated[
+        list[str] | None,
+        typer.Option(help="Whose models, meters, tiers and regions to use; repeatable."),
+    ] = None,
+    supersedes: Annotated[
+        str,
+        typer.Option(
+            help="Your card that ends when this one begins. Default: the one that it replaces."
+        ),
+    ] = "",
+    seconds: Annotated[
+        float, typer.Option("--in", min=0, max=MAX_SECONDS, help=_NOTICE_HELP)
+    ] = DEFAULT_NOTICE_S,
+    later: Annotated[
+        bool,
+        typer.Option("--later", help="Publish the book's later prices for these models, too."),
+    ] = False,
+    doubtful: Annotated[
+        bool, typer.Option("--doubtful", help="Publish prices that look wrong, too.")
+    ] = False,
+    repair: RepairOption = False,
+    free_zeros: FreeZerosOption = False,
+    same_as_parents: SameAsOption = False,
+) -> None:
+    """Publish a provider's prices out of a price book. Signed by OWNER, or PRICE.
+
+    The prices are those of the day on which the card begins.
+
+    Missing names are registered, which needs an OWNER key. Prices that do not fit into one card
+    make several. You can repeat the command: a card with exactly these prices is not published
+    again. If prices have changed, the old card ends when the new one begins.
+    """
+    policy = ImportPolicy(repair, free_zeros, same_as_parents)
+    book = open_source(source, policy, Seller(provider, unit))
+    seconds = notice(seconds)
+    with advised(book, source, provider, ""):
+        card = book.card(provider, time.time_ns() + int(seconds * NS_PER_S), book.unit_of(provider))
+    models, left_out = models_of(card, model)
+    check_doubts(book, card, models, doubtful=doubtful)
+    changes = book.later(card, models)
+    old = CardId(id_of("card", supersedes)) if supersedes else NO_CARD
+    with options.session(sends=True) as opened:
+        made = opened.client.price_lists.publish(
+            book,
+            provider,
+            models=models,
+            unit=unit,
+            rate=rate,
+            sold_as=called,
+            names_from=names_from or (),
+            supersedes=old,
+            effective_in_s=seconds,
+            later=later,
+            doubtful=True,  # asked above
+        )
+    notes = odd_names(models) + gap_notes(book, card, models)
+    notes += [] if later else change_notes(card, changes, models)
+    report = _report_published(made, called or provider, left_out, notes)
+    if model is None:
+        report.data["left_out"] = sum(line.model == ANY for line in card.lines)
+    options.print(report)
+
+
+def _report_published(
+    made: list[PublishedCard], provider: str, left_out: list[str], notes: list[str]
+) -> Report:
+    new = sum(each.is_new for each in made)
+    lines = sum(each.lines for each in made)
+    dates = dict.fromkeys(format_instant(each.effective_from_ns) for each in made)
+    facts = [("card", each.card.hex()) for each in made]
+    facts += [("ends then", each.supersedes.hex()) for each in made if each.supersedes != NO_CARD]
+    facts += [("left out", each) for each in left_out]
+    facts += [("note", each) for each in notes]
+    beside = {card.row.card: card for each in made for card in each.beside}
+    for card in beside.values():
+        models = ", ".join(card.text(each) for each in card.models[:3])
+        more = f" and {len(card.models) - 3} more" if len(card.models) > 3 else ""
+        facts.append(
+            ("still in force", f"{card.row.card.hex()} of {card.provider}: {models}{more}")
+        )
+    cards = "1 card" if len(made) == 1 else f"{len(made)} cards"
+    news = "new" if new == len(made) else f"{new} new" if new else "published before"
+    summary = f"{cards} ({news}) with {lines:,} prices of {provider}; from {', '.join(dates)}."
+    if beside:
+        summary += (
+            " Buyers can choose between them and the cards that are still in force. To end one: "
+            "tallystick card end CARD"
+        )
+    return Report(
+        {
+            "provider": provider,
+            "cards": [
+                {
+                    **fields_of(each, "card models lines effective_from_ns new=is_new"),
+                    "supersedes": None if each.supersedes == NO_CARD else each.supersedes.hex(),
+                    "beside": [card.row.card.hex() for card in each.beside],
+                }
+                for each in made
+            ],
+            "left_out": 0,
+            "notes": [*(f"left out: {each}" for each in left_out), *notes],
+        },
+        summary,
+        facts,
+    )
+
+
+@app.command()
+def end(
+    options: Options,
+    card: Annotated[str, typer.Argument(help="Your card's id.")],
+    seconds: Annotated[
+        float, typer.Option("--in", min=0, max=MAX_SECONDS, help=_NOTICE_HELP)
+    ] = DEFAULT_NOTICE_S,
+) -> None:
+    """Withdraw one of your cards, so that no new hold can use its prices.
+
+    Until then it stays in force. Existing holds keep its prices.
+    """
+    with options.session(sends=True) as opened:
+        row = read_card(opened, card).row
+        if row.owner != opened.client.signer.principal:
+            raise InvalidArgument(
+                f"The card {card} is somebody else's.", advice="Name the key of its owner: -k."
+            )
+        ends_ns: int = row.superseded_from_ns
+        if not ends_ns:
+            created = opened.client.cards.end(row.card, effective_in_s=notice(seconds))
+            (ending,) = opened.client.cards.get([created.id])
+            ends_ns = 0 if ending is None else ending.effective_from_ns
+    options.report(
+        {
+            "card": row.card.hex(),
+            "ends_at_ns": ends_ns,
+            "new": not row.superseded_from_ns,
+        },
+        f"The card ends at {format_instant(ends_ns)}."
+        if not row.superseded_from_ns
+        else f"Another card already supersedes it, from {format_instant(ends_ns)} on.",
+        [("card", row.card.hex())],
+    )
+
+
+@app.command(name="list")
+def list_cards(
+    options: Options,
+    owner: Annotated[str, typer.Option(help="Only cards of this principal: name or id.")] = "",
+    every: Annotated[
+        bool, typer.Option("--all", help="Include superseded cards and your drafts.")
+    ] = False,
+) -> None:
+    """List the rate cards of all providers."""
+    with options.session() as opened:
+        whose = opened.book.principal(owner) if owner else None
+        rows = opened.client.cards(owner=whose)
+        now_ns = time.time_ns()
+        names = opened.client.names(NameKind.PROVIDER)
+        names += opened.client.names(NameKind.METER, SOLD_AS)
+        states = {row.card: _state(row, now_ns, is_end=_is_end(opened, row)) for row in rows}
+        shown = [row for row in rows if every or states[row.card] in {"in force", "later"}]
+        providers = {row.card: " or ".join(providers_of(row, names)) for row in shown}
+        table = [
+            (
+                row.card.hex(),
+                providers[row.card] or row.owner.hex(),
+                opened.book.symbol(row.unit) or row.unit.hex(),
+                str(row.line_count),
+                states[row.card],
+                format_instant(row.effective_from_ns),
+                format_instant(row.superseded_from_ns) if row.superseded_from_ns else "",
+            )
+            for row in shown
+        ]
+    options.report(
+        {
+            "cards": [
+                {
+                    **_card_data(row, now_ns),
+                    "state": states[row.card],
+                    "provider": providers[row.card],
+                }
+                for row in shown
+            ]
+        },
+        f"{len(shown)} card{'' if len(shown) == 1 else 's'}.",
+        table=Table(("card", "provider", "unit", "lines>", "state", "from", "until"), table),
+    )
+
+
+def _is_end(opened: Session, row: CardRow) -> bool:
+    """Whether a card only ends another one; such a card has a single line."""
+    listed = (
+        opened.client.cards.read(row.card) if row.line_count == 1 and any(row.supersedes) else None
+    )
+    return listed is not None and listed.is_end
+
+
+@app.command()
+def show(
+    options: Options,
+    card: Annotated[str, typer.Argument(help="The card's id.")],
+    model: Annotated[str, typer.Option(help="Only the lines of this model.")] = "",
+) -> None:
+    """Show a rate card with its lines; prices are per million."""
+    with options.session() as opened:
+        listed = read_card(opened, card)
+        lines = [line for line in listed.lines if model in ("", listed.text(line.model))]
+        table = [line_cells(opened, listed, line) for line in lines]
+    now_ns = time.time_ns()
+    options.report(
+        {
+            **_card_data(listed.row, now_ns),
+            "provider": listed.provider,
+            "prices": [line_data(listed, line) for line in lines],
+        },
+        f"{len(lines)} of {listed.row.line_count} lines of {listed.provider}, "
+        f"{_state(listed.row, now_ns)}.",
+        [
+            ("card", listed.row.card.hex()),
+            ("owner", listed.row.owner.hex()),
+            ("from", format_instant(listed.row.effective_from_ns)),
+        ],
+        Table(LINE_COLUMNS, table),
+    )
+
+
+LINE_COLUMNS: Final = ("model", "meter", "tier", "region", "above>", "window", "per million>")
+
+
+def read_card(opened: Session, card: str) -> ListedCard:
+    """Reads a card that an argument names.
+
+    Raises:
+        CommandFailed: This key can read no such card.
+    """
+    listed = opened.client.cards.read(CardId(id_of("card", card)))
+    if listed is None:
+        raise CommandFailed(
+            f"There is no card {card} that this key may see.",
+            advice="`tallystick card list` has the published ones.",
+        )
+    return listed
+
+
+def line_cells(opened: Session, card: ListedCard, line: PriceLineRow) -> tuple[str, ...]:
+    """A price line for people."""
+    window = Window(line.window.start_minute, line.window.end_minute, line.window.weekdays)
+    if line.flags & Flags.SAME_AS:
+        whose = card.text(line.same_as)
+        price = "none" if whose == Meter.UNKNOWN.label else f"as {whose}"
+    elif line.flags & Flags.FREE:
+        price = "free"
+    else:
+        price = opened.written(line.price, card.row.unit)
+    return (
+        card.text(line.model),
+        card.text(line.meter),
+        card.text(line.tier),
+        card.text(line.region),
+        str(line.above or ""),
+        "" if window == ALWAYS else str(window),
+        price,
+    )
+
+
+def line_data(card: ListedCard, line: PriceLineRow) -> dict[str, Any]:
+    """A price line for programs."""
+    window = line.window
+    return {
+        "model": card.text(line.model),
+        "meter": card.text(line.meter),
+        "tier": card.text(line.tier),
+        "region": card.text(line.region),
+        "above": str(line.above),
+        "window": [window.start_minute, window.end_minute, window.weekdays],
+        "price": str(line.price),
+        "free": bool(line.flags & Flags.FREE),
+        "same_as": card.text(line.same_as) if line.flags & Flags.SAME_AS else None,
+    }
+
+
+def _card_data(row: CardRow, now_ns: int) -> dict[str, Any]:
+    return {
+        **fields_of(row, "card owner unit lines=line_count"),
+        "state": _state(row, now_ns),
+        **fields_of(row, "effective_from_ns superseded_from_ns supersedes lines_root"),
+    }
+
+
+def _state(row: CardRow, now_ns: int, *, is_end: bool = False) -> str:
+    if not row.is_published:
+        return "draft"
+    if row.superseded_from_ns and row.superseded_from_ns <= now_ns:
+        return "superseded"
+    if is_end:
+        return "ends another"
+    return "in force" if row.effective_from_ns <= now_ns else "later"

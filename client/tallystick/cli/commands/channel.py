@@ -1,0 +1,410 @@
+"""`tallystick channel`: deposits for vouchers, which are signed without the ledger.
+
+    tallystick channel open till shop 100 USD -k alice          the payer; prints CHANNEL and a key
+    tallystick channel voucher CHANNEL 12.50 USD -k alice       signs VOUCHER; asks no node
+    tallystick channel show CHANNEL -k bob                      the payee, before it serves
+    tallystick channel check VOUCHER --channel-key HEX          the payee; asks no node
+    tallystick channel redeem VOUCHER … -k bob                  the last one of each channel
+
+`open` makes the channel's key and keeps it in `keys/channel-CHANNEL.key` by the profile, where
+`voucher` looks for it.
+"""
+
+import os
+import re
+from collections import Counter
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from tallystick.cli.support.amounts import AmountCommand
+from tallystick.cli.support.formatting import counted, moment
+from tallystick.cli.support.options import (
+    MAX_SECONDS,
+    AmountArgument,
+    AmountOptions,
+    JsonOption,
+    Options,
+    ReferenceOption,
+    UniqueOption,
+    receipt_data,
+)
+from tallystick.cli.support.output import CommandFailed, Report, Table, fields_of, steps_of
+from tallystick.cli.support.posted_records import afterwards, amount_posted, effects_of
+from tallystick.cli.support.session import Owns, Session, find_signer, room_for_keys, side_of
+from tallystick.errors import InvalidArgument, OutcomeUnknown, TallystickError
+from tallystick.keys.keyfile import KeyFile, new_key_file, read_key_file, write_key_file
+from tallystick.off_ledger.vouchers import NO_COMMITMENT, Voucher, commitment_to
+from tallystick.profile import KEYS_DIRECTORY
+from tallystick.resources.channels import DEFAULT_CHALLENGE_S, Channel, Redeemed, id_in
+from tallystick.texts.hexadecimal import bytes_of
+from tallystick_ledger.errors import SavedTextError
+from tallystick_ledger.ids import AccountId, ChannelId, PublicKey, UnitId
+from tallystick_ledger.limits import ID_BYTES, KEY_BYTES, SEED_BYTES
+from tallystick_ledger.results import Cause
+from tallystick_ledger.saved_text import decode_text
+from tallystick_ledger.state_rows import ChannelRow
+
+app = typer.Typer(no_args_is_help=True, help="Deposit for vouchers; sign and redeem them.")
+
+_Channel = Annotated[str, typer.Argument(help="The channel's id, as `channel open` printed it.")]
+
+
+@app.command("open", cls=AmountCommand)
+def open_(
+    options: AmountOptions,
+    payer: Annotated[str, typer.Argument(help="Your account that pays: name or id.")],
+    payee: Annotated[str, typer.Argument(help="The account that may redeem: name or id.")],
+    amount: AmountArgument,
+    seconds: Annotated[
+        float,
+        typer.Option(
+            min=1,
+            max=MAX_SECONDS,
+            help="How many seconds the payee can still redeem after the payer closes.",
+        ),
+    ] = DEFAULT_CHALLENGE_S,
+    key_of: Annotated[
+        str,
+        typer.Option(help="Use the key of this channel, open or closed, instead of a new one."),
+    ] = "",
+    reference: ReferenceOption = "0",
+    unique: UniqueOption = False,
+) -> None:
+    """Deposit AMOUNT of your account for vouchers.
+
+    Signed by the payer's OWNER key; with --key-of a SPEND key is enough.
+    """
+    with options.session(sends=True, owner=payer) as opened:
+        debit, credit = opened.book.account(payer), opened.book.account(payee)
+        parsed = opened.amount(amount, debit)
+        unit = opened.unit_of(debit)
+        # Write the key first: if it were lost, the deposit could pay nobody.
+        held, unnamed = _keep_key(opened.directory, _key_note(unit), key_of)
+        try:
+            channel = opened.client.channels.open(
+                debit,
+                credit,
+                parsed.steps,
+                held.key,
+                add_key=not key_of,
+                challenge_s=seconds,
+                reference=reference,
+                unique=unique,
+            )
+        except OutcomeUnknown as error:
+            ledger_id = opened.client.ledger_id
+            ordered = id_in(error, ledger_id, add_key=not key_of)
+            unnamed.rename(_key_path(opened.directory, ordered.hex()))
+            raise
+        except TallystickError:
+            unnamed.unlink()
+            raise
+        path = _key_path(opened.directory, channel.id.hex())
+        unnamed.rename(path)
+        report = _opened(opened, channel, path, [] if key_of else room_for_keys(opened))
+    options.print(report)
+
+
+def _opened(
+    opened: Session, channel: Channel, path: Path, more: Sequence[tuple[str, str]]
+) -> Report:
+    """Reports a new channel with its deposit, as the ledger has it."""
+    row = afterwards(lambda: opened.client.channels.get([channel.id])[0], None)
+    deposit = channel.deposit if row is None else row.deposit
+    written = opened.written_for(deposit, channel.payer_account)
+    sides = channel.payer_account, channel.payee_account
+    payer, payee = (opened.book.account_name(each) for each in sides)
+    public_key = channel.key.public_key.hex()
+    return Report(
+        {
+            "channel": channel.id.hex(),
+            "payer": channel.payer_account.hex(),
+            "payee": channel.payee_account.hex(),
+            "deposit": str(deposit),
+            "channel_key": public_key,
+            "key_file": str(path),
+            "receipt": receipt_data(channel.receipt),
+        },
+        f"Deposited {written} of {payer} for vouchers to {payee}; their key is in {path}.",
+        [("channel", channel.id.hex()), ("channel key", public_key), *more],
+    )
+
+
+@app.command(cls=AmountCommand)
+def voucher(
+    options: AmountOptions,
+    channel: _Channel,
+    amount: AmountArgument,
+    usage: Annotated[
+        Path | None, typer.Option(help="A file about the usage; the voucher includes its hash.")
+    ] = None,
+    channel_key: Annotated[
+        Path | None,
+        typer.Option(help="The channel's key file. Default: keys/channel-CHANNEL.key"),
+    ] = None,
+) -> None:
+    """Sign a voucher for AMOUNT in total, with earlier vouchers. Works offline.
+
+    If the key file does not name the channel's unit, the ledger is asked first.
+    """
+    channel_id = _channel_id(channel)
+    with options.session() as opened:
+        held = read_key_file(channel_key or _key_path(opened.directory, channel_id.hex()))
+        unit = _noted_unit(held) or _unit_of(opened, channel_id, amount)
+        parsed = opened.amount_in(amount, unit, "The channel is in")
+        commitment = NO_COMMITMENT if usage is None else commitment_to(_read(usage))
+        signed = Voucher.sign(
+            held.key, opened.client.ledger_id, channel_id, parsed.steps, commitment
+        )
+        written = opened.written(signed.cumulative, unit)
+    if not options.as_json:  # what is printed is the voucher alone: it goes into a pipe
+        typer.echo(f"This voucher pays {written} in all.", err=True)
+    options.report(_voucher_data(signed), signed.hex())
+
+
+@app.command()
+def check(
+    voucher: Annotated[str, typer.Argument(help="What `channel voucher` printed.")],
+    channel_key: Annotated[
+        str, typer.Option(help="The channel's public key, 64 hexadecimal digits.")
+    ],
+    as_json: JsonOption = False,
+) -> None:
+    """Check that a channel's key signed a voucher. Works offline."""
+    signed = Voucher.from_hex(voucher)
+    signed.verify(_public_key(channel_key))
+    Report(
+        _voucher_data(signed),
+        f"Signed: the channel {signed.channel.hex()} pays {signed.cumulative} steps in all. "
+        "`tallystick channel show` shows them in the channel's unit.",
+    ).print(as_json=as_json)
+
+
+@app.command()
+def redeem(
+    options: Options,
+    vouchers: Annotated[
+        list[str], typer.Argument(help="Vouchers of any channels; `-` reads them from stdin.")
+    ],
+) -> None:
+    """Redeem vouchers; only the latest one of each channel counts. Signed by the payee."""
+    signed = [Voucher.from_hex(text) for text in _lines(vouchers)]
+    if not signed:
+        raise InvalidArgument("There is no voucher.")
+    with options.session(sends=True, owner=_side_of(signed[0].channel, of_payer=False)) as opened:
+        done = opened.client.channels.redeem_many(signed)
+        if len(done) == 1 and (error := done[0].error) is not None:
+            raise error
+        received = _received(opened, done)
+        table = Table(("channel", "sum so far>", "result"), _rows(opened, done))
+    refused = sum(not each.ok for each in done)
+    options.report(
+        {"redeemed": [_redeemed_data(each) for each in done], "refused": refused},
+        f"Redeemed {len(done) - refused} of {counted(len(done), 'channel')}{received}.",
+        table=table,
+    )
+    if refused:
+        raise typer.Exit(3)
+
+
+@app.command("top-up", cls=AmountCommand)
+def top_up(options: AmountOptions, channel: _Channel, amount: AmountArgument) -> None:
+    """Add AMOUNT to a channel's deposit. Signed by the payer."""
+    channel_id = _channel_id(channel)
+    with options.session(sends=True, owner=_side_of(channel_id, of_payer=True)) as opened:
+        unit = _unit_of(opened, channel_id, amount)
+        parsed = opened.amount_in(amount, unit, "The channel is in")
+        receipt = opened.client.channels.top_up(channel_id, parsed.steps)
+        steps = amount_posted(opened.client, receipt, parsed.steps)
+        written = opened.written(steps, unit)
+    options.signed(
+        receipt,
+        f"Added {written} to the deposit of {channel_id.hex()}.",
+        channel=channel_id,
+        amount=str(steps),
+    )
+
+
+@app.command()
+def close(options: Options, channel: _Channel) -> None:
+    """Close a channel. The payee closes it immediately, the payer after the challenge period."""
+    channel_id = _channel_id(channel)
+    with options.session(sends=True, owner=_side_of(channel_id)) as opened:
+        receipt = opened.client.channels.close(channel_id)
+        row = afterwards(lambda: opened.client.channels.get([channel_id])[0], None)
+        back = "" if row is None else opened.written_for(row.rest, row.payee_account)
+    if row is not None and row.is_open:
+        until = moment(row.closes_at_ns)
+        did = f"Closing {channel_id.hex()}: the payee can still redeem until {until}"
+    else:
+        did = f"Closed {channel_id.hex()}" + (f"; {back} went back" if back else "")
+    options.signed(receipt, f"{did}.", channel=channel_id)
+
+
+@app.command()
+def show(options: Options, channel: _Channel) -> None:
+    """Show a channel: its key, its accounts and what is left of the deposit. Both sides see it."""
+    channel_id = _channel_id(channel)
+    with options.session(owner=_side_of(channel_id)) as opened:
+        (row,) = opened.client.channels.get([channel_id])
+        if row is None:
+            raise CommandFailed(
+                f"There is no channel {channel_id.hex()} that this key may see.",
+                advice="Check the id and -k; closed ones are forgotten after a while.",
+            )
+        rest, paid = (
+            opened.written_for(steps, row.payee_account) for steps in (row.rest, row.paid)
+        )
+    options.report(
+        {
+            "channel": channel_id.hex(),
+            **fields_of(row, "payer=payer_account payee=payee_account channel_key=key"),
+            **steps_of(row, "deposit paid highest"),
+            **fields_of(row, "challenge_ns closes_at_ns status"),
+        },
+        f"{row.status.name}: it has paid {paid}; {rest} "
+        + ("left." if row.is_open else "went back."),
+        [("channel key", row.key.hex()), ("payee", opened.book.account_name(row.payee_account))],
+    )
+
+
+def _key_path(directory: Path, channel: str) -> Path:
+    return directory / KEYS_DIRECTORY / f"channel-{channel}.key"
+
+
+def _keep_key(directory: Path, note: str, key_of: str) -> tuple[KeyFile, Path]:
+    """Makes a key for a channel, or copies that of another one, and writes it to a file."""
+    held = new_key_file(os.urandom(SEED_BYTES), note)
+    if key_of:
+        earlier = _key_path(directory, _channel_id(key_of).hex())
+        held = KeyFile(read_key_file(earlier).key, name=note)
+    path = _key_path(directory, f"new-{held.key.public_key.hex()[:16]}")
+    path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+    write_key_file(path, held)
+    return held, path
+
+
+def _key_note(unit: UnitId | None) -> str:
+    """The name of a channel's key, which says the channel's unit to `voucher`, offline."""
+    return "channel" if unit is None else f"channel in unit {unit.hex()}"
+
+
+def _noted_unit(held: KeyFile) -> UnitId | None:
+    found = re.fullmatch("channel in unit ([0-9a-f]{32})", held.name)
+    return UnitId(bytes.fromhex(found[1])) if found else None
+
+
+def _unit_of(opened: Session, channel: ChannelId, words: Sequence[str]) -> UnitId | None:
+    """Asks the ledger for a channel's unit.
+
+    Raises:
+        InvalidArgument: It is not known, and the amount is not in smallest steps.
+    """
+    signer = afterwards(lambda: find_signer(opened, _side_of(channel)), None)
+    if signer is not None:
+        (row,) = opened.client.channels.get([channel], signer=signer)
+        accounts = [] if row is None else [row.payer_account, row.payee_account]
+        for found in opened.client.accounts.get_many(accounts, signer=signer):
+            if found is not None:
+                return found.unit
+    if not "".join(words).isdecimal():
+        raise InvalidArgument(
+            f"The unit of the channel {channel.hex()} is not known here.",
+            advice="Check -k and that a node answers, or write the amount in smallest steps.",
+        )
+    return None
+
+
+def _side_of(channel: ChannelId, *, of_payer: bool | None = None) -> Owns:
+    """Returns a test for keys of the channel's payer or payee; None for either side."""
+    return side_of(
+        lambda opened, signer: opened.client.channels.get([channel], signer=signer)[0],
+        of_payer=of_payer,
+    )
+
+
+def _received(opened: Session, done: Sequence[Redeemed]) -> str:
+    """Returns a text with what each account received, read from the ledger."""
+    paid: Counter[AccountId] = Counter()
+    for effect in effects_of(opened.client, [each.receipt for each in done]):
+        if effect.cause is Cause.VOUCHER:
+            paid[effect.credit_account] += effect.amount
+    parts = [
+        f"{opened.book.account_name(account)} received {opened.written_for(steps, account)}"
+        for account, steps in paid.items()
+    ]
+    return f": {', '.join(parts)}" if parts else ""
+
+
+def _rows(opened: Session, done: Sequence[Redeemed]) -> list[tuple[str, str, str]]:
+    ids = [each.voucher.channel for each in done]
+    rows = afterwards(lambda: opened.client.channels.get(ids), [None] * len(ids))
+    return [
+        (
+            each.voucher.channel.hex(),
+            _in_unit_of(opened, row, each.voucher.cumulative),
+            each.result.code.name,
+        )
+        for each, row in zip(done, rows, strict=True)
+    ]
+
+
+def _in_unit_of(opened: Session, row: ChannelRow | None, steps: int) -> str:
+    return (
+        opened.written(steps, None) if row is None else opened.written_for(steps, row.payee_account)
+    )
+
+
+def _channel_id(text: str) -> ChannelId:
+    return ChannelId(_raw(text, ID_BYTES, "channel"))
+
+
+def _public_key(text: str) -> PublicKey:
+    return PublicKey(_raw(text, KEY_BYTES, "public key"))
+
+
+def _raw(text: str, size: int, what: str) -> bytes:
+    raw = bytes_of(text)
+    if len(raw) != size:
+        raise InvalidArgument(
+            f"{text!r} is not a {what}.", advice=f"It has {2 * size} hexadecimal digits."
+        )
+    return raw
+
+
+def _read(path: Path) -> bytes:
+    try:
+        return path.read_bytes()
+    except OSError as error:
+        raise CommandFailed(f"{path} cannot be read: {error.strerror}.") from error
+
+
+def _lines(vouchers: list[str]) -> list[str]:
+    if vouchers != ["-"]:
+        return vouchers
+    try:
+        return decode_text(typer.get_binary_stream("stdin").read()).split()
+    except SavedTextError as error:
+        raise InvalidArgument(f"Standard input cannot be read: {error}.") from error
+
+
+def _voucher_data(signed: Voucher) -> dict[str, str]:
+    return {
+        "voucher": signed.hex(),
+        **fields_of(signed, "ledger=ledger_id channel"),
+        "cumulative": str(signed.cumulative),
+        "commitment": signed.commitment.hex(),
+    }
+
+
+def _redeemed_data(each: Redeemed) -> dict[str, object]:
+    return {
+        "channel": each.voucher.channel.hex(),
+        "cumulative": str(each.voucher.cumulative),
+        "code": each.result.code.name,
+        "sequence": each.result.sequence,
+        "receipt": receipt_data(each.receipt),
+    }

@@ -1,0 +1,129 @@
+"""`tallystick checkpoint`: saves a signed checkpoint, and checks the log against the old one."""
+
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from tallystick.cli.support.options import JsonOption, ProfileOption, session
+from tallystick.cli.support.output import CommandFailed, Report
+from tallystick.errors import ConfigurationError, LedgerForked, LedgerRestored
+from tallystick.texts.proof_files import parse_sent
+from tallystick.texts.text_files import write_text
+from tallystick_ledger.checkpoints import Endorsement
+from tallystick_ledger.errors import ProofError, SavedTextError
+from tallystick_ledger.members_file import History
+from tallystick_ledger.notes import Note
+
+app = typer.Typer(help="Save a signed checkpoint and check the log against it.")
+
+
+@app.command()
+def checkpoint(
+    file: Annotated[
+        Path,
+        typer.Argument(
+            help="The file. A checkpoint that it already holds must be part of the log."
+        ),
+    ],
+    quorum: Annotated[
+        int | None, typer.Option(min=1, help="Number of node signatures required. Default: all.")
+    ] = None,
+    profile: ProfileOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Save a signed checkpoint of the log in FILE, and prove that it extends the one there.
+
+    If the log does not contain the old checkpoint, the exit code is 1: FILE stays as it is, and
+    both checkpoints are written beside it as evidence. If that is because the operators have
+    restored the ledger from a back-up, the command says so, and begins anew.
+    """
+    with session(profile) as opened:
+        if opened.client.genesis is None:
+            raise ConfigurationError("The profile names no genesis, which has the nodes' keys.")
+        opened.client.proofs.members()
+        before = _kept(file, opened.client.node_history)
+        try:
+            note = opened.client.proofs.checkpoint(since=before, quorum=quorum)
+        except LedgerRestored as error:
+            raise _begun_anew(
+                file, error, opened.client.proofs.checkpoint(quorum=quorum)
+            ) from error
+        except LedgerForked as error:
+            raise _evidence(file, error) from error
+        history = opened.client.node_history
+    endorsement = history.check(note)
+    old_size = 0 if before is None else history.check(before).checkpoint.size
+    try:
+        write_text(file, note.encode())
+    except OSError as error:
+        raise CommandFailed(f"{file} cannot be written: {error.strerror}.") from error
+    _report(file, endorsement, old_size).print(as_json=as_json)
+
+
+def _report(file: Path, endorsement: Endorsement, old_size: int) -> Report:
+    tree, cosigners = endorsement.checkpoint, sorted(endorsement.cosigners)
+    data = {
+        "file": str(file),
+        "origin": tree.origin,
+        "tree_size": tree.size,
+        "tree_root": tree.root.hex(),
+        "cosigners": cosigners,
+        "nodes": endorsement.node_count,
+    }
+    facts = [
+        ("ledger", tree.origin),
+        ("log", f"{tree.size:,} envelopes, root {tree.root.hex()}"),
+        ("signed", f"by {len(cosigners)} of {endorsement.node_count} nodes"),
+    ]
+    if not old_size:
+        return Report(data, "Saved. Any later change to these envelopes will be detected.", facts)
+    added = tree.size - old_size
+    came = f"{added:,} envelope{'' if added == 1 else 's'}" if added else "nothing"
+    return Report(data, f"The log still contains the old checkpoint; {came} came since.", facts)
+
+
+def _kept(file: Path, history: History) -> Note | None:
+    """Returns the checkpoint in the file; None if there is no file.
+
+    Raises:
+        ConfigurationError: The file holds something else.
+    """
+    try:
+        note = parse_sent(file.read_bytes(), Note.parse)
+        history.check(note)
+    except FileNotFoundError:
+        return None
+    except OSError as error:
+        raise ConfigurationError(f"{file} cannot be read: {error.strerror}.") from error
+    except (ProofError, SavedTextError) as error:
+        raise ConfigurationError(
+            f"{file} does not hold a checkpoint of this ledger: {error}.",
+            advice="Name another file.",
+        ) from error
+    return note
+
+
+def _begun_anew(file: Path, error: LedgerRestored, note: Note) -> CommandFailed:
+    """Keeps the old checkpoint and the operators' decision beside the new one; returns the error.
+
+    It is an error once: the next checkpoint extends the new one.
+    """
+    old, decisions = (file.with_name(f"{file.name}.{end}") for end in ("before", "RESTORED"))
+    for path, text in ((old, error.notes[0]), (decisions, error.decisions), (file, note.encode())):
+        write_text(path, text)
+    return CommandFailed(
+        f"{error.details} {file} has the new checkpoint now, {old} the old one, and {decisions} "
+        "the operators' decision.",
+        advice=f"To see what a receipt is still worth: tallystick verify --restored {decisions}",
+    )
+
+
+def _evidence(file: Path, error: LedgerForked) -> CommandFailed:
+    """Writes both checkpoints beside the file; returns the error."""
+    paths = [file.with_name(f"{file.name}.fork-{number}") for number in (1, 2)]
+    for path, note in zip(paths, error.notes, strict=True):
+        write_text(path, note)
+    return CommandFailed(
+        f"{error.details} They are in {paths[0]} and {paths[1]}.", advice=error.advice
+    )

@@ -1,0 +1,126 @@
+"""`tallystick claim list|pay|waive`: debts that remain after holds with a debt limit."""
+
+import time
+from typing import Annotated
+
+import typer
+
+from tallystick.cli.support.amounts import AmountCommand
+from tallystick.cli.support.formatting import counted
+from tallystick.cli.support.ids import id_of
+from tallystick.cli.support.options import AmountOptions, Options
+from tallystick.cli.support.output import CommandFailed, Table, age, fields_of, steps_of
+from tallystick.cli.support.posted_records import afterwards, read_back
+from tallystick.cli.support.session import Owns, Session, side_of
+from tallystick.keys.keyfile import Signer
+from tallystick_ledger.ids import ClaimId
+from tallystick_ledger.results import Cause
+from tallystick_ledger.state_rows import ClaimRow
+
+app = typer.Typer(no_args_is_help=True, help="List, pay or waive what a hold did not cover.")
+
+_Claim = Annotated[str, typer.Argument(help="The claim's id, which is that of its hold.")]
+
+
+@app.command("list")
+def list_claims(
+    options: Options,
+    every: Annotated[bool, typer.Option("--all", help="List paid and waived ones, too.")] = False,
+) -> None:
+    """List what you owe and are owed, with its age."""
+    with options.session() as opened:
+        rows = [row for row in opened.client.claims() if every or row.is_open]
+        now_ns = time.time_ns()
+        table = [
+            (
+                row.claim.hex(),
+                opened.book.account_name(row.payer_account),
+                opened.book.account_name(row.payee_account),
+                _written(opened, row, row.amount),
+                _written(opened, row, row.rest),
+                row.status.name.lower(),
+                age(now_ns - row.opened_at_ns),
+            )
+            for row in rows
+        ]
+    data = [
+        {
+            **fields_of(row, "claim payer=payer_account payee=payee_account"),
+            **steps_of(row, "amount paid waived rest"),
+            **fields_of(row, "status opened_at_ns ended_at_ns"),
+        }
+        for row in rows
+    ]
+    open_ = sum(row.is_open for row in rows)
+    options.report(
+        {"claims": data},
+        f"{counted(open_, 'open claim')}.",
+        table=Table(("claim", "payer", "payee", "amount>", "rest>", "status", "age>"), table),
+    )
+
+
+@app.command(cls=AmountCommand)
+def pay(
+    options: AmountOptions,
+    claim: _Claim,
+    amount: Annotated[
+        list[str] | None,
+        typer.Argument(help="As in 12.50 USD. Default: all that is left.", metavar="AMOUNT"),
+    ] = None,
+    account: Annotated[
+        str | None, typer.Option("--from", help="Your account that pays. Default: the claim's.")
+    ] = None,
+) -> None:
+    """Pay a claim, or a part of it. Signed by the payer."""
+    claim_id = _claim_id(claim)
+    with options.session(sends=True, owner=_side_of(claim_id, of_payer=True)) as opened:
+        row = _row(opened, claim_id)
+        debit = row.payer_account if account is None else opened.book.account(account)
+        steps = opened.amount(amount, debit).steps if amount else row.rest
+        receipt = opened.client.claims.pay(claim_id, steps, debit)
+        steps = read_back(opened.client, receipt).moved(Cause.PAY_CLAIM) or steps
+        after = afterwards(lambda: _row(opened, claim_id), None)
+        left = row.rest - steps if after is None else after.rest
+        written, rest = opened.written_for(steps, debit), opened.written_for(left, debit)
+    options.signed(receipt, f"Paid {written}; {rest} left.", claim=claim_id, amount=str(steps))
+
+
+@app.command()
+def waive(options: Options, claim: _Claim) -> None:
+    """Waive what is left of a claim. Signed by the payee."""
+    claim_id = _claim_id(claim)
+    with options.session(sends=True, owner=_side_of(claim_id, of_payer=False)) as opened:
+        receipt = opened.client.claims.waive(claim_id)
+        after = afterwards(lambda: _row(opened, claim_id), None)
+        waived = "" if after is None else f" {_written(opened, after, after.waived)} of"
+    options.signed(receipt, f"Waived{waived} {claim_id.hex()}.", claim=claim_id)
+
+
+def _side_of(claim: ClaimId, *, of_payer: bool) -> Owns:
+    """Returns a test for keys of the claim's payer or payee."""
+
+    def find(opened: Session, signer: Signer) -> ClaimRow | None:
+        rows = opened.client.claims(signer.principal, signer=signer)
+        return next((row for row in rows if row.claim == claim), None)
+
+    return side_of(find, of_payer=of_payer)
+
+
+def _written(opened: Session, row: ClaimRow, steps: int) -> str:
+    """In the unit, as seen from the side that this key may read."""
+    is_payers = opened.row_of(row.payer_account) is not None
+    return opened.written_for(steps, row.payer_account if is_payers else row.payee_account)
+
+
+def _claim_id(text: str) -> ClaimId:
+    return ClaimId(id_of("claim", text))
+
+
+def _row(opened: Session, claim: ClaimId) -> ClaimRow:
+    for row in opened.client.claims():
+        if row.claim == claim:
+            return row
+    raise CommandFailed(
+        f"There is no claim {claim.hex()} that this key may see.",
+        advice="Check the id and -k; paid ones are forgotten after a while.",
+    )

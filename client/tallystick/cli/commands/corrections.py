@@ -1,0 +1,315 @@
+"""`tallystick refund`, `tallystick reprice` and `tallystick dispute open|accept|reject|list`."""
+
+import time
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Annotated
+
+import typer
+
+from tallystick.cli.commands.card import read_card
+from tallystick.cli.support.amounts import AmountCommand
+from tallystick.cli.support.charges import Bills, places_of
+from tallystick.cli.support.cited_records import charge_at, cited_account
+from tallystick.cli.support.formatting import counted, span
+from tallystick.cli.support.ids import id_of
+from tallystick.cli.support.options import (
+    MAX_DAYS,
+    AmountArgument,
+    AmountOptions,
+    Options,
+    ReferenceOption,
+    UniqueOption,
+)
+from tallystick.cli.support.output import Table, age, fields_of, steps_of
+from tallystick.cli.support.posted_records import amount_posted, read_back
+from tallystick.cli.support.price_options import USED_OPTION, read_served
+from tallystick.cli.support.session import Owns, Session
+from tallystick.errors import InvalidArgument
+from tallystick.prices import parse_usage
+from tallystick_ledger.ids import AccountId, CardId, NameId
+from tallystick_ledger.limits import MAX_U64
+from tallystick_ledger.records import CorrectionReason, Reprice, ServedUsage
+from tallystick_ledger.results import Cause
+from tallystick_ledger.state_rows import DisputeRow, DisputeStatus
+
+refund_app = typer.Typer(help="Return money that you were paid.")
+reprice_app = typer.Typer(help="Recalculate a charge and refund the difference.")
+dispute_app = typer.Typer(
+    help="Ask for money back, or answer such a request.", no_args_is_help=True
+)
+
+_S_PER_DAY = 86_400
+_Cited = Annotated[
+    int,
+    typer.Argument(
+        min=1, max=MAX_U64, help="Sequence number of the record that paid.", metavar="SEQUENCE"
+    ),
+]
+_Reason = Annotated[
+    str, typer.Option(help=", ".join(reason.name.lower() for reason in CorrectionReason) + ".")
+]
+
+
+@refund_app.command(cls=AmountCommand)
+def refund(
+    options: AmountOptions,
+    cited: _Cited,
+    amount: AmountArgument,
+    reason: _Reason = "other",
+    reference: ReferenceOption = "0",
+    unique: UniqueOption = False,
+) -> None:
+    """Return some or all of what a record paid you. Signed by the payee."""
+    with options.session(sends=True, owner=_side_of(cited, of_payee=True)) as opened:
+        steps, account = _amount(opened, cited, amount, of_payee=True)
+        receipt = opened.client.payments.refund(
+            cited, steps, _reason(reason), reference=reference, unique=unique
+        )
+        steps = read_back(opened.client, receipt).moved(Cause.REFUND) or steps
+        did = f"Gave back {_written(opened, steps, account)} of record {cited}"
+    options.posted(receipt, did, cited=cited, amount=str(steps))
+
+
+@reprice_app.command(cls=AmountCommand)
+def reprice(
+    options: AmountOptions,
+    cited: _Cited,
+    amount: Annotated[
+        list[str] | None,
+        typer.Argument(help="With --used: what that costs by --card.", metavar="AMOUNT"),
+    ] = None,
+    usage: Annotated[
+        str,
+        typer.Option(help="The correct usage in total: input=2,output=38.", metavar="USAGE"),
+    ] = "",
+    card: Annotated[
+        str, typer.Option(help="Id of your card that has the right price. Default: the charge's.")
+    ] = "",
+    model: Annotated[
+        str, typer.Option(help="The model's name, or its id. Default: the charge's.")
+    ] = "",
+    used: Annotated[list[str] | None, USED_OPTION] = None,
+    tier: Annotated[
+        str, typer.Option(help="The tier that was used; with --used its id. Default: the charge's.")
+    ] = "",
+    region: Annotated[str, typer.Option(help="The region that served it, likewise.")] = "",
+) -> None:
+    """Recalculate a charge, and refund the difference. Signed by the payee.
+
+    With --usage the command computes the new amount.
+    """
+    if bool(usage) == bool(used) or (usage and amount):
+        raise InvalidArgument(
+            "Give the usage once, and no amount.",
+            advice="Write --usage input=2,output=38.",
+        )
+    if used and not (amount and card and model):
+        raise InvalidArgument(
+            "--used needs AMOUNT, --card and --model.", advice="Or write --usage input=2,output=38."
+        )
+    with options.session(sends=True, owner=_side_of(cited, of_payee=True)) as opened:
+        if used:
+            steps, account = _amount(opened, cited, amount or (), of_payee=True)
+            ids = CardId(id_of("card", card)), NameId(id_of("model", model))
+            new = _Repriced(steps, *ids, read_served(used, tier, region))
+        else:
+            account = cited_account(opened, cited, of_payee=True)
+            new = _priced_again(opened, cited, account, usage, (card, model, tier, region))
+        receipt = opened.client.payments.reprice(
+            cited, new.amount, card=new.card, model=new.model, usage=new.usage
+        )
+        posted = read_back(opened.client, receipt)
+        steps = posted.record.amount if isinstance(posted.record, Reprice) else new.amount
+        back = posted.moved(Cause.REPRICE)
+        rest = _written(opened, back, account) if back else "the rest"
+        did = f"Record {cited} costs {_written(opened, steps, account)} now; {rest} went back"
+    options.posted(receipt, did, cited=cited, amount=str(steps))
+
+
+@dataclass(frozen=True, slots=True)
+class _Repriced:
+    """The corrected charge."""
+
+    amount: int
+    card: CardId
+    model: NameId
+    usage: ServedUsage
+
+
+def _priced_again(
+    opened: Session,
+    cited: int,
+    account: AccountId | None,
+    usage: str,
+    options: tuple[str, str, str, str],
+) -> _Repriced:
+    """Prices a usage with the terms of the charge, except where options change them.
+
+    Raises:
+        InvalidArgument: The terms of the charge are not known, or the card has no such model.
+        Unpriced: The card has no price for it.
+    """
+    card, model, tier, region = options
+    if account is None:
+        raise InvalidArgument(
+            f"Record {cited} did not pay an account of the address book that this key owns.",
+            advice="Add the account (tallystick account add NAME ID), or check -k and the number.",
+        )
+    charge, before, at_ns = charge_at(opened, cited, account)
+    bills = Bills(opened)
+    bills.learn([charge])
+    priced = bills.priced(charge, at_ns)
+    if priced is None:
+        raise InvalidArgument(
+            f"The price of record {cited} cannot be read: a quote set it, or its hold is too old.",
+            advice="Name amount, card, model and meters by their ids: --used.",
+        )
+    listed = read_card(opened, card) if card else priced.card
+    name = listed.model(model or priced.card.text(priced.model))
+    was_tier, was_region = places_of(priced, before)
+    served = listed.served(name, parse_usage(usage), tier or was_tier, region or was_region)
+    return _Repriced(listed.price(name, served, at_ns), listed.row.card, name, served)
+
+
+@dispute_app.command("open", cls=AmountCommand)
+def open_(
+    options: AmountOptions,
+    cited: _Cited,
+    amount: AmountArgument,
+    reason: _Reason = "other",
+    days: Annotated[
+        float,
+        typer.Option(min=0.001, max=MAX_DAYS, help="How many days the payee has to answer."),
+    ] = 7.0,
+) -> None:
+    """Ask for some or all of what a record paid. Signed by the payer; no money moves yet."""
+    with options.session(sends=True, owner=_side_of(cited, of_payee=False)) as opened:
+        steps, account = _amount(opened, cited, amount, of_payee=False)
+        receipt = opened.client.disputes.open(
+            cited, steps, _reason(reason), answer_within_s=days * _S_PER_DAY
+        )
+        steps = amount_posted(opened.client, receipt, steps)
+        asked = _written(opened, steps, account)
+    did = f"Asked for {asked} of record {cited}; the payee has {span(days, 'day')} to answer"
+    options.posted(receipt, did, cited=cited, amount=str(steps))
+
+
+@dispute_app.command(cls=AmountCommand)
+def accept(options: AmountOptions, cited: _Cited, amount: AmountArgument) -> None:
+    """Return the disputed amount, or a part of it. Signed by the payee."""
+    with options.session(sends=True, owner=_side_of(cited, of_payee=True)) as opened:
+        steps, account = _amount(opened, cited, amount, of_payee=True)
+        if steps == 0:
+            raise InvalidArgument(
+                "Accepting nothing is a rejection.", advice="Use: tallystick dispute reject."
+            )
+        receipt = opened.client.disputes.answer(cited, steps)
+        steps = read_back(opened.client, receipt).moved(Cause.DISPUTE) or steps
+        did = f"Gave back {_written(opened, steps, account)} of record {cited}"
+    options.posted(receipt, did, cited=cited, amount=str(steps))
+
+
+@dispute_app.command()
+def reject(options: Options, cited: _Cited) -> None:
+    """Reject a dispute and return nothing. Signed by the payee."""
+    with options.session(sends=True, owner=_side_of(cited, of_payee=True)) as opened:
+        receipt = opened.client.disputes.answer(cited, 0)
+    options.posted(receipt, f"Rejected the dispute of record {cited}", cited=cited, amount="0")
+
+
+@dispute_app.command("list")
+def list_disputes(
+    options: Options,
+    every: Annotated[
+        bool, typer.Option("--all", help="List answered and lapsed ones, too.")
+    ] = False,
+) -> None:
+    """List open disputes with their age and deadline. Both sides see them."""
+    with options.session() as opened:
+        now_ns = time.time_ns()
+        rows = [row for row in opened.client.disputes() if every or row.is_open_at(now_ns)]
+        payers = opened.client.accounts.get_many([row.payer_account for row in rows])
+        table = []
+        for row, payer in zip(rows, payers, strict=True):
+            own = row.payee_account if payer is None else row.payer_account
+            table.append(
+                (
+                    str(row.cited),
+                    opened.book.account_name(row.payer_account),
+                    opened.book.account_name(row.payee_account),
+                    opened.written_for(row.disputed, own),
+                    row.reason.name.lower(),
+                    _state(row, now_ns),
+                    age(now_ns - row.opened_at_ns),
+                    age(row.deadline_ns - now_ns),
+                )
+            )
+    data = [
+        {
+            **fields_of(row, "cited payer=payer_account payee=payee_account"),
+            **steps_of(row, "amount disputed accepted"),
+            "reason": row.reason.name,
+            "status": _state(row, now_ns).upper(),
+            **fields_of(row, "opened_at_ns deadline_ns"),
+        }
+        for row in rows
+    ]
+    open_ = sum(row.is_open_at(now_ns) for row in rows)
+    columns = ("record>", "payer", "payee", "asked>", "reason", "status", "age>", "time left>")
+    options.report(
+        {"disputes": data},
+        f"{counted(open_, 'open dispute')}.",
+        table=Table(columns, table),
+    )
+
+
+def _state(row: DisputeRow, now_ns: int) -> str:
+    """A missed deadline is a rejection; the row does not say so by itself."""
+    if row.status is DisputeStatus.OPEN and not row.is_open_at(now_ns):
+        return "lapsed"
+    return row.status.name.lower()
+
+
+def _side_of(cited: int, *, of_payee: bool) -> Owns:
+    """Returns a test for keys of the record's payer or payee."""
+    return lambda opened, signer: (
+        cited_account(opened, cited, of_payee=of_payee, signer=signer) is not None
+    )
+
+
+def _amount(
+    opened: Session, cited: int, words: Sequence[str], *, of_payee: bool
+) -> tuple[int, AccountId | None]:
+    """Reads an amount of what a record paid; also returns the signer's side of the payment.
+
+    Where the signer is on the other side, the ledger refuses the record. The unit is the same.
+
+    Raises:
+        InvalidArgument: It is not an amount, or of another unit than the record.
+    """
+    account = cited_account(opened, cited, of_payee=of_payee)
+    account = account or cited_account(opened, cited, of_payee=not of_payee)
+    unit = None if account is None else opened.unit_of(account)
+    parsed = opened.amount_in(words, unit, f"Record {cited} paid")
+    if parsed.symbol and unit is None:
+        raise InvalidArgument(
+            f"Record {cited} did not pay to or from an account of the address book that this key "
+            "can see. So its unit is not known.",
+            advice="Add the account (tallystick account add NAME ID), or check -k and the number.",
+        )
+    return parsed.steps, account
+
+
+def _written(opened: Session, steps: int, account: AccountId | None) -> str:
+    return opened.written(steps, None) if account is None else opened.written_for(steps, account)
+
+
+def _reason(text: str) -> CorrectionReason:
+    try:
+        return CorrectionReason[text.upper()]
+    except KeyError:
+        names = ", ".join(reason.name.lower() for reason in CorrectionReason)
+        raise InvalidArgument(
+            f"{text!r} is not a reason.", advice=f"Use one of: {names}."
+        ) from None

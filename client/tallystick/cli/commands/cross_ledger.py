@@ -1,0 +1,287 @@
+"""`tallystick transfer` to another ledger, and `tallystick outcome`."""
+
+import sys
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from decimal import Context
+from pathlib import Path
+from typing import Annotated, Any, Final, TypeAlias
+
+import typer
+
+from tallystick import limits
+from tallystick.cli.support.options import MAX_SECONDS, Options
+from tallystick.cli.support.output import Report
+from tallystick.cli.support.session import Session
+from tallystick.cross_ledger.address_book import Known
+from tallystick.cross_ledger.introductions import Introduction
+from tallystick.cross_ledger.payments import BegunPayment, BridgedPayment, Route
+from tallystick.cross_ledger.routing import writer
+from tallystick.errors import (
+    ConfigurationError,
+    InvalidArgument,
+    PaymentUnderWay,
+    PaymentUnproved,
+)
+from tallystick.texts.amounts import ParsedAmount, parse_amount
+from tallystick.texts.escaping import for_shell, for_terminal
+from tallystick.texts.text_files import write_text
+from tallystick_ledger.crossings import check_crossing
+from tallystick_ledger.ids import AccountId
+from tallystick_ledger.receipts import SignedReceipt
+from tallystick_ledger.records import Destination
+
+app = typer.Typer(help="Show what became of a payment to another ledger.")
+
+_RATE_DIGITS: Final = 6
+_DAY_S: Final = 86_400
+_OutOption: TypeAlias = Annotated[
+    Path, typer.Option("--out", "-o", help="The directory for both receipts.")
+]
+
+
+@dataclass(frozen=True, slots=True)
+class Terms:
+    """The options of `transfer` that only a payment to another ledger has; None where not given."""
+
+    at_most: str | None = None
+    via: str | None = None
+    held_days: int | None = None
+    wait_s: int | None = None
+    out: Path | None = None
+    dry_run: bool = False
+
+
+def transfer(
+    options: Options,
+    sides: tuple[str, str],
+    words: Sequence[str],
+    terms: Terms,
+    reference: str,
+    *,
+    unique: bool,
+) -> None:
+    """Shows the route, pays, and waits for both receipts."""
+    (payer, name), out = sides, _directory(terms.out or Path())
+    with options.session(sends=True, owner=payer) as opened:
+        account, payee = opened.book.account(payer), Known(opened.directory).get(name)
+        amount, at_most = _amounts(opened, account, payee, words, terms.at_most)
+        bridges, spend = opened.client.bridges, amount.symbol != payee.symbol
+        begun = bridges.find(account, reference) if unique else None
+        if begun is not None:
+            _require_same(begun, payee, amount.steps, reference, spend=spend)
+            _note(options, f"Reference {reference} began this payment before; it is not repeated.")
+        else:
+            held_s = terms.held_days * _DAY_S if terms.held_days else limits.DEFAULT_MOST_HELD_S
+            route, *_ = bridges.routes(
+                name,
+                amount.steps,
+                account,
+                spend=spend,
+                at_most=at_most,
+                via=terms.via or "",
+                most_held_s=held_s,
+            )
+            offer = _offer(opened, account, payee, route)
+            if terms.dry_run:
+                options.print(offer)
+                return
+            if at_most is None and not spend and _is_disguised(opened, payee, route):
+                raise InvalidArgument(
+                    f"The payee's {payee.symbol} is dearer than yours: {offer.summary}",
+                    advice="Nothing was paid. If that is right, add --at-most with that total.",
+                )
+            _confirm(options, opened, offer)
+            # Not `route=`: its offer may have expired while the person read it.
+            begun = bridges.begin(
+                name,
+                route.amount,
+                from_account=account,
+                reference=reference,
+                unique=unique,
+                at_most=route.price,
+                via=route.agent,
+                most_held_s=route.held_s,
+            )
+            _note(options, f"Reserved as hold {begun.hold.hex()}; waiting for the agent.")
+        with _advising(payer):
+            paid = bridges.outcome(begun, deadline_s=0 if terms.dry_run else terms.wait_s)
+        report = _paid(opened, paid, None if terms.dry_run else out, name)
+    options.print(report)
+
+
+@app.command()
+def outcome(
+    options: Options,
+    account: Annotated[str, typer.Argument(help="Your account that paid: name or id.")],
+    hold: Annotated[str, typer.Argument(help="The payment's hold, as `transfer` printed it.")],
+    wait_s: Annotated[
+        int, typer.Option(min=0, max=MAX_SECONDS, help="How long to wait if it is under way.")
+    ] = 0,
+    out: _OutOption = Path(),
+) -> None:
+    """Show what became of a payment to another ledger, and save both receipts if it arrived.
+
+    Exit code 3 if the money came back; 4 if it is under way, or its arrival is not proved.
+    """
+    out = _directory(out)
+    with options.session(owner=account) as opened, _advising(account):
+        paid = opened.client.bridges.outcome(hold, account, deadline_s=wait_s)
+        report = _paid(opened, paid, out)
+    options.print(report)
+
+
+def _directory(out: Path) -> Path:
+    if not out.is_dir():
+        raise InvalidArgument(f"{out} is no directory.", advice="Name one for the receipts.")
+    return out
+
+
+def _amounts(
+    opened: Session,
+    account: AccountId,
+    payee: Introduction,
+    words: Sequence[str],
+    at_most: str | None,
+) -> tuple[ParsedAmount, int | None]:
+    """Reads AMOUNT, in the payee's unit or else in the payer's, and `--at-most`."""
+    unit = opened.unit_of(account)
+    own = None if unit is None else opened.measure(unit)
+    units = {} if own is None else {own.symbol: own.exponent}
+    if at_most and len(words) > 2 and words[-1] in units:  # `90 CNY --at-most 13 USD`
+        words, at_most = words[:-1], f"{at_most} {words[-1]}"
+    units[payee.symbol] = payee.exponent
+    amount = parse_amount(" ".join(words), {**opened.book.exponents, **units}, example=payee.symbol)
+    if amount.symbol not in units:
+        raise InvalidArgument(
+            f"The payee holds {payee.symbol}; the amount has "
+            f"{amount.symbol or 'no unit, and the two ledgers may count in different steps'}.",
+            advice=f"Write it in {' or '.join(units)}.",
+        )
+    return amount, None if at_most is None else opened.amount([at_most], account).steps
+
+
+def _require_same(
+    first: BegunPayment, payee: Introduction, steps: int, reference: str, *, spend: bool
+) -> None:
+    """Requires that the command asks for the payment that the reference began."""
+    amount = first.destination.amount
+    # What the payer wanted to spend was the price, and less than what one more step would cost.
+    fits = 0 <= steps - first.price <= first.price // amount + 2 if spend else steps == amount
+    if not fits or first.destination != Destination.of(payee.ledger_id, payee.account, amount):
+        raise first.taking(reference)
+
+
+def _offer(opened: Session, account: AccountId, payee: Introduction, route: Route) -> Report:
+    offer, gets = route.offer, writer(payee)(route.amount)
+    price, own = opened.written_for(route.price, account), opened.measure(offer.from_unit)
+    exponent = 0 if own is None else own.exponent
+    rate = Context(_RATE_DIGITS).divide(offer.gets * 10**exponent, offer.pays * 10**payee.exponent)
+    one = "step" if own is None else own.symbol
+    facts = [
+        ("agent", route.agent),
+        ("payee gets", gets),
+        ("rate", f"1 {one} = {rate.normalize():f} {payee.symbol}"),
+        ("fee", opened.written_for(route.fee, account)),
+        ("total", price),
+        ("arrival", f"usually within {_span(route.arrival_ms / 1_000)}"),
+        ("on hold", f"at most {_span(route.held_s)}, if the agent does nothing"),
+    ]
+    data = {
+        "agent": route.agent,
+        "payee": route.payee,
+        "amount": str(route.amount),
+        "price": str(route.price),
+        "fee": str(route.fee),
+        "pays": str(offer.pays),
+        "gets": str(offer.gets),
+        "arrival_ms": route.arrival_ms,
+        "held_s": int(route.held_s),
+    }
+    return Report(data, f"{gets} for {route.payee} cost {price}.", facts)
+
+
+def _is_disguised(opened: Session, payee: Introduction, route: Route) -> bool:
+    """Whether an amount looks like the payer's own money, and costs more before any fee.
+
+    The payee chooses the symbol and the decimals in its introduction.
+    """
+    offer, own = route.offer, opened.measure(route.offer.from_unit)
+    if own is None or own.symbol.casefold() != payee.symbol.casefold():
+        return False
+    return bool(offer.pays * 10**payee.exponent > offer.gets * 10**own.exponent)
+
+
+def _span(seconds: float) -> str:
+    for name, length_s in (("days", _DAY_S), ("hours", 3_600), ("minutes", 60)):
+        if seconds >= 2 * length_s:
+            return f"{-(-seconds * 10 // length_s) / 10:g} {name}"
+    return f"{seconds:g} s"
+
+
+def _confirm(options: Options, opened: Session, offer: Report) -> None:
+    """Shows the terms, and asks on a terminal; raises typer.Abort for no."""
+    if not options.as_json:
+        options.print(offer)
+    if opened.asks and sys.stdin.isatty() and sys.stdout.isatty():
+        typer.confirm("Pay?", abort=True, err=True)
+
+
+def _note(options: Options, text: str) -> None:
+    if not options.as_json:
+        typer.echo(for_terminal(text), err=True)
+
+
+@contextmanager
+def _advising(account: str) -> Iterator[None]:
+    try:
+        yield
+    except (PaymentUnderWay, PaymentUnproved) as error:
+        command = f"tallystick outcome {for_shell(account)} {error.hold.hex()}"
+        error.advice = f"Do not pay again. Ask later: {command}"
+        raise
+
+
+def _paid(opened: Session, paid: BridgedPayment, out: Path | None, name: str = "") -> Report:
+    """Writes both receipts to `out`, unless that is None, and says what was paid."""
+    crossing, known = check_crossing(paid.capture, paid.transfer), Known(opened.directory)
+    there = crossing.delivered.ledger_id
+    for each in () if name else known.names():
+        with suppress(ConfigurationError):  # a damaged file must not hide that the payment was made
+            if (known.get(each).ledger_id, known.get(each).account) == (there, crossing.payee):
+                name = each
+                break
+    gets = writer(known.get(name))(paid.amount) if name else opened.written(paid.amount, None)
+    ledger_name = name.partition("@")[2] or there.hex()[:8]
+    data: dict[str, Any] = {
+        "hold": paid.hold.hex(),
+        "debit": crossing.payer.hex(),
+        "credit": crossing.payee.hex(),
+        "ledger": there.hex(),
+        "amount": str(paid.amount),
+        "price": str(paid.price),
+        "fee": None if paid.fee is None else str(paid.fee),
+        "sequence": paid.sequence,
+    }
+    facts = []
+    for part, receipt, at in (
+        ("capture", paid.capture, ""),
+        ("transfer", paid.transfer, ledger_name),
+    ):
+        file = f"{receipt.sequence}{at and '@'}{at}.tlog-proof"
+        path, said = (None, "") if out is None else _written(out / file, receipt)
+        data[part] = {"sequence": receipt.sequence, "file": path}
+        facts.append((part, f"record {receipt.sequence} {f'on {at}' if at else 'here'}{said}"))
+    price = opened.written_for(paid.price, crossing.payer)
+    payer, payee = opened.book.account_name(crossing.payer), name or crossing.payee.hex()
+    return Report(data, f"Paid {gets} to {payee}, for {price} from {payer}.", facts)
+
+
+def _written(path: Path, receipt: SignedReceipt) -> tuple[str | None, str]:
+    """The payment was made: a file that cannot be written must not look as if it was not."""
+    try:
+        write_text(path, receipt.encode())
+    except OSError as error:
+        return None, f"; {path} cannot be written ({error.strerror}): see `tallystick outcome`"
+    return str(path), f", receipt in {path}"

@@ -1,0 +1,55 @@
+"""`tallystick exchange`: takes an exchange quote, which `tallystick quote exchange` makes."""
+
+from typing import Annotated
+
+import typer
+
+from tallystick.cli.support.amounts import AmountCommand
+from tallystick.cli.support.options import (
+    AmountArgument,
+    AmountOptions,
+    ReferenceOption,
+    UniqueOption,
+)
+from tallystick.cli.support.posted_records import read_back
+from tallystick.off_ledger.exchange_quotes import ExchangeQuote
+from tallystick_ledger.records import Transfer
+from tallystick_ledger.results import Cause
+
+app = typer.Typer(help="Exchange one unit for another at a maker's quote.")
+
+
+@app.command(cls=AmountCommand)
+def exchange(
+    options: AmountOptions,
+    payer: Annotated[str, typer.Argument(help="Your account that pays the maker: name or id.")],
+    receiver: Annotated[str, typer.Argument(help="Your account that the maker pays: name or id.")],
+    amount: AmountArgument,
+    quote: Annotated[str, typer.Option(help="The quote, as `quote exchange` printed it.")],
+    reference: ReferenceOption = "0",
+    unique: UniqueOption = False,
+) -> None:
+    """Pay AMOUNT to the maker of a quote and receive another unit: both or neither."""
+    read = ExchangeQuote.from_hex(quote)
+    read.verify()
+    with options.session(sends=True, owner=payer) as opened:
+        debit, receiving = opened.book.account(payer), opened.book.account(receiver)
+        parsed = opened.amount(amount, debit)
+        output = read.output_of(parsed.steps)
+        receipt = opened.client.payments.exchange(
+            debit, receiving, parsed.steps, quote=read, reference=reference, unique=unique
+        )
+        posted = read_back(opened.client, receipt)
+        steps = posted.record.amount if isinstance(posted.record, Transfer) else parsed.steps
+        output = posted.moved(Cause.EXCHANGE) or output
+        paid, got = opened.written_for(steps, debit), opened.written_for(output, receiving)
+        sides = [opened.book.account_name(each) for each in (debit, receiving)]
+    options.posted(
+        receipt,
+        f"Paid {paid} from {sides[0]}, got {got} in {sides[1]}",
+        debit=debit,
+        receiving=receiving,
+        quote=read.id,
+        amount=str(steps),
+        output=str(output),
+    )

@@ -1,0 +1,299 @@
+"""`tallystick export`: postings as CSV or Parquet, charges as FOCUS 1.2, days as an invoice."""
+
+import csv
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from enum import StrEnum
+from pathlib import Path
+from typing import Annotated, Final
+
+import typer
+
+from tallystick.cli.support.options import Options
+from tallystick.cli.support.output import CommandFailed
+from tallystick.cli.support.period import (
+    AccountsOption,
+    FromOption,
+    Period,
+    PrincipalOption,
+    RebuildOption,
+    ToOption,
+    ZoneOption,
+    accounts_of,
+    exported_of,
+    names_of_grants,
+    owner_of,
+    period_of,
+    projection,
+    texts_of,
+)
+from tallystick.cli.support.session import Session
+from tallystick.errors import ConfigurationError, InvalidArgument
+from tallystick.reading.market import SOLD_AS, RegisteredName, providers_of
+from tallystick.statements import focus
+from tallystick.statements.invoice import write_invoice
+from tallystick.statements.posting import Posting
+from tallystick.statements.projection import Projection
+from tallystick.statements.sync import compare
+from tallystick.statements.table import (
+    Exported,
+    Names,
+    Reader,
+    write_csv,
+    write_parquet,
+    write_usage_csv,
+    write_usage_parquet,
+)
+from tallystick.texts.text_files import locked
+from tallystick.texts.timestamps import LAST_NS, in_zone, start_of
+from tallystick_ledger.ids import AccountId, CardId, PrincipalId
+from tallystick_ledger.records import NameKind
+
+app = typer.Typer(help="Write postings, charges or an invoice's basis to files.")
+
+
+class Format(StrEnum):
+    """What is written."""
+
+    CSV = "csv"
+    PARQUET = "parquet"
+    FOCUS = "focus"
+    INVOICE = "invoice"
+
+
+_FILES: Final = {
+    Format.CSV: ("postings.csv", "usage.csv"),
+    Format.FOCUS: ("focus-1.2.csv",),
+    Format.INVOICE: ("invoice.csv",),
+}
+_ROWS: Final = {Format.FOCUS: "charge", Format.INVOICE: "row"}
+
+
+@app.command()
+def export(
+    options: Options,
+    kind: Annotated[
+        Format,
+        typer.Option(
+            "--format", help="Postings as csv or parquet, charges as focus, sums a day as invoice."
+        ),
+    ],
+    out: Annotated[Path, typer.Option("--out", help="The directory to write to.")],
+    account: AccountsOption = None,
+    principal: PrincipalOption = "",
+    start: FromOption = "",
+    end: ToOption = "",
+    zone: ZoneOption = "UTC",
+    service: Annotated[
+        str, typer.Option(help="ServiceName of FOCUS rows.")
+    ] = "AI inference and data",
+    daily: Annotated[
+        bool, typer.Option("--daily", help="With focus: one row a day for charges of one kind.")
+    ] = False,
+    reader: Annotated[
+        Reader,
+        typer.Option(
+            "--for",
+            help="What opens the CSV: excel needs a mark before names beyond ASCII, and semicolons "
+            "where numbers have a decimal comma.",
+        ),
+    ] = Reader.SPREADSHEET,
+    overwrite: Annotated[
+        bool, typer.Option("--overwrite", help="Replace earlier exports of this period.")
+    ] = False,
+    rebuild: RebuildOption = False,
+) -> None:
+    """Export a period: postings.csv, unit=U/date=D/ACCOUNT.parquet, focus-1.2.csv or invoice.csv.
+
+    It also writes the usage behind the charges: to usage.csv, or to partitions in _usage.
+    """
+    period = period_of(start, end, zone)
+    with options.session(owner=owner_of(account, principal)) as opened:
+        accounts = accounts_of(opened, account, principal)
+        with projection(opened, accounts, rebuild=rebuild) as kept:
+            compared = compare(opened.client, kept, accounts)
+            if compared.differing:
+                raise CommandFailed(
+                    "The projection differs from the ledger; nothing was written.",
+                    advice="Read it again: --rebuild.",
+                )
+            job = _Job(opened, kept, accounts, period, out, reader, overwrite=overwrite)
+            try:
+                count, usage_count = job.write(kind, service, is_daily=daily)
+            except OSError as error:
+                raise ConfigurationError(f"{out} cannot be written: {error}.") from error
+            why = job.why_no_charges() if kind is Format.FOCUS and not count else ""
+    rows = f"{_ROWS.get(kind, 'posting')}{'' if count == 1 else 's'}"
+    if usage_count:
+        rows += f" and {usage_count} row{'' if usage_count == 1 else 's'} of usage"
+    options.report(
+        {"rows": count, "usage_rows": usage_count, "out": str(out)},
+        f"{count} {rows} written to {out}.{why}",
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class _Job:
+    """What is exported, and where to."""
+
+    opened: Session
+    kept: Projection
+    accounts: list[AccountId]
+    period: Period
+    out: Path
+    reader: Reader
+    overwrite: bool = field(kw_only=True)
+
+    def write(self, kind: Format, service: str, *, is_daily: bool) -> tuple[int, int]:
+        """Returns how many postings, charges or sums were written, and how many rows of usage."""
+        exported = list(self._exported())
+        grants = names_of_grants(self.opened, self.kept, self.accounts)
+        names = _names(self.opened, grants)
+        zone, reader = self.period.zone, self.reader
+        if kind is Format.PARQUET:
+            period = self.period.from_ns, self.period.to_ns
+            how = {"overwrite": self.overwrite, "zone": zone, "period": period}
+            count = write_parquet(self.out, exported, **how)  # type: ignore[arg-type]
+            return count, write_usage_parquet(self.out, exported, **how)  # type: ignore[arg-type]
+        paths = [self.out / name for name in _FILES[kind]]
+        self._require_free(paths)
+        self.out.mkdir(parents=True, exist_ok=True)
+        with locked(self.out / "export"):
+            self._require_free(paths)  # another export may have been quicker
+            if kind is Format.CSV:
+                count = write_csv(paths[0], exported, names, zone=zone, reader=reader)
+                usage = write_usage_csv(paths[1], exported, names, zone=zone, reader=reader)
+                return count, usage
+            if kind is Format.INVOICE:
+                return write_invoice(paths[0], exported, names, zone=zone, reader=reader), 0
+            owner_name = self.opened.book.principal_name
+            count = focus.write_focus(
+                paths[0],
+                exported,
+                names.account,
+                lambda principal: owner_name(PrincipalId(principal)),
+                names.name,
+                service,
+                provider_name=_Providers(self.opened, names).name,
+                zone=zone,
+                is_daily=is_daily,
+                reader=reader,
+            )
+            return count, 0
+
+    def _exported(self) -> Iterator[Exported]:
+        return exported_of(self.opened, self.kept, self.accounts, self.period)
+
+    def _require_free(self, paths: list[Path]) -> None:
+        """A file is replaced as a whole, so a part of a day must not take the place of the day.
+
+        Raises:
+            InvalidArgument: A file is there and not to be replaced, or has the rest of the day.
+        """
+        for path in paths:
+            if not path.exists():
+                continue
+            if not self.overwrite:
+                raise InvalidArgument(f"{path} already exists.", advice="Add --overwrite.")
+            bounds = self.period.from_ns, self.period.to_ns
+            if not all(map(self._is_between_days, bounds)) and self._has_others(path):
+                raise InvalidArgument(
+                    f"{path} has records outside this period, which would split a day.",
+                    advice="Export whole days, or name another directory: --out.",
+                )
+
+    def _is_between_days(self, at_ns: int) -> bool:
+        zone = self.period.zone
+        return at_ns in (0, LAST_NS) or start_of(in_zone(at_ns, zone).date(), zone) == at_ns
+
+    def _has_others(self, path: Path) -> bool:
+        """Whether a file has rows that were not booked in the period."""
+        from_ns, to_ns = self.period.from_ns, self.period.to_ns
+        last = self.kept.last_sequence
+        numbers = {
+            f"account-{each.hex()}": (last(each, from_ns), last(each, to_ns))
+            for each in self.accounts
+        }
+        with path.open(encoding="utf-8-sig", newline="") as file:
+            has_semicolons = ";" in file.readline()
+            file.seek(0)
+            for row in csv.DictReader(file, delimiter=";" if has_semicolons else ","):
+                if row.get("timestamp_ns"):
+                    is_other = not from_ns <= int(row["timestamp_ns"]) < to_ns
+                else:  # FOCUS; daily sums and invoices have no sequence numbers to compare
+                    before, until = numbers.get(row.get("SubAccountId", ""), (0, 0))
+                    is_other = not before < int(row.get("x_Sequence") or 0) <= until
+                if is_other:
+                    return True
+        return False
+
+    def why_no_charges(self) -> str:
+        """Returns why there are no charges for FOCUS."""
+        postings = [posting for of in self._exported() for posting in of.postings]
+        if not postings:
+            return " Nothing was booked in this period."
+        earned = [each for each in postings if focus.is_earned(each)]
+        if earned:
+            return (
+                f" FOCUS is for who pays, and these accounts were paid ({len(earned)} charged): "
+                "export the payers' accounts, or use --format invoice."
+            )
+        if any(each.cause == "GRANT" for each in postings):
+            return (
+                " What grants of these accounts paid is in the accounts of the grants: add "
+                "--principal."
+            )
+        return " These accounts paid by transfers only, which do not say what they are for."
+
+
+def _names(opened: Session, grants: Mapping[AccountId, str]) -> Names:
+    """Names of the address book and of grants; texts of NAMEs are asked for once."""
+    texts: dict[bytes, str] = {}
+
+    def text(name: bytes) -> str:
+        if name not in texts:
+            texts.update(texts_of(opened, [name]))
+        return texts[name]
+
+    def account(account: bytes) -> str:
+        known = AccountId(account)
+        return grants.get(known) or opened.book.account_name(known)
+
+    def principal(principal: bytes) -> str:
+        return opened.book.principal_name(PrincipalId(principal))
+
+    return Names(account, principal, text)
+
+
+class _Providers:
+    """Finds the names of the providers that were paid, from the rate cards of the charges."""
+
+    def __init__(self, opened: Session, names: Names) -> None:
+        self._opened = opened
+        self._names = names
+        self._by_card: dict[bytes, str] = {}
+        self._by_account: dict[bytes, str] = {}
+        self._registered: list[RegisteredName] = []
+
+    def name(self, posting: Posting) -> str:
+        """Returns the provider's name, or the account's if there is no card or no single name."""
+        card, account = posting.card, posting.counterparty
+        if card and card not in self._by_card:
+            self._by_card[card] = self._of_card(CardId(card))
+        found = self._by_card.get(card, "")
+        if found and self._by_account.setdefault(account, found) != found:
+            self._by_account[account] = ""  # it is paid under several names
+        found = found or self._by_account.get(account, "")
+        return found or self._names.account(account)
+
+    def _of_card(self, card: CardId) -> str:
+        (row,) = self._opened.client.cards.get([card])
+        if row is None:  # a quote priced it
+            return ""
+        if not self._registered:
+            client = self._opened.client
+            self._registered = client.names(NameKind.PROVIDER) + client.names(
+                NameKind.METER, SOLD_AS
+            )
+        texts = providers_of(row, self._registered)
+        return texts[0] if len(texts) == 1 else ""

@@ -1,0 +1,349 @@
+"""`tallystick grant make|list|claw-back|report`, `list make` and `relation state|end`."""
+
+import time
+from collections.abc import Iterator
+from decimal import Decimal, InvalidOperation
+from typing import Annotated
+
+import typer
+
+from tallystick.cli.support.amounts import AmountCommand
+from tallystick.cli.support.formatting import counted
+from tallystick.cli.support.ids import id_of
+from tallystick.cli.support.options import (
+    MAX_DAYS,
+    AmountArgument,
+    AmountOptions,
+    Options,
+    ReferenceOption,
+    UniqueOption,
+)
+from tallystick.cli.support.output import CommandFailed, Report, Table, age, fields_of, steps_of
+from tallystick.cli.support.period import RebuildOption, projection
+from tallystick.cli.support.posted_records import read_back
+from tallystick.cli.support.session import Session
+from tallystick.errors import InvalidArgument
+from tallystick.keys.keyfile import Signer
+from tallystick.resources.grants import GrantState
+from tallystick.statements.subsidy import Gathered, GrantReport, gather
+from tallystick_ledger.ids import NO_ID, AccountId, GrantId, ListId, PrincipalId, grant_account
+from tallystick_ledger.limits import RATIO_UNITS
+from tallystick_ledger.records import Grant
+
+grant_app = typer.Typer(
+    help="Set money aside to pay a share of a principal's usage.", no_args_is_help=True
+)
+list_app = typer.Typer(help="Register sets of ids.", no_args_is_help=True)
+relation_app = typer.Typer(help="Declare which principals are related.", no_args_is_help=True)
+
+_DAY_S = 86_400
+_Grant = Annotated[str, typer.Argument(help="The grant's id; `tallystick grant make` prints it.")]
+_Party = Annotated[str, typer.Argument(help="A principal, by name or id.")]
+
+
+@grant_app.command("make", cls=AmountCommand)
+def make(
+    options: AmountOptions,
+    pool: Annotated[str, typer.Argument(help="Your account that the money comes from.")],
+    grantee: Annotated[str, typer.Argument(help="The principal whose usage it pays: name or id.")],
+    amount: AmountArgument,
+    days: Annotated[
+        float, typer.Option(min=0.001, max=MAX_DAYS, help="How many days it lasts.")
+    ] = 30.0,
+    ratio: Annotated[
+        str, typer.Option(help="The share of each charge that it pays, 0 to 1.")
+    ] = "1",
+    cap: Annotated[
+        str,
+        typer.Option(
+            help="The most that it pays of one charge. Default: no cap.", metavar="AMOUNT"
+        ),
+    ] = "",
+    priority: Annotated[
+        int, typer.Option(min=0, max=65_535, help="Grants with a lower number pay first.")
+    ] = 0,
+    providers: Annotated[str, typer.Option(help="List of principals that it pays to.")] = "",
+    models: Annotated[str, typer.Option(help="List of models that it pays for.")] = "",
+    regions: Annotated[str, typer.Option(help="List of regions that it pays for.")] = "",
+    registrar: Annotated[
+        str, typer.Option(help="The principal that declares who is related: name or id.")
+    ] = "",
+    exclusivity: Annotated[
+        str, typer.Option(help="A key that no other live grant to the grantee may have; hex.")
+    ] = "",
+    reference: ReferenceOption = "0",
+    unique: UniqueOption = False,
+) -> None:
+    """Set AMOUNT aside for a principal. It pays a share of what the principal is charged."""
+    lists = [_list(text) for text in (providers, models, regions)]
+    with options.session(sends=True, owner=pool) as opened:
+        account, party = opened.book.account(pool), opened.book.principal(grantee)
+        parsed = opened.amount(amount, account)
+        created = opened.client.grants.make(
+            account,
+            party,
+            parsed.steps,
+            ends_in_s=days * _DAY_S,
+            ratio=_ratio(ratio),
+            cap=opened.amount_beside("--cap", cap, parsed, account).steps if cap else 0,
+            priority=priority,
+            providers=lists[0],
+            models=lists[1],
+            regions=lists[2],
+            registrar=opened.book.principal(registrar) if registrar else PrincipalId(NO_ID),
+            exclusivity=id_of("key", exclusivity) if exclusivity else NO_ID,
+            reference=reference,
+            unique=unique,
+        )
+        record = read_back(opened.client, created.receipt).record
+        steps, most = parsed.steps, 0
+        if isinstance(record, Grant):
+            steps, most = record.amount, record.cap
+        did = _set_aside(opened, account, party, (steps, most))
+    options.signed(
+        created.receipt,
+        f"{did}: grant {created.id.hex()}.",
+        [("left", "tallystick grant list")],
+        grant=created.id,
+        pool=account,
+        amount=str(steps),
+        cap=str(most),
+    )
+
+
+def _set_aside(
+    opened: Session, pool: AccountId, grantee: PrincipalId, amounts: tuple[int, int]
+) -> str:
+    """Says what a grant does; `amounts` are its own and its cap, 0 for none."""
+    amount, cap = (opened.written_for(steps, pool) for steps in amounts)
+    party = opened.book.principal_name(grantee)
+    did = f"Set {amount} of {opened.book.account_name(pool)} aside for {party}"
+    return f"{did}, at most {cap} a charge" if amounts[1] else did
+
+
+@grant_app.command("claw-back")
+def claw_back(options: Options, grant: _Grant) -> None:
+    """End a grant. What no hold needs goes back to its pool. Signed by sponsor or grantee."""
+    grant_id = GrantId(id_of("grant", grant))
+
+    def owns(opened: Session, signer: Signer) -> bool:
+        states = opened.client.grants(signer.principal, signer=signer)
+        return any(
+            state.terms.grant == grant_id and state.sponsor == signer.principal for state in states
+        )
+
+    with options.session(sends=True, owner=owns) as opened:
+        receipt = opened.client.grants.claw_back(grant_id)
+    options.posted(receipt, f"Ended grant {grant_id.hex()}", grant=grant_id)
+
+
+@grant_app.command("list")
+def list_grants(
+    options: Options,
+    every: Annotated[bool, typer.Option("--all", help="List ended ones, too.")] = False,
+) -> None:
+    """List the grants that you gave and were given, with what is left."""
+    with options.session() as opened:
+        now_ns = time.time_ns()
+        listed = [state for state in opened.client.grants() if every or state.terms.is_live(now_ns)]
+        names = {principal: name for name, principal in opened.book.principals.items()}
+        table = [
+            (
+                state.terms.grant.hex(),
+                names.get(state.sponsor, state.sponsor.hex()),
+                names.get(state.terms.grantee, state.terms.grantee.hex()),
+                opened.written(state.terms.amount, state.account.unit),
+                opened.written(state.left, state.account.unit),
+                opened.written(state.held, state.account.unit),
+                str(_share(state)),
+                _status(state, now_ns),
+            )
+            for state in listed
+        ]
+    data = [
+        {
+            **fields_of(state.terms, "grant pool=pool_account"),
+            "sponsor": state.sponsor.hex(),
+            "grantee": state.terms.grantee.hex(),
+            "amount": str(state.terms.amount),
+            **steps_of(state, "left held"),
+            "ratio": str(_share(state)),
+            "cap": str(state.terms.cap),
+            **fields_of(state.terms, "priority status expires_at_ns"),
+        }
+        for state in listed
+    ]
+    columns = ("grant", "sponsor", "grantee", "set aside>", "left>", "held>", "ratio>", "ends in>")
+    options.report(
+        {"grants": data},
+        f"{counted(len(listed), 'grant')}.",
+        table=Table(columns, table),
+    )
+
+
+@grant_app.command("report")
+def report(
+    options: Options,
+    grants: Annotated[
+        list[str] | None, typer.Argument(help="Grants, by id. Default: all of the sponsor's.")
+    ] = None,
+    principal: Annotated[
+        str, typer.Option(help="The sponsor, by name or id. Default: the key's principal.")
+    ] = "",
+    account: Annotated[
+        list[str] | None,
+        typer.Option("--account", "-a", help="Look for round trips there, too; repeatable."),
+    ] = None,
+    rebuild: RebuildOption = False,
+) -> None:
+    """Report what a sponsor's grants paid to whom, and what providers passed on to the grantees.
+
+    For the sponsor and for AUDIT keys; only AUDIT keys see what providers passed on. Exit code 1 if
+    the figures do not add up.
+    """
+    with options.session() as opened:
+        sponsor = opened.book.principal(principal) if principal else None
+        listed = _of_sponsor(
+            opened, sponsor, [GrantId(id_of("grant", text)) for text in grants or ()]
+        )
+        further = [opened.book.account(name) for name in account or ()]
+        own = [grant_account(each.terms.grant) for each in listed]
+        with projection(opened, own + further, rebuild=rebuild) as kept:
+            found = gather(opened.client, kept, listed, further)
+        _print_reports(opened, found, as_json=options.as_json)
+        if not found.is_right:
+            raise CommandFailed(
+                "The report does not add up.",
+                advice="Read it all from the ledger again: --rebuild.",
+            )
+
+
+def _of_sponsor(
+    opened: Session, sponsor: PrincipalId | None, wanted: list[GrantId]
+) -> list[GrantState]:
+    principal = opened.client.principal if sponsor is None else sponsor
+    theirs = {
+        each.terms.grant: each
+        for each in opened.client.grants(principal)
+        if each.sponsor == principal
+    }
+    for grant in wanted:
+        if grant not in theirs:
+            raise InvalidArgument(
+                f"This sponsor has no grant {grant.hex()}, or it ended some time ago.",
+                advice="`tallystick grant list --all` lists them; --principal names the sponsor.",
+            )
+    return [theirs[grant] for grant in wanted] if wanted else list(theirs.values())
+
+
+def _print_reports(opened: Session, found: Gathered, *, as_json: bool) -> None:
+    unread = {account for each in found.reports for account in each.unread}
+    summary = f"{counted(len(found.reports), 'grant')}: "
+    summary += "they add up to the last unit" if found.is_right else "they DO NOT ADD UP"
+    if unread:
+        summary += f"; this key cannot see what {counted(len(unread), 'account')} passed on"
+    names = {principal: name for name, principal in opened.book.principals.items()}
+    Report(
+        {
+            "grants": [each.as_json(found.owners) for each in found.reports],
+            "differing_from_ledger": [each.hex() for each in found.compared.differing],
+            "is_right": found.is_right,
+        },
+        summary + ".",
+        table=Table(
+            ("grant", "what", "who", "count>", "amount>"),
+            [row for each in found.reports for row in _report_rows(opened, each, names)],
+        ),
+    ).print(as_json=as_json)
+
+
+def _report_rows(
+    opened: Session, each: GrantReport, names: dict[PrincipalId, str]
+) -> Iterator[tuple[str, ...]]:
+    grant, unit = each.grant.terms.grant.hex(), each.grant.account.unit
+    grantee = each.grant.terms.grantee
+
+    def row(what: str, who: str, amount: int, count: int | None = None) -> tuple[str, ...]:
+        counted = "" if count is None else str(count)
+        return (grant, what, who, counted, opened.written(amount, unit))
+
+    yield row("set aside for", names.get(grantee, grantee.hex()), each.grant.terms.amount)
+    for paid in each.paid:
+        name = opened.book.account_name(paid.account)
+        yield row("paid to", name, paid.charged, paid.charges)
+        if paid.given_back:
+            yield row("given back by", name, paid.given_back)
+    yield row("returned to", opened.book.account_name(each.grant.terms.pool_account), each.returned)
+    yield row("on hold", "", each.columns.debits_pending)
+    yield row("left", "", each.columns.balance - each.columns.debits_pending)
+    for passed in each.passed:
+        pair = (passed.debit_account, passed.credit_account)
+        who = " -> ".join(opened.book.account_name(account) for account in pair)
+        yield row(f"passed on ({passed.cause})", who, passed.amount, passed.count)
+
+
+def _share(state: GrantState) -> Decimal:
+    return Decimal(state.terms.ratio) / RATIO_UNITS
+
+
+def _status(state: GrantState, now_ns: int) -> str:
+    """Returns how long it will pay, or how it ended."""
+    if not state.terms.is_open:
+        return state.terms.status.name.lower().replace("_", " ")
+    return age(state.terms.expires_at_ns - now_ns)
+
+
+@list_app.callback()
+def _lists() -> None:
+    """Register sets of ids."""
+
+
+@list_app.command("make")
+def make_list(
+    options: Options,
+    ids: Annotated[list[str], typer.Argument(help="Ids of names, or principals by name or id.")],
+) -> None:
+    """Register a set of 1 to 256 ids, for good: what a grant may pay for, or to whom."""
+    with options.session(sends=True) as opened:
+        members = [opened.book.principal(text) for text in ids]
+        created = opened.client.grants.make_list(members)
+    options.signed(
+        created.receipt,
+        f"Registered list {created.id.hex()} of {len(set(members))}.",
+        [("envelope", created.receipt.envelope_id.hex())],
+        list=created.id,
+    )
+
+
+@relation_app.command("state")
+def state(options: Options, first: _Party, second: _Party) -> None:
+    """Declare two principals related. Grants that rely on you do not pay one for the other."""
+    _relate(options, first, second, related=True)
+
+
+@relation_app.command("end")
+def end(options: Options, first: _Party, second: _Party) -> None:
+    """Declare that two principals are no longer related."""
+    _relate(options, first, second, related=False)
+
+
+def _relate(options: Options, first: str, second: str, *, related: bool) -> None:
+    with options.session(sends=True) as opened:
+        pair = [opened.book.principal(party) for party in (first, second)]
+        receipt = opened.client.grants.relate(pair[0], pair[1], related=related)
+    did = f"{first} and {second} are {'' if related else 'no longer '}related"
+    options.posted(receipt, did, parties=[party.hex() for party in pair], related=related)
+
+
+def _list(text: str) -> ListId:
+    return ListId(id_of("list", text) if text else NO_ID)
+
+
+def _ratio(text: str) -> Decimal:
+    try:
+        ratio = Decimal(text)
+    except InvalidOperation:
+        ratio = Decimal("NaN")
+    if not (ratio.is_finite() and 0 <= ratio <= 1):
+        raise InvalidArgument(f"{text!r} is not a ratio from 0 to 1.", advice="Write 0.4 for 40 %.")
+    return ratio

@@ -1,0 +1,285 @@
+"""`tallystick history`: the records that touched an account, newest first, or as they come.
+
+On a terminal a line says what happened in words. Elsewhere it begins with the same four columns for
+programs, sequence number, time, kind and result, before the same words. `--raw` prints every field.
+"""
+
+import sys
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from datetime import tzinfo
+from functools import partial
+from itertools import islice
+from typing import Annotated, Any
+
+import typer
+
+from tallystick.building.references import reference_number
+from tallystick.cli.support.charges import Bills
+from tallystick.cli.support.formatting import counted
+from tallystick.cli.support.options import Options
+from tallystick.cli.support.output import Table, print_json
+from tallystick.cli.support.period import ZoneOption, period_of
+from tallystick.cli.support.posted_records import readable_record
+from tallystick.cli.support.record_descriptions import (
+    ESTIMATE,
+    Names,
+    Phrase,
+    effect_phrase_to,
+    grounds,
+    is_estimate,
+    record_phrase_to,
+    refused,
+)
+from tallystick.cli.support.record_fields import RawOption, plain_effect, plain_fields, text_of
+from tallystick.cli.support.session import Session
+from tallystick.errors import InvalidArgument
+from tallystick.limits import MAX_PAGE_RECORDS
+from tallystick.reading.history import HistoryFilter, HistoryRecord, Outcome
+from tallystick.statements.posting import OF_RECORDS
+from tallystick.texts.timestamps import format_instant
+from tallystick_ledger.codes import Code
+from tallystick_ledger.errors import LedgerError
+from tallystick_ledger.ids import AccountId
+from tallystick_ledger.records import Kind
+from tallystick_ledger.results import Cause
+from tallystick_ledger.saved_documents import did_you_mean
+
+app = typer.Typer(help="List what touched an account.")
+
+_TO_THE_MINUTE = "%Y-%m-%d %H:%M"
+_CHARGING = frozenset({Cause.CAPTURE, Cause.METER})
+_RAW_COLUMNS = ("sequence>", "time", "kind", "result", "fields")
+
+
+@app.command()
+def history(
+    options: Options,
+    account: Annotated[str, typer.Argument(help="An account, by name or id.")],
+    limit: Annotated[
+        int, typer.Option("--limit", "-n", min=1, help="The maximum number to list.")
+    ] = 50,
+    oldest: Annotated[bool, typer.Option("--oldest", help="Oldest first.")] = False,
+    kind: Annotated[
+        list[str] | None, typer.Option(help="Only this kind: TRANSFER, RESERVE, …; repeatable.")
+    ] = None,
+    outcome: Annotated[str, typer.Option(help="executed, refused or any.")] = "any",
+    code: Annotated[str, typer.Option(help="Only records refused with this code.")] = "",
+    counterparty: Annotated[
+        str, typer.Option(help="Only records that also touched this account.")
+    ] = "",
+    reference: Annotated[
+        str | None, typer.Option(help="Only records with this reference, a number or a text.")
+    ] = None,
+    since: Annotated[
+        str, typer.Option(metavar="DATE", help="The start: 2026-12-01 or 2026-12-01T18:00.")
+    ] = "",
+    until: Annotated[
+        str, typer.Option(metavar="DATE", help="The end; a day itself is not included.")
+    ] = "",
+    zone: ZoneOption = "UTC",
+    follow: Annotated[
+        bool, typer.Option("--follow", "-f", help="Print new records until interrupted.")
+    ] = False,
+    raw: RawOption = False,
+) -> None:
+    """List the records that touched an account. For its owner's keys, and auditors.
+
+    An amount with a sign changed the balance. With `--follow --json` each line is an object.
+    """
+    period = period_of(since, until, zone)
+    matches = partial(_has_reference, None if reference is None else reference_number(reference))
+    with options.session(owner=account) as opened:
+        account_id = opened.book.account(account)
+        other = opened.book.account(counterparty) if counterparty else None
+        wanted = HistoryFilter(
+            tuple(_named(Kind, name, "kind") for name in kind or ()),
+            _named(Outcome, outcome, "outcome"),
+            _named(Code, code, "code") if code else None,
+            other,
+            period.from_ns,
+            period.to_ns if until else 0,
+        )
+        names = Names.of(opened)
+        writer = RecordWriter(account_id, names, period.zone, is_raw=raw, bills=Bills(opened))
+        if follow:
+            _follow(opened, writer, wanted, matches, as_json=options.as_json)
+            return
+        found = opened.client.history(
+            account_id,
+            wanted=wanted,
+            oldest_first=oldest,
+            page_size=MAX_PAGE_RECORDS if reference else min(limit + 1, MAX_PAGE_RECORDS),
+            with_conts=True,
+        )
+        records = list(islice(filter(matches, found), min(limit + 1, sys.maxsize)))
+        has_more = len(records) > limit
+        records = records[:limit]
+        said = f"{counted(len(records), 'record')}."
+        if has_more:
+            said = f"The {'oldest' if oldest else 'newest'} {len(records)}; more with -n."
+        options.report(
+            {"records": [entry_data(record) for record in records], "more": has_more},
+            said,
+            table=writer.table(records),
+        )
+
+
+def _has_reference(number: int | None, entry: HistoryRecord) -> bool:
+    return number is None or getattr(readable_record(entry), "reference", None) == number
+
+
+def _follow(
+    opened: Session,
+    writer: "RecordWriter",
+    wanted: HistoryFilter,
+    matches: Callable[[HistoryRecord], bool],
+    *,
+    as_json: bool,
+) -> None:
+    found = opened.client.history.watch(writer.account, wanted=wanted, with_conts=True)
+    for record in filter(matches, found):
+        if as_json:
+            print_json(entry_data(record))
+        else:
+            writer.table([record]).print_lines()
+
+
+def _named(kinds: Any, name: str, what: str) -> Any:  # noqa: ANN401 - a member of the enum given
+    try:
+        return kinds[name.upper().replace("-", "_")]
+    except KeyError:
+        known = [each.name for each in kinds]
+        near = did_you_mean(name, known) or "."
+        advice = f"There are {', '.join(known)}."
+        raise InvalidArgument(f"There is no {what} {name!r}{near}", advice=advice) from None
+
+
+def entry_data(record: HistoryRecord) -> dict[str, Any]:
+    """Returns a history entry for JSON."""
+    return {
+        "sequence": record.sequence,
+        "timestamp_ns": record.timestamp_ns,
+        "envelope_id": None if record.envelope_id is None else record.envelope_id.hex(),
+        "signer": None if record.signer is None else record.signer.hex(),
+        "kind": _kind(record),
+        "code": record.code.name,
+        "hold_expired": record.hold_expired,
+        "fields": _fields(record),
+        "estimated": is_estimate(readable_record(record)),
+        "effects": [plain_effect(effect) for effect in record.effects],
+    }
+
+
+def _kind(record: HistoryRecord) -> str | None:
+    kind = record.kind
+    if kind is None:
+        return None
+    return kind.name if isinstance(kind, Kind) else f"{kind:#06x}"
+
+
+def _fields(record: HistoryRecord) -> dict[str, Any]:
+    try:
+        return plain_fields(record.record)
+    except LedgerError as error:
+        return {"unreadable": str(error)}
+
+
+@dataclass(frozen=True, slots=True)
+class _Line:
+    """A thing that happened at a record, for people and for programs."""
+
+    kind: str
+    result: str
+    phrase: Phrase
+    is_for_people: bool = True
+
+
+@dataclass(frozen=True, slots=True)
+class RecordWriter:
+    """Writes an account's records as rows.
+
+    Attributes:
+        account: The account.
+        names: The names of accounts, principals and units.
+        zone: The time zone.
+        is_raw: Whether to write every field instead of a description.
+        bills: Describes charges; None to leave that out.
+    """
+
+    account: AccountId
+    names: Names
+    zone: tzinfo
+    is_raw: bool
+    bills: Bills | None = None
+
+    def table(self, records: Sequence[HistoryRecord]) -> Table:
+        """Returns records as rows."""
+        if self.is_raw:
+            return Table(
+                _RAW_COLUMNS, [row for each in records for row in _raw_rows(each, self.zone)]
+            )
+        if self.bills is not None:
+            self.bills.learn_from_history(self.account, records)
+        shown: list[tuple[str, ...]] = []
+        piped: list[tuple[str, ...]] = []
+        for record in records:
+            number, at_ns = str(record.sequence), record.timestamp_ns
+            for line in self._lines(record):
+                phrase = line.phrase.what, line.phrase.amount, line.phrase.rest
+                piped.append(
+                    (number, format_instant(at_ns, self.zone), line.kind, line.result, *phrase)
+                )
+                if line.is_for_people:
+                    shown.append(
+                        (number, format_instant(at_ns, self.zone, _TO_THE_MINUTE), *phrase)
+                    )
+        heading = f"time, {self.zone}"
+        return Table(
+            ("number>", heading, "what", "amount>", "with"),
+            shown,
+            piped=piped,
+            explains_itself=True,
+        )
+
+    def _lines(self, record: HistoryRecord) -> Iterator[_Line]:
+        """Yields the record itself, and its computed effects.
+
+        For people, a CAPTURE that charged something is omitted: they see the charge.
+        """
+        effects = record.effects
+        if record.data:
+            phrase = self._phrase(record)
+            is_movement = record.kind in OF_RECORDS
+            is_pinned = any(effect.cause is Cause.PIN for effect in effects)
+            is_for_people = not effects or not record.ok or (is_movement and not is_pinned)
+            yield _Line(_kind(record) or "", record.code.name, phrase, is_for_people)
+        why = grounds(record.record, self.names) if record.ok and record.data else ""
+        bill = ""
+        if self.bills is not None and record.ok:
+            bill = self.bills.describe(readable_record(record), record.timestamp_ns)
+        estimate = ESTIMATE if is_estimate(readable_record(record)) else ""
+        for effect in effects:
+            charge = (f"for {bill}" if bill else "", estimate) if effect.cause in _CHARGING else ()
+            reasons = (*charge, why)
+            more = ", ".join(filter(None, reasons))
+            phrase = replace(effect_phrase_to(self.account, effect, self.names), more=more)
+            yield _Line("effect", effect.cause.name, phrase)
+
+    def _phrase(self, record: HistoryRecord) -> Phrase:
+        try:
+            decoded = record.record
+        except LedgerError as error:
+            return Phrase("unreadable record", "", str(error))
+        phrase = (
+            Phrase("") if decoded is None else record_phrase_to(self.account, decoded, self.names)
+        )
+        return phrase if record.ok else refused(phrase, record.code)
+
+
+def _raw_rows(record: HistoryRecord, zone: tzinfo) -> Iterator[tuple[str, ...]]:
+    number, time = str(record.sequence), format_instant(record.timestamp_ns, zone)
+    if record.data:
+        yield (number, time, _kind(record) or "", record.code.name, text_of(_fields(record)))
+    for effect in record.effects:
+        yield (number, time, "effect", effect.cause.name, text_of(plain_effect(effect)))

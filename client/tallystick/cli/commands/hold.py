@@ -1,0 +1,520 @@
+"""`tallystick reserve`, `extend`, `capture` and `release`, and `hold list`."""
+
+import time
+from dataclasses import dataclass, replace
+from enum import StrEnum
+from typing import Annotated
+
+import typer
+
+from tallystick.cli.commands.card import read_card
+from tallystick.cli.support.amounts import AmountCommand, ParsedAmount
+from tallystick.cli.support.formatting import counted
+from tallystick.cli.support.ids import id_of
+from tallystick.cli.support.options import (
+    MAX_SECONDS,
+    AmountArgument,
+    AmountOptions,
+    Options,
+    ReferenceOption,
+    UniqueOption,
+    receipt_data,
+)
+from tallystick.cli.support.output import CommandFailed, Table, age, fields_of, steps_of
+from tallystick.cli.support.posted_records import afterwards
+from tallystick.cli.support.price_options import (
+    USED_OPTION,
+    AnswerOption,
+    AnswerOptions,
+    FreeOption,
+    NullsOption,
+    UsageOption,
+    check_split,
+    model_notes,
+    read_served,
+    read_used,
+)
+from tallystick.cli.support.record_descriptions import Names
+from tallystick.cli.support.record_fields import plain_fields
+from tallystick.cli.support.session import Owns, Session, side_of
+from tallystick.errors import InvalidArgument
+from tallystick.holding.blocking_hold import BlockingHold
+from tallystick.off_ledger.quotes import Quote
+from tallystick.prices import STANDARD, Reading
+from tallystick.reading.market import ListedCard
+from tallystick_ledger import records
+from tallystick_ledger.ids import NO_ID, AccountId, Amount, ClaimId, HoldId, MandateId, NameId
+from tallystick_ledger.limits import MAX_U64
+from tallystick_ledger.state_rows import DestinationRow, HoldRow
+
+reserve_app = typer.Typer(help="Hold money for a payee.")
+extend_app = typer.Typer(help="Add money or time to a hold.")
+capture_app = typer.Typer(help="Take money from a hold. For the payee.")
+release_app = typer.Typer(help="End a hold and free the rest of it. For the payee.")
+list_app = typer.Typer(no_args_is_help=True, help="List the open holds of an account.")
+
+_NS_PER_S = 1_000_000_000
+
+
+class Overrun(StrEnum):
+    """What happens to a charge above the maximum of a priced hold."""
+
+    REJECT = "reject"
+    CAP = "cap"
+    DEBT = "debt"
+
+
+@dataclass(frozen=True, slots=True)
+class _Bound:
+    """The options of `reserve` for a priced hold."""
+
+    model: str
+    tiers: list[str]
+    regions: list[str]
+    end_user: bytes
+    overrun: records.Overrun
+    debt_limit: int
+
+    def terms(self, opened: Session, card: str, quote: Quote | None) -> records.CardTerms | None:
+        """Returns its terms by the card or quote; None without either.
+
+        Raises:
+            InvalidArgument: A name is not on the card, or there is an overrun without a price.
+        """
+        if quote is not None:
+            return self.by_quote(quote)
+        if card or self.model:
+            return self.by_card(read_card(opened, card))
+        if self.overrun is not records.Overrun.REJECT:
+            raise InvalidArgument("Only a hold with --card or --quote has an overrun.")
+        return None
+
+    def by_card(self, card: ListedCard) -> records.CardTerms:
+        """Its terms, with the names that the card says."""
+        return card.terms(
+            card.model(self.model),
+            tiers=self.tiers,
+            regions=self.regions,
+            end_user=self.end_user,
+            overrun=self.overrun,
+            debt_limit=self.debt_limit,
+        )
+
+    def by_quote(self, quote: Quote) -> records.CardTerms:
+        """Its terms, with names by their ids."""
+        return quote.terms(
+            NameId(id_of("model", self.model)),
+            tiers=[NameId(id_of("tier", each)) for each in self.tiers],
+            regions=[NameId(id_of("region", each)) for each in self.regions],
+            end_user=self.end_user,
+            overrun=self.overrun,
+            debt_limit=self.debt_limit,
+        )
+
+
+_Model = Annotated[
+    str, typer.Option(help="With --card: the model's name on the card. With --quote: its id.")
+]
+_Tiers = Annotated[
+    list[str] | None,
+    typer.Option(help="A service tier that may be used, named as --model. Repeatable."),
+]
+_Regions = Annotated[
+    list[str] | None,
+    typer.Option(help="A region that may serve it, named as --model. Repeatable."),
+]
+_Hold = Annotated[str, typer.Argument(help="The hold's id, as `tallystick reserve` printed it.")]
+_Delivered = Annotated[
+    int,
+    typer.Option(
+        min=0,
+        max=MAX_U64,
+        help="For a hold with a destination: the sequence number of the transfer that paid it on "
+        "the other ledger. Ends the hold.",
+    ),
+]
+_Reason = Annotated[
+    int,
+    typer.Option(
+        min=0,
+        max=65_535,
+        help="Why, for the payer's history: "
+        + ", ".join(f"{each.value} {each.name}" for each in records.ReturnReason if each),
+    ),
+]
+
+
+@reserve_app.command(cls=AmountCommand)
+def reserve(
+    options: AmountOptions,
+    payer: Annotated[str, typer.Argument(help="The account that pays: name or id.")],
+    payee: Annotated[str, typer.Argument(help="The account that may capture: name or id.")],
+    amount: AmountArgument,
+    seconds: Annotated[
+        float, typer.Option(min=1, max=MAX_SECONDS, help="The hold ends after this many seconds.")
+    ] = 60.0,
+    reference: ReferenceOption = "0",
+    unique: UniqueOption = False,
+    card: Annotated[str, typer.Option(help="The rate card that prices the hold.")] = "",
+    quote: Annotated[str, typer.Option(help="A signed quote that prices it, not a card.")] = "",
+    model: _Model = "",
+    tier: _Tiers = None,
+    region: _Regions = None,
+    end_user: Annotated[
+        str, typer.Option(help="With a price: a salted tag of the end user, 32 hex digits.")
+    ] = "",
+    overrun: Annotated[
+        Overrun, typer.Option(help="With a price: what happens to a charge above AMOUNT.")
+    ] = Overrun.REJECT,
+    debt_limit: Annotated[
+        str,
+        typer.Option(help="With --overrun debt: how much above AMOUNT.", metavar="AMOUNT"),
+    ] = "",
+    mandate: Annotated[
+        str, typer.Option(help="With a price: id of the mandate, if the payee signs.")
+    ] = "",
+) -> None:
+    """Hold up to AMOUNT of an account for a payee. A card or quote can set the prices."""
+    if card and quote:
+        raise InvalidArgument("A hold has one price list.", advice="Give --card or --quote.")
+    quoted = Quote.from_hex(quote) if quote else None
+    with options.session(sends=True, owner=payee if mandate else payer) as opened:
+        debit, credit = opened.book.account(payer), opened.book.account(payee)
+        own = credit if mandate else debit  # the other side's unit cannot be read
+        parsed = opened.amount(amount, own)
+        bound = _Bound(
+            model,
+            tier or [],
+            region or [],
+            id_of("tag", end_user) if end_user else NO_ID,
+            records.Overrun[overrun.name],
+            _debt_limit(opened, overrun, debt_limit, parsed, debit),
+        )
+        terms = bound.terms(opened, card, quoted)
+        hold = opened.client.holds.reserve(
+            debit,
+            credit,
+            parsed.steps,
+            expires_in_s=seconds,
+            reference=reference,
+            unique=unique,
+            terms=terms,
+            quote=quoted,
+            mandate=MandateId(id_of("mandate", mandate) if mandate else NO_ID),
+        )
+        maximum = _maximum(opened, hold.id, parsed.steps)
+        names = [opened.book.account_name(each) for each in (debit, credit)]
+        did = f"{names[1]} may capture up to {opened.written_for(maximum, own)} of {names[0]}"
+    data = _reserved_data(hold, (debit, credit), maximum, terms)
+    summary = f"{did} within {seconds:g} s."
+    options.report(data, summary, [("hold", hold.id.hex())])
+
+
+def _reserved_data(
+    hold: BlockingHold,
+    sides: tuple[AccountId, AccountId],
+    maximum: int,
+    terms: records.CardTerms | None,
+) -> dict[str, object]:
+    return {
+        "hold": hold.id.hex(),
+        "payer": sides[0].hex(),
+        "payee": sides[1].hex(),
+        "maximum": str(maximum),
+        "expires_at_ns": hold.expires_at_ns,
+        "card": None if terms is None else terms.priced_by.hex(),
+        "receipt": receipt_data(hold.receipt),
+    }
+
+
+@extend_app.command(cls=AmountCommand)
+def extend(
+    options: AmountOptions,
+    hold: _Hold,
+    amount: Annotated[
+        list[str] | None,
+        typer.Argument(
+            help="How much to add, as in 12.50 USD. Leave it out to add only time.",
+            metavar="AMOUNT",
+        ),
+    ] = None,
+    seconds: Annotated[
+        float | None,
+        typer.Option(min=1, max=MAX_SECONDS, help="The hold ends this many seconds from now."),
+    ] = None,
+    under_mandate: Annotated[
+        bool, typer.Option("--under-mandate", help="The payee signs, who made it under a mandate.")
+    ] = False,
+) -> None:
+    """Add AMOUNT to a hold, give it more time, or both. Signed by the payer."""
+    hold_id = _hold_id(hold)
+    with options.session(sends=True, owner=_side_of(hold_id, of_payer=not under_mandate)) as opened:
+        row = _row(opened, hold_id)
+        own = row.payee_account if under_mandate else row.payer_account
+        steps = opened.amount(amount, own).steps if amount else 0
+        receipt = opened.client.holds.extend(
+            hold_id, steps, expires_in_s=seconds, under_mandate=under_mandate
+        )
+        row = _row_after(opened, hold_id) or replace(row, maximum=Amount(row.maximum + steps))
+        written = opened.written_for(row.maximum, own)
+    options.signed(
+        receipt,
+        f"Up to {written} may be captured of {hold_id.hex()}.",
+        hold=hold_id,
+        maximum=str(row.maximum),
+        expires_at_ns=row.expires_at_ns,
+    )
+
+
+@capture_app.command(cls=AmountCommand)
+def capture(
+    options: AmountOptions,
+    hold: _Hold,
+    amount: Annotated[
+        list[str] | None,
+        typer.Argument(
+            help="The sum so far, as in 12.50 USD. Leave it out with --usage or --answer.",
+            metavar="AMOUNT",
+        ),
+    ] = None,
+    used: Annotated[list[str] | None, USED_OPTION] = None,
+    usage: UsageOption = "",
+    answer: AnswerOption = None,
+    nulls: NullsOption = False,
+    free: FreeOption = None,
+    tier: Annotated[
+        str, typer.Option(help="The service tier that was used; with --used, its id.")
+    ] = "",
+    region: Annotated[
+        str, typer.Option(help="The region that served it; with --used, its id.")
+    ] = "",
+    final: Annotated[bool, typer.Option("--final", help="End the hold and free the rest.")] = False,
+    delivered: _Delivered = 0,
+) -> None:
+    """Charge a hold for everything so far, earlier captures included. Signed by the payee.
+
+    A hold without a price takes AMOUNT. A hold with a card takes --usage or --answer, and the card
+    says what that costs. A hold with a quote takes AMOUNT and --used, and both must match.
+    """
+    hold_id = _hold_id(hold)
+    if used and not amount:
+        raise InvalidArgument("--used needs an amount.", advice="Write what the usage costs.")
+    served = read_served(used, tier, region) if used else None
+    if bool(amount) == (bool(usage) or answer is not None):
+        raise InvalidArgument("Give an amount, or --usage, or --answer.")
+    notes: list[str] = []
+    with options.session(sends=True, owner=_side_of(hold_id, of_payer=False)) as opened:
+        row = _row(opened, hold_id)
+        to, final = _destination(opened, row) if delivered else None, final or bool(delivered)
+        if amount:
+            billed = opened.amount(amount, row.payee_account).steps
+            receipt = opened.client.holds.capture(
+                hold_id, billed, final=final, usage=served, destination=to, delivered=delivered
+            )
+        else:
+            counted, reading = read_used(usage, answer, AnswerOptions(nulls, free or ()))
+            notes = _check_answer(opened, hold_id, reading)
+            by_card = opened.client.holds.capture_usage(
+                hold_id,
+                counted,
+                tier=tier or (STANDARD if reading is None else reading.tier),
+                region=region or ("" if reading is None else reading.region),
+                final=final,
+            )
+            billed, receipt = by_card.amount, by_card.receipt
+        charged = _Charged.of(opened, row, billed)
+        summary = charged.summary(opened, final=final)
+    options.signed(
+        receipt,
+        summary,
+        [("note", note) for note in notes],
+        hold=hold_id,
+        captured=str(charged.total),
+        claimed=str(charged.claimed),
+        final=final,
+        notes=notes,
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class _Charged:
+    """What a hold has been charged, read from the ledger after a capture."""
+
+    row: HoldRow
+    total: int
+    claimed: int
+
+    @classmethod
+    def of(cls, opened: Session, before: HoldRow, billed: int) -> "_Charged":
+        """Reads it back; if the ledger has forgotten the hold, uses the amount that was sent."""
+        row = _row_after(opened, before.hold)
+        if row is None:
+            return cls(replace(before, captured=Amount(min(billed, before.maximum))), billed, 0)
+        beyond = afterwards(lambda: _beyond(opened, row), 0)
+        claimed = afterwards(lambda: _claimed(opened, row), 0) if beyond else 0
+        return cls(row, row.captured + beyond, claimed)
+
+    def summary(self, opened: Session, *, final: bool) -> str:
+        """Returns a sentence about it."""
+        account = self.row.payee_account
+        written = opened.written_for(self.total, account)
+        if self.claimed:
+            owed = opened.written_for(self.claimed, account)
+            return f"Charged {written} so far, of which {owed} became a claim."
+        rest = opened.written_for(self.row.rest, account)
+        return f"Captured {written} so far; {rest} {'went back' if final else 'left'}."
+
+
+@release_app.command()
+def release(options: Options, hold: _Hold, reason: _Reason = 0) -> None:
+    """End a hold. What was captured stays; the rest goes back. Signed by the payee."""
+    hold_id = _hold_id(hold)
+    with options.session(sends=True, owner=_side_of(hold_id, of_payer=False)) as opened:
+        receipt = opened.client.holds.release(hold_id, reason=reason)
+        row = _row_after(opened, hold_id)
+        back = "" if row is None else opened.written_for(row.rest, row.payee_account)
+    options.signed(
+        receipt,
+        f"Released {hold_id.hex()}" + (f"; {back} went back." if back else "."),
+        hold=hold_id,
+    )
+
+
+@list_app.callback()
+def _holds() -> None:
+    """List the open holds of an account."""
+
+
+@list_app.command("list")
+def list_holds(
+    options: Options, account: Annotated[str, typer.Argument(help="The account, by name or id.")]
+) -> None:
+    """List the open holds that an account pays or may capture, the oldest first."""
+    with options.session(owner=account) as opened:
+        account_id = opened.book.account(account)
+        try:
+            rows = opened.client.holds.list_open(account_id)
+        except LookupError as error:
+            raise CommandFailed(f"{error}.", advice="Read with a key of its owner: -k.") from error
+        now_ns = time.time_ns()
+        table = [
+            (
+                row.hold.hex(),
+                opened.book.account_name(row.payer_account),
+                opened.book.account_name(row.payee_account),
+                opened.written_for(row.rest, account_id),
+                opened.written_for(row.captured, account_id),
+                age(now_ns - row.created_at_ns),
+                age(row.expires_at_ns - now_ns),
+            )
+            for row in rows
+        ]
+        columns = ("hold", "payer", "payee", "rest>", "captured>", "age>", "expires in>")
+        listed = Table(columns, table)
+        abroad = _destinations(opened, rows)
+        if abroad:
+            names = Names.of(opened)
+            said = [
+                names.destination(abroad[row.hold]) if row.hold in abroad else "" for row in rows
+            ]
+            table_rows = [(*cells, text) for cells, text in zip(table, said, strict=True)]
+            listed = Table((*columns, "to pay"), table_rows)
+        rest = opened.written_for(sum(row.rest for row in rows), account_id)
+    data = [
+        {
+            **fields_of(row, "hold payer=payer_account payee=payee_account"),
+            **steps_of(row, "maximum captured rest"),
+            **fields_of(row, "created_at_ns expires_at_ns"),
+            "age_s": (now_ns - row.created_at_ns) // _NS_PER_S,
+            "expires_in_s": (row.expires_at_ns - now_ns) // _NS_PER_S,
+            "destination": plain_fields(abroad.get(row.hold)) or None,
+        }
+        for row in rows
+    ]
+    options.report(
+        {"holds": data},
+        f"{counted(len(rows), 'open hold')} on {account}: {rest}.",
+        table=listed,
+    )
+
+
+def _destinations(opened: Session, rows: list[HoldRow]) -> dict[HoldId, records.Destination]:
+    """Those of the holds that have one; nodes of earlier releases know none."""
+    flat = [row.hold for row in rows if row.mode is records.ReserveMode.FLAT]
+    found = afterwards(lambda: opened.client.rows.get(DestinationRow, flat), ())
+    return {row.hold: row.destination for row in found if row is not None}
+
+
+def _destination(opened: Session, row: HoldRow) -> records.Destination:
+    """What a capture with `--delivered` names; raises InvalidArgument if the hold has none."""
+    destination = _destinations(opened, [row]).get(row.hold)
+    if destination is None:
+        raise InvalidArgument("This hold has no destination.", advice="Leave --delivered out.")
+    return destination
+
+
+def _claimed(opened: Session, row: HoldRow) -> int:
+    """Returns what the hold did not cover, so that its payer owes it or has paid it since."""
+    claim = ClaimId(row.hold)
+    return next((each.amount for each in opened.client.claims() if each.claim == claim), 0)
+
+
+def _side_of(hold: HoldId, *, of_payer: bool) -> Owns:
+    """Returns a test for keys of the hold's payer or payee."""
+    return side_of(
+        lambda opened, signer: opened.client.holds.get([hold], signer=signer)[0], of_payer=of_payer
+    )
+
+
+def _check_answer(opened: Session, hold: HoldId, reading: Reading | None) -> list[str]:
+    """Makes sure that a hold's card can price an answer; returns notes for people.
+
+    Raises:
+        UsageRefused: A null in the answer may hide what has a price of its own.
+    """
+    (terms,) = opened.client.holds.get_terms([hold]) if reading is not None else (None,)
+    card = None if terms is None else opened.client.cards.read(terms.card, model=terms.model)
+    if reading is None or terms is None or card is None:
+        return []
+    check_split(reading, card.priced_apart(card.lines))
+    return [*reading.notes, *model_notes(reading, card.text(terms.model))]
+
+
+def _hold_id(text: str) -> HoldId:
+    return HoldId(id_of("hold", text))
+
+
+def _row(opened: Session, hold: HoldId) -> HoldRow:
+    (row,) = opened.client.holds.get([hold])
+    if row is None:
+        raise CommandFailed(
+            f"There is no hold {hold.hex()} that this key may see.",
+            advice="Check the id and -k; ended holds are forgotten after a while.",
+        )
+    return row
+
+
+def _row_after(opened: Session, hold: HoldId) -> HoldRow | None:
+    """A hold as it is after what the command did to it."""
+    return afterwards(lambda: opened.client.holds.get([hold])[0], None)
+
+
+def _maximum(opened: Session, hold: HoldId, sent: int) -> int:
+    row = _row_after(opened, hold)
+    return sent if row is None else row.maximum
+
+
+def _beyond(opened: Session, row: HoldRow) -> int:
+    """What was charged above what the hold paid."""
+    if row.mode is records.ReserveMode.FLAT:
+        return 0
+    (terms,) = opened.client.holds.get_terms([row.hold])
+    return 0 if terms is None else terms.beyond
+
+
+def _debt_limit(
+    opened: Session, overrun: Overrun, text: str, amount: ParsedAmount, debit: AccountId
+) -> int:
+    if (overrun is Overrun.DEBT) != bool(text):
+        raise InvalidArgument("--overrun debt and --debt-limit go together.", advice="Give both.")
+    return opened.amount_beside("--debt-limit", text, amount, debit).steps if text else 0

@@ -1,0 +1,84 @@
+"""`tallystick introduce`: makes a payee on another ledger, or an agent, known."""
+
+from pathlib import Path
+from typing import Annotated, Any
+
+import typer
+
+from tallystick import limits
+from tallystick.cli.support.address_book import ReplaceOption
+from tallystick.cli.support.formatting import counted
+from tallystick.cli.support.options import Options
+from tallystick.cli.support.output import Report, Table, fields_of
+from tallystick.cross_ledger.address_book import Known
+from tallystick.cross_ledger.introductions import Introduction
+from tallystick.errors import InvalidArgument
+from tallystick.texts.text_files import read_text
+
+app = typer.Typer(help="Add a payee on another ledger, or an agent, to the address book.")
+
+
+@app.command()
+def introduce(
+    options: Options,
+    file: Annotated[
+        Path | None,
+        typer.Argument(help="From `tallystick account introduce`. Without it: list who is known."),
+    ] = None,
+    name: Annotated[
+        str,
+        typer.Option(
+            "--as",
+            help="swift for an agent; provider@north for a payee, whose file suggests a default.",
+        ),
+    ] = "",
+    replace: ReplaceOption = False,
+) -> None:
+    """Check an introduction, and add its payee or agent to the address book. Asks no node.
+
+    Anybody can sign an introduction: compare its fingerprint with the owner's before you pay.
+    """
+    with options.session() as opened:
+        if file is None:
+            if name or replace:
+                raise InvalidArgument("Name the file with the introduction.")
+            options.print(_listing(Known(opened.directory)))
+            return
+        text = read_text(file, max_bytes=limits.MAX_INTRODUCTION_BYTES, error_type=InvalidArgument)
+        read = Introduction.parse(text)
+        name = opened.client.bridges.introduce(read, name, replace=replace)
+    role = "" if "@" in name else " as an agent, which you trust with the money that it carries"
+    summary = f"Noted {name}{role}. Compare the fingerprint with its owner's before you pay."
+    options.print(report_of(read, summary, name=name))
+
+
+def report_of(introduction: Introduction, summary: str, **more: str) -> Report:
+    """Shows what an introduction says."""
+    facts = [
+        ("ledger", f"{introduction.genesis.origin}  {introduction.ledger_id.hex()}"),
+        ("account", introduction.account.hex()),
+        ("unit", f"{introduction.symbol}, {counted(introduction.exponent, 'decimal')}"),
+        *([("agent at", introduction.url)] if introduction.url else []),
+        ("key", introduction.key.hex()),
+        ("fingerprint", introduction.fingerprint),
+    ]
+    return Report(_data(introduction) | more, summary, facts)
+
+
+def _data(introduction: Introduction) -> dict[str, Any]:
+    names = "ledger=ledger_id account unit symbol exponent url key fingerprint"
+    return fields_of(introduction, names) | {"origin": introduction.genesis.origin}
+
+
+def _listing(known: Known) -> Report:
+    payees, agents = known.payees(), known.agents()
+    both = (payees | agents).items()
+    rows = [
+        (name, each.symbol, each.genesis.origin if name in payees else each.url, each.fingerprint)
+        for name, each in both
+    ]
+    return Report(
+        {"introductions": [_data(each) | {"name": name} for name, each in both]},
+        f"{counted(len(payees), 'payee')} on other ledgers, {counted(len(agents), 'agent')}.",
+        table=Table(("name", "unit", "where", "fingerprint"), rows),
+    )

@@ -1,0 +1,353 @@
+"""`tallystick key`: signing keys in files, and what the ledger knows of them."""
+
+import os
+import time
+from enum import StrEnum
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from tallystick.cli.support import keyring
+from tallystick.cli.support.address_book import require_name
+from tallystick.cli.support.formatting import counted, moment
+from tallystick.cli.support.options import (
+    MAX_DAYS,
+    JsonOption,
+    Options,
+    ProfileOption,
+    session,
+)
+from tallystick.cli.support.output import Report, Table, fields_of
+from tallystick.cli.support.session import Owns, Session, room_for_keys
+from tallystick.errors import InvalidArgument
+from tallystick.keys.keyfile import (
+    KeyFile,
+    existing_or_new,
+    new_key_file,
+    read_key_file,
+    write_key_file,
+)
+from tallystick.profile import KEYS_DIRECTORY, find_key
+from tallystick_ledger.ids import TimestampNs
+from tallystick_ledger.limits import MIN_RECOVERY_NS, SEED_BYTES
+from tallystick_ledger.records import Scope
+from tallystick_ledger.state_rows import KeyRow, KeyStatus
+
+app = typer.Typer(
+    no_args_is_help=True, help="Make, add, revoke, delegate, kill and recover signing keys."
+)
+
+_NS_PER_S = 1_000_000_000
+_NS_PER_DAY = 24 * 60 * 60 * _NS_PER_S
+
+_KeyFile = Annotated[
+    Path | None,
+    typer.Option(help="Created if it does not exist. Default: keys/NAME.key by the profile."),
+]
+_Key = Annotated[str, typer.Argument(help="A SPEND key: its name, or 64 hexadecimal digits.")]
+_Days = Annotated[
+    float | None,
+    typer.Option(min=0, max=MAX_DAYS, help="How many days it is valid. Default: until revoked."),
+]
+
+
+class KeyScope(StrEnum):
+    """What a further key may sign or see."""
+
+    OWNER = "owner"
+    SPEND = "spend"
+    METER = "meter"
+    PRICE = "price"
+    READ = "read"
+    AUDIT = "audit"
+    RECOVERY = "recovery"
+    REGISTER = "register"
+    OPERATE = "operate"
+
+
+@app.command()
+def new(
+    path: Annotated[Path, typer.Argument(help="The file to create, such as alice.key.")],
+    name: Annotated[str, typer.Option(help="A name for people. Default: the file's name.")] = "",
+    as_json: JsonOption = False,
+) -> None:
+    """Create a key in a file that only you can read."""
+    key_file = new_key_file(os.urandom(SEED_BYTES), name or path.stem)
+    write_key_file(path, key_file)
+    _report(path, key_file, "is new; keep it secret and keep a copy").print(as_json=as_json)
+
+
+@app.command()
+def show(
+    path: Annotated[Path, typer.Argument(help="A key file, or NAME for keys/NAME.key.")],
+    profile: ProfileOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Show the public half of a key and its principal."""
+    found = find_key(path, profile)
+    _report(found, read_key_file(found), "is usable").print(as_json=as_json)
+
+
+@app.command(name="list")
+def list_keys(profile: ProfileOption = None, as_json: JsonOption = False) -> None:
+    """List the keys in keys/. The name is what -k and other options take."""
+    with session(profile, as_json=as_json) as opened:
+        held = list(keyring.held_keys(opened.directory))
+        owners = [_owner(opened, each.content) for each in held]
+    rows = [
+        (each.name, owner or "-", each.content.key.public_key.hex())
+        for each, owner in zip(held, owners, strict=True)
+    ]
+    Report(
+        {
+            "keys": [
+                {
+                    "name": each.name,
+                    "public_key": each.content.key.public_key.hex(),
+                    "principal": each.content.principal and each.content.principal.hex(),
+                    "key_file": str(each.path),
+                }
+                for each in held
+            ]
+        },
+        f"{counted(len(held), 'key')} in {opened.directory / KEYS_DIRECTORY}.",
+        table=Table(("name", "principal", "public key"), rows),
+    ).print(as_json=as_json)
+
+
+@app.command()
+def registered(
+    options: Options,
+    principal: Annotated[
+        str, typer.Argument(help="A principal, by name or id. Default: your own.")
+    ] = "",
+    at: Annotated[
+        int | None, typer.Option(min=0, help="As of the record with this number.")
+    ] = None,
+) -> None:
+    """List all keys of a principal in the ledger. Revoke any that you do not know."""
+    with options.session() as opened:
+        whose = opened.book.principal(principal) if principal else None
+        found = opened.client.keys(whose, at=at)
+        names = [keyring.key_name(opened.directory, each.key) for each in found]
+    rows = [
+        (name, each.scope.name.lower(), _state(each), f"record {each.registered_at}")
+        for name, each in zip(names, found, strict=True)
+    ]
+    options.report(
+        {
+            "keys": [
+                {
+                    "public_key": each.key.hex(),
+                    "scope": each.scope.name.lower(),
+                    "status": each.status.name.lower(),
+                    "registered_at": each.registered_at,
+                    "revoked_at": each.revoked_at or None,
+                    "until_ns": each.until_ns or None,
+                }
+                for each in found
+            ]
+        },
+        f"The ledger has {counted(len(found), 'key')}.",
+        table=Table(("key", "scope", "state", "since"), rows),
+    )
+
+
+@app.command()
+def add(
+    options: Options,
+    name: Annotated[str, typer.Argument(help="A name for the key, such as agent.")],
+    scope: Annotated[KeyScope, typer.Option(help="What the key may sign or see.")],
+    days: _Days = None,
+    key_file: _KeyFile = None,
+) -> None:
+    """Add a key to your principal. Signed by an OWNER key.
+
+    Operators add the scopes audit, register and operate, which may take several of them.
+    """
+    require_name(name)
+    until_ns = TimestampNs(0 if days is None else time.time_ns() + int(days * _NS_PER_DAY))
+    with options.session(sends=True) as opened:
+        path = key_file or opened.directory / KEYS_DIRECTORY / f"{name}.key"
+        held = existing_or_new(path, name)
+        receipt = opened.client.keys.add(held.key, Scope[scope.name], until_ns=until_ns)
+        principal = opened.client.signer.principal
+        # Only now is it known whose key it is. Before, the file says nothing about it.
+        write_key_file(path, KeyFile(held.key, principal, held.name), replace=True)
+        room = room_for_keys(opened)
+    public = held.key.public_key.hex()
+    unsaid = [("key file", str(path))] if receipt.missing_signatures else []
+    options.signed(
+        receipt,
+        f"Added a key of scope {scope.value}; it is in {path}.",
+        [("principal", principal.hex()), ("public key", public), *unsaid, *room],
+        name=name,
+        scope=scope.value,
+        principal=principal,
+        public_key=public,
+        until_ns=until_ns or None,
+        key_file=str(path),
+    )
+
+
+@app.command()
+def revoke(
+    options: Options,
+    which: Annotated[str, typer.Argument(help="A key: its name, or 64 hexadecimal digits.")],
+    principal: Annotated[
+        str, typer.Option(help="The other operator, if operators revoke its key.")
+    ] = "",
+) -> None:
+    """Revoke a key and those that replaced it. Signed by an OWNER key or by the key itself."""
+    with options.session(sends=True, owner=_owner_of(which)) as opened:
+        public = keyring.key_named(opened.directory, which)
+        whose = opened.book.principal(principal) if principal else None
+        receipt = opened.client.keys.revoke(public, principal=whose)
+        name = keyring.key_name(opened.directory, public)
+    options.signed(receipt, f"Revoked {name}.", key=public)
+
+
+@app.command()
+def delegate(
+    options: Options,
+    agent: _Key,
+    under: Annotated[
+        str, typer.Option(help="The SPEND key above it. Default: it stands alone.")
+    ] = "",
+) -> None:
+    """Put a SPEND key under another: what it spends counts for both. Signed by an OWNER key."""
+    with options.session(sends=True, owner=_owner_of(agent)) as opened:
+        public = keyring.key_named(opened.directory, agent)
+        parent = keyring.key_named(opened.directory, under) if under else None
+        receipt = opened.client.keys.delegate(public, parent)
+        name = keyring.key_name(opened.directory, public)
+        place = f"is under {keyring.key_name(opened.directory, parent)}" if parent else "is alone"
+    options.signed(
+        receipt,
+        f"The key {name} {place} now.",
+        key=public,
+        parent=parent,
+    )
+
+
+@app.command()
+def kill(options: Options, agent: _Key) -> None:
+    """Revoke a SPEND key and all keys under it. Signed by an OWNER key or a key above it."""
+    with options.session(sends=True, owner=_owner_of(agent)) as opened:
+        public = keyring.key_named(opened.directory, agent)
+        receipt = opened.client.keys.kill(public)
+        name = keyring.key_name(opened.directory, public)
+    options.signed(receipt, f"Revoked {name} and all keys under it.", key=public)
+
+
+@app.command()
+def recover(
+    options: Options,
+    name: Annotated[str, typer.Argument(help="A name for the new OWNER key, such as alice-2.")],
+    days: Annotated[
+        float,
+        typer.Option(
+            min=0, max=MAX_DAYS, help="How many days an OWNER key can veto it, from 3 to 30."
+        ),
+    ] = MIN_RECOVERY_NS / _NS_PER_DAY,
+    key_file: _KeyFile = None,
+) -> None:
+    """Announce a new OWNER key that will replace all others. Signed by a RECOVERY key."""
+    require_name(name)
+    with options.session(sends=True) as opened:
+        path = key_file or opened.directory / KEYS_DIRECTORY / f"{name}.key"
+        held = existing_or_new(path, name)
+        delay_ns = int(days * _NS_PER_DAY)
+        receipt = opened.client.keys.recover(held.key, delay_ns=delay_ns)
+        principal = opened.client.signer.principal
+        write_key_file(path, KeyFile(held.key, principal, held.name), replace=True)
+    public, due_ns = held.key.public_key.hex(), receipt.timestamp_ns + delay_ns
+    options.signed(
+        receipt,
+        f"The key in {path} becomes the OWNER key on {moment(due_ns)}, unless another vetoes it.",
+        [("principal", principal.hex()), ("public key", public)],
+        name=name,
+        principal=principal,
+        public_key=public,
+        due_ns=due_ns,
+        key_file=str(path),
+    )
+
+
+@app.command()
+def recovery(
+    options: Options,
+    principal: Annotated[
+        str, typer.Option(help="A principal, by name or id. Default: your own.")
+    ] = "",
+) -> None:
+    """Show a pending recovery: which key will replace the OWNER keys, and when."""
+    with options.session() as opened:
+        whose = opened.book.principal(principal) if principal else None
+        row = opened.client.keys.pending_recovery(whose)
+    if row is None:
+        options.report({"recovery": None}, "No recovery is pending.")
+        return
+    data = fields_of(row, "principal public_key=key recovery_key begun_at due_ns")
+    options.report(
+        {"recovery": data},
+        f"A new key replaces the OWNER keys at {moment(row.due_ns)}; `key veto` ends that.",
+        [("new key", row.key.hex()), ("begun by", row.recovery_key.hex())],
+    )
+
+
+@app.command()
+def veto(
+    options: Options,
+    which: Annotated[
+        str,
+        typer.Argument(help="The announced key: name or digits. Default: that of `key recovery`."),
+    ] = "",
+) -> None:
+    """Veto a pending recovery and revoke the key that began it. Signed by an OWNER key."""
+    with options.session(sends=True) as opened:
+        if which:
+            announced = keyring.key_named(opened.directory, which)
+        else:
+            row = opened.client.keys.pending_recovery(opened.client.signer.principal)
+            if row is None:
+                raise InvalidArgument("No recovery is pending.", advice="There is nothing to veto.")
+            announced = row.key
+        receipt = opened.client.keys.veto(announced)
+    options.signed(receipt, "Ended the recovery and revoked the key that began it.", key=announced)
+
+
+def _state(row: KeyRow) -> str:
+    """Returns a key's state for people: active, until when, or revoked."""
+    if row.status is KeyStatus.REVOKED:
+        return f"revoked by record {row.revoked_at}"
+    return f"until {moment(row.until_ns)}" if row.until_ns else "active"
+
+
+def _owner_of(which: str) -> Owns:
+    """Returns a test for keys of a key's principal."""
+    return lambda opened, signer: keyring.principal_of(opened.directory, which) == signer.principal
+
+
+def _owner(opened: Session, held: KeyFile) -> str:
+    """Returns the name of a key file's principal; empty if the file does not name it."""
+    genesis = opened.client.genesis
+    if held.principal is not None:
+        return opened.book.principal_name(held.principal)
+    return "operator" if genesis and held.key.public_key in genesis.operators else ""
+
+
+def _report(path: Path, key_file: KeyFile, state: str) -> Report:
+    public_key = key_file.key.public_key.hex()
+    principal = None if key_file.principal is None else key_file.principal.hex()
+    return Report(
+        {
+            "path": str(path),
+            "name": key_file.name,
+            "public_key": public_key,
+            "principal": principal,
+        },
+        f"{path} {state}.",
+        [("public key", public_key), ("principal", principal or "this file does not say")],
+    )

@@ -1,0 +1,201 @@
+"""`tallystick limit set|end|list`: what keys, accounts and principals may spend."""
+
+import time
+from collections.abc import Sequence
+from typing import Annotated
+
+import typer
+
+from tallystick.cli.support import keyring
+from tallystick.cli.support.amounts import AmountCommand
+from tallystick.cli.support.formatting import counted, moment
+from tallystick.cli.support.options import AmountArgument, AmountOptions, Options
+from tallystick.cli.support.output import Table, fields_of
+from tallystick.cli.support.posted_records import read_back
+from tallystick.cli.support.session import Owns, Session
+from tallystick.errors import InvalidArgument
+from tallystick.keys.keyfile import Signer
+from tallystick.resources.limits import UTC as UTC_ZONE
+from tallystick.resources.limits import LimitOf
+from tallystick_ledger.ids import NO_ID, AccountId, PrincipalId, PublicKey, UnitId, ZoneId
+from tallystick_ledger.limits import ID_BYTES
+from tallystick_ledger.records import Limit, LimitTarget, LimitWindow
+from tallystick_ledger.state_rows import LimitRow, ZoneRow
+
+app = typer.Typer(no_args_is_help=True, help="Limit what keys and accounts spend.")
+
+_KeyOf = Annotated[
+    str, typer.Option("--of-key", help="A SPEND or METER key: its name, or 64 hexadecimal digits.")
+]
+_PER = {
+    LimitWindow.DAY: "a day",
+    LimitWindow.MONTH: "a month",
+    LimitWindow.TOTAL: "in total",
+    LimitWindow.HELD: "at a time",
+}
+_CALENDAR_WINDOWS = (LimitWindow.DAY, LimitWindow.MONTH)
+_Account = Annotated[str, typer.Option("--of-account", help="An account, by name or id.")]
+_Principal = Annotated[str, typer.Option("--of-principal", help="A principal, by name or id.")]
+_Payee = Annotated[
+    str, typer.Option("--payee", help="With --of-account: limit what this payee has on hold.")
+]
+_Window = Annotated[str, typer.Option(help="The period of the limit: day, month or total.")]
+
+
+@app.command("set", cls=AmountCommand)
+def set_(
+    options: AmountOptions,
+    amount: AmountArgument,
+    of_key: _KeyOf = "",
+    of_account: _Account = "",
+    of_principal: _Principal = "",
+    payee: _Payee = "",
+    window: _Window = "day",
+    zone: Annotated[str, typer.Option(help="The time zone of the days and months.")] = UTC_ZONE,
+) -> None:
+    """Set or change a limit. Signed by an OWNER key; a SPEND key may lower its own limit."""
+    with options.session(sends=True, owner=_owner(of_key, of_account, of_principal)) as opened:
+        of = _limit_of(opened, of_key, of_account, of_principal, payee)
+        unit, steps = _amount(opened, amount, of_account)
+        receipt = opened.client.limits.set(of, unit, steps, _window(of, window), zone=zone)
+        record = read_back(opened.client, receipt).record
+        if isinstance(record, Limit):
+            steps = record.amount
+        whose = _whose(opened, of.target, of.subject)
+        did = f"Limited {whose} to {opened.written(steps, unit)} {_PER[_window(of, window)]}"
+    options.signed(receipt, f"{did}.", amount=str(steps))
+
+
+@app.command()
+def end(
+    options: Options,
+    unit: Annotated[str, typer.Argument(help="The unit, by symbol or id.")],
+    of_key: _KeyOf = "",
+    of_account: _Account = "",
+    of_principal: _Principal = "",
+    payee: _Payee = "",
+    window: _Window = "day",
+) -> None:
+    """Remove a limit. Signed by an OWNER key."""
+    with options.session(sends=True, owner=_owner(of_key, of_account, of_principal)) as opened:
+        of = _limit_of(opened, of_key, of_account, of_principal, payee)
+        receipt = opened.client.limits.end(of, opened.book.unit(unit), _window(of, window))
+    options.signed(receipt, "Removed the limit.")
+
+
+@app.command("list")
+def list_limits(
+    options: Options,
+    principal: Annotated[
+        str, typer.Option(help="A principal, by name or id. Default: your own.")
+    ] = "",
+) -> None:
+    """List the limits of a principal, its keys and its accounts, and how much of each is used."""
+    now_ns = time.time_ns()
+    with options.session() as opened:
+        whose = opened.book.principal(principal) if principal else None
+        rows = opened.client.limits(whose)
+        zones = _zone_names(opened, rows)
+        table = [
+            (
+                _whose(opened, row.target, row.subject),
+                row.window.name.lower(),
+                opened.written(row.amount, row.unit),
+                opened.written(row.used_at(now_ns), row.unit),
+                _end(row, now_ns),
+                zones[row.zone] if row.window in _CALENDAR_WINDOWS else "-",
+            )
+            for row in rows
+        ]
+    data = [
+        {
+            **fields_of(row, "target window subject unit"),
+            "zone": None if row.zone == ZoneId(NO_ID) else row.zone.hex(),
+            "zone_name": zones[row.zone] if row.window in _CALENDAR_WINDOWS else None,
+            "amount": str(row.amount),
+            "used": str(row.used_at(now_ns)),
+            "ends_at_ns": row.ends_at_ns or None,
+        }
+        for row in rows
+    ]
+    options.report(
+        {"limits": data},
+        f"{counted(len(rows), 'limit')}.",
+        table=Table(("of", "window", "limit>", "used>", "resets", "zone"), table),
+    )
+
+
+def _zone_names(opened: Session, rows: Sequence[LimitRow]) -> dict[ZoneId, str]:
+    ids = sorted({row.zone for row in rows} - {NO_ID})
+    zones = opened.client.rows.get(ZoneRow, ids) if ids else []
+    names = {each: zone.name if zone else each.hex() for each, zone in zip(ids, zones, strict=True)}
+    return {ZoneId(NO_ID): UTC_ZONE, **names}
+
+
+def _owner(of_key: str, of_account: str, of_principal: str) -> str | Owns:
+    """Returns a test for OWNER keys of the account, key or principal that the limit is for."""
+
+    def owns(opened: Session, signer: Signer) -> bool:
+        if of_key:
+            return keyring.principal_of(opened.directory, of_key) == signer.principal
+        return bool(of_principal) and opened.book.principal(of_principal) == signer.principal
+
+    return of_account or owns
+
+
+def _limit_of(
+    opened: Session, of_key: str, of_account: str, of_principal: str, payee: str
+) -> LimitOf:
+    given = [text for text in (of_key, of_account, of_principal) if text]
+    if len(given) != 1 or (payee and not of_account):
+        raise InvalidArgument(
+            "A limit is for one key, account or principal.",
+            advice="Give one of --of-key, --of-account (with or without --payee), --of-principal.",
+        )
+    if of_key:
+        return LimitOf.key(keyring.key_named(opened.directory, of_key))
+    if of_principal:
+        return LimitOf.principal(opened.book.principal(of_principal))
+    account = opened.book.account(of_account)
+    return LimitOf.payee(account, opened.book.account(payee)) if payee else LimitOf.account(account)
+
+
+def _window(of: LimitOf, window: str) -> LimitWindow:
+    if of.target is LimitTarget.PAYEE:
+        return LimitWindow.HELD
+    known = {each.name.lower(): each for each in LimitWindow if each is not LimitWindow.HELD}
+    if window not in known:
+        raise InvalidArgument(f"{window!r} is not a window.", advice=f"Use {', '.join(known)}.")
+    return known[window]
+
+
+def _amount(opened: Session, words: Sequence[str], of_account: str) -> tuple[UnitId, int]:
+    """Reads a limit and its unit, which is the account's or the one that is typed.
+
+    Raises:
+        InvalidArgument: It is not an amount, of another unit, or of none.
+    """
+    account = opened.book.account(of_account) if of_account else None
+    if account is not None and (unit := opened.unit_of(account)) is not None:
+        return unit, opened.amount(words, account).steps
+    parsed = opened.amount_with_unit(words)
+    return opened.book.unit(parsed.symbol), parsed.steps
+
+
+def _whose(opened: Session, target: LimitTarget, subject: bytes) -> str:
+    first, second = subject[:ID_BYTES], subject[ID_BYTES:]
+    name = opened.book.account_name
+    match target:
+        case LimitTarget.KEY:
+            return f"key {keyring.key_name(opened.directory, PublicKey(subject))}"
+        case LimitTarget.PRINCIPAL:
+            return f"principal {opened.book.principal_name(PrincipalId(first))}"
+        case LimitTarget.ACCOUNT:
+            return f"account {name(AccountId(first))}"
+    return f"what {name(AccountId(second))} holds of {name(AccountId(first))}"
+
+
+def _end(row: LimitRow, now_ns: int) -> str:
+    if not row.ends_at_ns:
+        return "-"
+    return "at the next spending" if row.is_over_at(now_ns) else moment(row.ends_at_ns)

@@ -1,0 +1,82 @@
+"""`tallystick members save|take`: who the nodes of a ledger were and are, as a file."""
+
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from tallystick.cli.support.formatting import counted
+from tallystick.cli.support.options import JsonOption, ProfileOption, session
+from tallystick.cli.support.output import CommandFailed, Report
+from tallystick.errors import ConfigurationError
+from tallystick.profile import find_profile, load_profile, members_path
+from tallystick.texts.members_files import keep, read_given, read_kept
+from tallystick.texts.text_files import write_text
+from tallystick_ledger.members_file import History, MembersFile
+
+app = typer.Typer(no_args_is_help=True, help="Follow the ledger's nodes as they join and leave.")
+
+
+@app.command()
+def save(
+    file: Annotated[Path, typer.Argument(help="The members file to write.")],
+    profile: ProfileOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Write the ledger's newest members file, for others or for checks without a node.
+
+    It says who the nodes were at each size of the log, and proves it to everybody who has the
+    genesis. Nothing in it is secret.
+    """
+    with session(profile) as opened:
+        found = opened.client.proofs.members()
+        history = opened.client.node_history
+    try:
+        write_text(file, found.encode())
+    except OSError as error:
+        raise CommandFailed(f"{file} cannot be written: {error.strerror}.") from error
+    _report(found, history, f"Written to {file}.").print(as_json=as_json)
+
+
+@app.command()
+def take(
+    file: Annotated[Path, typer.Argument(help="From `tallystick members save`.")],
+    profile: ProfileOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Have a profile find its ledger again after all nodes that it knew have left.
+
+    Profiles that are used now and then need no help.
+    """
+    genesis, place = load_profile(profile).read_genesis(), find_profile(profile)
+    path = None if genesis is None else members_path(place, genesis)
+    if genesis is None or path is None:
+        raise ConfigurationError(
+            "The profile names no genesis file, by which a members file is checked.",
+            advice="Add the line genesis.",
+        )
+    found, history = read_given(file, genesis)
+    known = History.kept(read_kept(path, genesis))
+    if known.continues(history):
+        summary = "The profile knows all that already."
+    elif history.continues(known):
+        keep(path, found)
+        summary = "The profile asks these nodes from now on."
+    else:
+        raise CommandFailed(
+            f"{file} contradicts what this profile knows of the nodes: one of the two was made by "
+            "nodes that have signed two histories.",
+            advice="Keep both files as evidence, and ask the operators.",
+        )
+    _report(found, history, summary).print(as_json=as_json)
+
+
+def _report(file: MembersFile, history: History, summary: str) -> Report:
+    voters, gone = sorted(history.newest.voters), sorted(history.newest.gone)
+    data = {"voters": voters, "gone": gone, "steps": len(file.steps)}
+    facts = [
+        ("nodes", ", ".join(map(str, voters))),
+        ("left", ", ".join(map(str, gone)) or "none"),
+        ("changes", f"{counted(len(file.steps), 'change')}, each signed by the nodes before it"),
+    ]
+    return Report(data, summary, facts)

@@ -1,0 +1,206 @@
+"""`tallystick meter`, and `tallystick mandate give|end|list`."""
+
+import time
+from typing import Annotated
+
+import typer
+
+from tallystick.cli.support.amounts import AmountCommand
+from tallystick.cli.support.formatting import counted, span
+from tallystick.cli.support.ids import id_of
+from tallystick.cli.support.options import (
+    MAX_DAYS,
+    AmountArgument,
+    AmountOptions,
+    Options,
+    ReferenceOption,
+    UniqueOption,
+)
+from tallystick.cli.support.output import Table, age, fields_of, steps_of
+from tallystick.cli.support.posted_records import read_back
+from tallystick.cli.support.price_options import USED_OPTION, read_served
+from tallystick.cli.support.session import Session
+from tallystick.errors import InvalidArgument
+from tallystick.keys.keyfile import Signer
+from tallystick.off_ledger.quotes import Quote
+from tallystick_ledger.ids import NO_ID, CardId, MandateId, NameId
+from tallystick_ledger.records import Mandate
+from tallystick_ledger.results import Cause
+from tallystick_ledger.state_rows import MandateRow
+
+app = typer.Typer(help="Pay for a usage at the price of a card or quote.")
+mandate_app = typer.Typer(
+    help="Let a payee charge one of your accounts, up to caps.", no_args_is_help=True
+)
+
+_S_PER_DAY = 86_400
+
+
+@app.command(cls=AmountCommand)
+def meter(
+    options: AmountOptions,
+    payer: Annotated[str, typer.Argument(help="The account that pays: name or id.")],
+    payee: Annotated[str, typer.Argument(help="The provider's account: name or id.")],
+    amount: AmountArgument,
+    model: Annotated[str, typer.Option(help="Id of the model's name.")],
+    used: Annotated[list[str], USED_OPTION],
+    card: Annotated[str, typer.Option(help="Id of the provider's published card.")] = "",
+    quote: Annotated[str, typer.Option(help="A signed quote that prices it, not a card.")] = "",
+    tier: Annotated[str, typer.Option(help="Id of the tier that was used.")] = "",
+    region: Annotated[str, typer.Option(help="Id of the region that served it.")] = "",
+    mandate: Annotated[str, typer.Option(help="Id of the mandate, if the payee signs.")] = "",
+    reference: ReferenceOption = "0",
+    unique: UniqueOption = False,
+) -> None:
+    """Pay AMOUNT for a usage. The ledger checks that this is exactly what the usage costs."""
+    usage = read_served(used, tier, region)
+    if bool(card) == bool(quote):
+        raise InvalidArgument("A usage has one price list.", advice="Give --card or --quote.")
+    priced = Quote.from_hex(quote) if quote else CardId(id_of("card", card))
+    # Under a mandate the payee signs.
+    with options.session(sends=True, owner=payee if mandate else payer) as opened:
+        debit, credit = opened.book.account(payer), opened.book.account(payee)
+        parsed = opened.amount(amount, credit if mandate else debit)
+        receipt = opened.client.payments.meter(
+            debit,
+            credit,
+            parsed.steps,
+            card=CardId(NO_ID) if isinstance(priced, Quote) else priced,
+            quote=priced if isinstance(priced, Quote) else None,
+            model=NameId(id_of("model", model)),
+            usage=usage,
+            mandate=MandateId(id_of("mandate", mandate) if mandate else NO_ID),
+            reference=reference,
+            unique=unique,
+        )
+        posted = read_back(opened.client, receipt)
+        steps = posted.moved(Cause.METER) or parsed.steps
+        by_grants = steps - (posted.moved(Cause.METER, account=debit) if posted.effects else steps)
+        written = opened.written_for(steps, credit if mandate else debit)
+        sides = [opened.book.account_name(each) for each in (debit, credit)]
+        did = f"{sides[0]} paid {sides[1]} {written}"
+        if by_grants:
+            did += f", of which grants paid {opened.written_for(by_grants, debit)}"
+    options.posted(
+        receipt,
+        did,
+        payer=debit,
+        payee=credit,
+        amount=str(steps),
+        card=priced.id if isinstance(priced, Quote) else priced,
+    )
+
+
+@mandate_app.command("give", cls=AmountCommand)
+def give(
+    options: AmountOptions,
+    payer: Annotated[str, typer.Argument(help="Your account that will pay: name or id.")],
+    payee: Annotated[str, typer.Argument(help="The principal that may charge it: name or id.")],
+    amount: AmountArgument,
+    each: Annotated[
+        str,
+        typer.Option(help="The most that one charge may take. Default: AMOUNT.", metavar="AMOUNT"),
+    ] = "",
+    days: Annotated[
+        float, typer.Option(min=0.001, max=MAX_DAYS, help="How many days it lasts.")
+    ] = 30.0,
+    card: Annotated[str, typer.Option(help="Id of the only card that may price charges.")] = "",
+) -> None:
+    """Let PAYEE charge an account for usage, up to AMOUNT in all. Signed by an OWNER key."""
+    with options.session(sends=True, owner=payer) as opened:
+        debit, party = opened.book.account(payer), opened.book.principal(payee)
+        parsed = opened.amount(amount, debit)
+        cap = parsed.steps
+        cap_each = opened.amount_beside("--each", each, parsed, debit).steps if each else cap
+        created = opened.client.mandates.give(
+            debit,
+            party,
+            cap,
+            expires_in_s=days * _S_PER_DAY,
+            cap_each=cap_each,
+            card=CardId(id_of("card", card) if card else NO_ID),
+        )
+        record = read_back(opened.client, created.receipt).record
+        if isinstance(record, Mandate):
+            cap, cap_each = record.cap, record.cap_each
+        written = opened.written_for(cap, debit)
+        at_once = opened.written_for(cap_each, debit)
+        names = opened.book.principal_name(party), opened.book.account_name(debit)
+    options.signed(
+        created.receipt,
+        f"{names[0]} may charge {names[1]} up to {written} in all and {at_once} at a time, for "
+        f"{span(days, 'day')}.",
+        [("mandate", created.hex)],
+        mandate=created.hex,
+        payer=debit,
+        cap=str(cap),
+        cap_each=str(cap_each),
+    )
+
+
+@mandate_app.command("end")
+def end(
+    options: Options,
+    mandate: Annotated[str, typer.Argument(help="Its id, as `mandate give` printed it.")],
+) -> None:
+    """End a mandate. Signed by an OWNER key of either side."""
+    mandate_id = MandateId(id_of("mandate", mandate))
+
+    def owns(opened: Session, signer: Signer) -> bool:
+        rows = opened.client.mandates(signer.principal, signer=signer)
+        return any(row.mandate == mandate_id for row in rows)
+
+    with options.session(sends=True, owner=owns) as opened:
+        receipt = opened.client.mandates.end(mandate_id)
+    options.signed(receipt, f"Ended the mandate {mandate_id.hex()}.", mandate=mandate_id)
+
+
+@mandate_app.command("list")
+def list_mandates(
+    options: Options,
+    every: Annotated[bool, typer.Option("--all", help="List those that are over, too.")] = False,
+) -> None:
+    """List the mandates that you gave and were given."""
+    with options.session() as opened:
+        now_ns = time.time_ns()
+        rows = [row for row in opened.client.mandates() if every or not row.is_over(now_ns)]
+        table = [_mandate_row(opened, row, now_ns) for row in rows]
+    data = [
+        {
+            **fields_of(row, "mandate payer=payer_account payee card"),
+            **steps_of(row, "cap cap_each used"),
+            "state": _state(row, now_ns).upper(),
+            **fields_of(row, "expires_at_ns created_at_ns ended_at_ns"),
+        }
+        for row in rows
+    ]
+    given = sum(not row.is_over(now_ns) for row in rows)
+    columns = ("mandate", "payer", "payee", "card", "used>", "cap>", "each>", "state", "time left>")
+    options.report(
+        {"mandates": data},
+        f"{counted(given, 'mandate')} in force.",
+        table=Table(columns, table),
+    )
+
+
+def _mandate_row(opened: Session, row: MandateRow, now_ns: int) -> tuple[str, ...]:
+    def written(steps: int) -> str:
+        return opened.written_for(steps, row.payer_account)
+
+    return (
+        row.mandate.hex(),
+        opened.book.account_name(row.payer_account),
+        opened.book.principal_name(row.payee),
+        row.card.hex() if any(row.card) else "any",
+        written(row.used),
+        written(row.cap),
+        written(row.cap_each),
+        _state(row, now_ns),
+        age(row.over_at_ns - now_ns),
+    )
+
+
+def _state(row: MandateRow, now_ns: int) -> str:
+    if row.ended_at_ns:
+        return "ended"
+    return "expired" if row.is_over(now_ns) else "in force"

@@ -1,0 +1,85 @@
+"""`tallystick name`: the words that cards and holds refer to, such as models and meters."""
+
+from enum import StrEnum
+from typing import Annotated
+
+import typer
+
+from tallystick.cli.support.formatting import counted
+from tallystick.cli.support.options import Options
+from tallystick.cli.support.output import Table
+from tallystick_ledger.records import NameKind
+
+app = typer.Typer(
+    no_args_is_help=True, help="Register and list names of models, meters and regions."
+)
+
+
+class Kind(StrEnum):
+    """What a name is the name of."""
+
+    MODEL = "model"
+    METER = "meter"
+    PROVIDER = "provider"
+    REGION = "region"
+    TIER = "tier"
+    SERVICE = "service"
+    LABEL = "label"
+
+
+@app.command()
+def add(
+    options: Options,
+    kind: Annotated[Kind, typer.Argument(help="What the names are for.")],
+    text: Annotated[
+        list[str], typer.Argument(help="The names, up to 256 bytes each. No personal data.")
+    ],
+) -> None:
+    """Register names. Names that you have already are not registered again. OWNER key."""
+    with options.session(sends=True) as opened:
+        found = opened.client.names.ensure([(NameKind[kind.name], each) for each in text])
+    rows = [(name.hex(), each) for (_, each), name in found.items()]
+    options.report(
+        {"names": [{"name": name, "kind": kind.value, "text": each} for name, each in rows]},
+        f"{counted(len(rows), 'name')} of kind {kind.value}.",
+        [(each, name) for name, each in rows],
+    )
+
+
+@app.command(name="list")
+def list_names(
+    options: Options,
+    kind: Annotated[Kind, typer.Argument(help="What the names are for.")],
+    prefix: Annotated[str, typer.Argument(help="How the names begin.")] = "",
+    owner: Annotated[str, typer.Option(help="Only names of this principal: name or id.")] = "",
+) -> None:
+    """List the names that all principals have registered, in alphabetical order."""
+    with options.session() as opened:
+        whose = opened.book.principal(owner) if owner else None
+        names = [
+            each
+            for each in opened.client.names(NameKind[kind.name], prefix)
+            if whose in (None, each.owner)
+        ]
+        owners = {value: name for name, value in opened.book.principals.items()}
+    options.report(
+        {
+            "names": [
+                {
+                    "name": each.id.hex(),
+                    "kind": kind.value,
+                    "text": each.text,
+                    "owner": each.owner.hex(),
+                }
+                for each in names
+            ]
+        },
+        f"{counted(len(names), 'name')} of kind {kind.value}.",
+        table=Table(
+            ("text", "owner", "name"),
+            [
+                (each.text, owners.get(each.owner, each.owner.hex()), each.id.hex())
+                for each in names
+            ],
+        ),
+    )

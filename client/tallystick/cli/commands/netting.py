@@ -1,0 +1,256 @@
+"""`tallystick netting admit|join|close|settle|fail|show`: debts, set off before they are paid."""
+
+from collections.abc import Iterable
+from typing import Annotated
+
+import typer
+
+from tallystick.cli.support.amounts import AmountCommand
+from tallystick.cli.support.formatting import counted
+from tallystick.cli.support.options import AmountArgument, AmountOptions, Options, receipt_data
+from tallystick.cli.support.output import CommandFailed, Table, fields_of, steps_of
+from tallystick.cli.support.posted_records import amount_posted
+from tallystick.cli.support.session import Session, issuer_of
+from tallystick.errors import AccountRefused, FundsRefused
+from tallystick.reading.netting_state import NettingState, position_of
+from tallystick.results import Receipt
+from tallystick_ledger.ids import AccountId, UnitId
+from tallystick_ledger.netting import Position
+from tallystick_ledger.state_rows import MemberRow, WindowStatus
+
+app = typer.Typer(no_args_is_help=True, help="Net debts in a deferred unit and settle them.")
+
+_Unit = Annotated[str, typer.Argument(help="A deferred unit: symbol or id.")]
+_Account = Annotated[str, typer.Argument(help="The member's account in that unit: name or id.")]
+
+
+@app.command(cls=AmountCommand)
+def admit(options: AmountOptions, unit: _Unit, account: _Account, maximum: AmountArgument) -> None:
+    """Let an account join, and set its highest debt. Signed by the operator."""
+    with options.session(sends=True, owner=issuer_of(unit)) as opened:
+        unit_id, member = opened.book.unit(unit), opened.book.account(account)
+        name = opened.book.account_name(member)
+        steps = opened.amount_in(maximum, unit_id, f"The account {name} holds").steps
+        receipt = opened.client.netting.admit(unit_id, member, steps)
+        did = f"{name} may join, and owe up to {opened.written(steps, unit_id)}."
+    if receipt is None:
+        did = f"{name} may join by itself: this ledger follows version 1 of the rules."
+    data = {
+        "account": member.hex(),
+        "maximum_debit": str(steps),
+        "receipt": receipt and receipt_data(receipt),
+    }
+    options.report(data, did)
+
+
+@app.command(cls=AmountCommand)
+def join(
+    options: AmountOptions,
+    account: _Account,
+    settlement: Annotated[str, typer.Argument(help="Your account that settles: name or id.")],
+    maximum: AmountArgument,
+) -> None:
+    """Join netting, or change how much the account may owe. Signed by its owner."""
+    with options.session(sends=True, owner=account) as opened:
+        member, settles = opened.book.account(account), opened.book.account(settlement)
+        parsed = opened.amount(maximum, member)
+        receipt = opened.client.netting.join(member, settles, parsed.steps)
+        steps = amount_posted(opened.client, receipt, parsed.steps, "maximum_debit")
+        written = opened.written_for(steps, member)
+        names = [opened.book.account_name(each) for each in (member, settles)]
+    options.signed(
+        receipt,
+        f"{names[0]} may owe up to {written}, and settles from {names[1]}.",
+        account=member,
+        maximum_debit=str(steps),
+    )
+
+
+@app.command()
+def close(options: Options, unit: _Unit) -> None:
+    """Close the open window. Later debts belong to the next one. Signed by the operator."""
+    with options.session(sends=True, owner=issuer_of(unit)) as opened:
+        unit_id = opened.book.unit(unit)
+        receipt = opened.client.netting.close_window(unit_id)
+        state = _state(opened, unit_id)
+        window = state.unit.open_window - 1
+        net = opened.written(state.closed_moved, unit_id)
+        gross = opened.written(state.closed_gross, unit_id)
+    summary = f"Closed window {window}: {gross} are owed, settling them moves {net}."
+    _print(options, receipt, summary, state)
+
+
+@app.command()
+def settle(options: Options, unit: _Unit) -> None:
+    """Pay all net positions of the closed window, or none. Signed by the operator."""
+    with options.session(sends=True, owner=issuer_of(unit)) as opened:
+        unit_id = opened.book.unit(unit)
+        state = _state(opened, unit_id)
+        receipt = _settled_or_told(opened, unit, state)
+        window = state.unit.open_window - 1
+        net = opened.written(state.closed_moved, state.unit.settlement_unit)
+    share = _ratio(state.closed_moved, state.closed_gross)
+    summary = f"Settled window {window}: {net} moved, {share} of what was owed."
+    _print(options, receipt, summary, state)
+
+
+@app.command()
+def fail(options: Options, unit: _Unit, account: _Account) -> None:
+    """Settle without a member that cannot pay. Its debts roll over. Signed by the operator."""
+    with options.session(sends=True, owner=issuer_of(unit)) as opened:
+        unit_id = opened.book.unit(unit)
+        receipt = opened.client.netting.fail_member(unit_id, opened.book.account(account))
+        state = _state(opened, unit_id)
+        window = state.unit.open_window - 1
+        net = opened.written(state.closed_moved, unit_id)
+    summary = f"Window {window} continues without {account}: settling it moves {net}."
+    _print(options, receipt, summary, state)
+
+
+@app.command()
+def show(
+    options: Options,
+    unit: _Unit,
+    account: Annotated[
+        str, typer.Option(help="Also list what this account owes, and is owed, by each other one.")
+    ] = "",
+) -> None:
+    """Show members, positions and windows. Members see their own, the operator sees all."""
+    with options.session(owner=account or issuer_of(unit)) as opened:
+        unit_id = opened.book.unit(unit)
+        whose = opened.book.account(account) if account else None
+        state = _state(opened, unit_id, whose)
+        table = _pairs(opened, state) if account else _positions(opened, state)
+        facts = [("settled in", opened.book.symbol(state.unit.settlement_unit) or "?")]
+        facts += [
+            (
+                f"window {row.window}",
+                _window(opened, unit_id, "settled", (row.gross, row.moved), "moved"),
+            )
+            for row in state.windows
+            if row.status is WindowStatus.SETTLED
+        ]
+        if state.waiting:
+            closed = (state.closed_gross, state.closed_moved)
+            line = _window(opened, unit_id, "waits for settlement", closed, "to move")
+            facts.append((f"window {state.waiting.window}", line))
+        running = (state.open_gross, state.open_moved)
+        line = _window(opened, unit_id, "open", running, "net")
+        facts.append((f"window {state.unit.open_window}", line))
+    options.report(
+        _data(state),
+        f"{unit} has {counted(len(state.members), 'member')} that this key may see.",
+        facts,
+        table,
+    )
+
+
+def _settled_or_told(opened: Session, unit: str, state: NettingState) -> Receipt:
+    """Settles the window; if a member blocks that, the error names it."""
+    try:
+        return opened.client.netting.settle_window(state.unit.unit, state)
+    except (AccountRefused, FundsRefused) as error:
+        name = opened.book.account_name(state.closed[error.detail].account)
+        error.advice = (
+            f"{name} cannot settle. Correct its settlement account, or continue without it: "
+            f"tallystick netting fail {unit} {name}"
+        )
+        raise
+
+
+def _window(opened: Session, unit: UnitId, status: str, figures: tuple[int, int], does: str) -> str:
+    """A window in a line; `figures` are gross and net."""
+    gross, net = figures
+    owed, moved = opened.written(gross, unit), opened.written(net, unit)
+    return f"{status}, gross {owed}, {does} {moved} ({_ratio(net, gross)})"
+
+
+def _state(opened: Session, unit: UnitId, account: AccountId | None = None) -> NettingState:
+    state = opened.client.netting.get(unit, account)
+    if state is None:
+        raise CommandFailed(f"There is no deferred unit {unit.hex()}.")
+    return state
+
+
+def _ratio(net: int, gross: int) -> str:
+    """Percent with one decimal, of whole numbers alone."""
+    if gross == 0:
+        return "nothing owed"
+    tenths = net * 1000 // gross
+    return f"{tenths // 10}.{tenths % 10} %"
+
+
+def _positions(opened: Session, state: NettingState) -> Table:
+    unit = state.unit.unit
+
+    def row(member: MemberRow) -> tuple[str, ...]:
+        waiting = position_of(state.closed, member.account)
+        running = position_of(state.open, member.account)
+        return (
+            opened.book.account_name(member.account),
+            member.status.name.lower(),
+            opened.written(member.maximum_debit, unit),
+            opened.written(waiting.due - waiting.owes, unit),
+            opened.written(running.due - running.owes, unit),
+        )
+
+    columns = ("member", "status", "may owe>", "to settle>", "open>")
+    return Table(columns, [row(member) for member in state.members])
+
+
+def _pairs(opened: Session, state: NettingState) -> Table:
+    name = opened.book.account_name
+    return Table(
+        ("window>", "debtor", "creditor", "owes>"),
+        [
+            (
+                str(row.window),
+                name(row.debtor_account),
+                name(row.creditor_account),
+                opened.written(row.amount, row.unit),
+            )
+            for row in state.pairs
+        ],
+    )
+
+
+def _print(options: Options, receipt: Receipt, summary: str, state: NettingState) -> None:
+    gross, moved = str(state.closed_gross), str(state.closed_moved)
+    window = state.unit.open_window - 1
+    options.signed(receipt, summary, window=window, gross=gross, moved=moved)
+
+
+def _data(state: NettingState) -> dict[str, object]:
+    def positions(rows: Iterable[Position]) -> list[dict[str, str]]:
+        return [{"account": row.account.hex(), **steps_of(row, "owes due")} for row in rows]
+
+    return {
+        **fields_of(state.unit, "unit settlement_unit open_window"),
+        "members": [
+            {
+                **fields_of(row, "account settlement_account"),
+                "maximum_debit": str(row.maximum_debit),
+                "status": row.status.name.lower(),
+            }
+            for row in state.members
+        ],
+        "windows": [
+            {
+                "window": row.window,
+                "status": row.status.name.lower(),
+                **steps_of(row, "closed_at_ns settled_at_ns gross moved"),
+            }
+            for row in state.windows
+        ],
+        "closed": positions(state.closed),
+        **steps_of(state, "closed_gross closed_moved"),
+        "open": positions(state.open),
+        **steps_of(state, "open_gross open_moved"),
+        "pairs": [
+            {
+                **fields_of(row, "window debtor=debtor_account creditor=creditor_account"),
+                "amount": str(row.amount),
+            }
+            for row in state.pairs
+        ],
+    }

@@ -1,0 +1,185 @@
+"""`tallystick issue`, `burn`, `credit` and `transfer`."""
+
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Annotated, Any
+
+import typer
+
+from tallystick.cli.commands import cross_ledger
+from tallystick.cli.support.amounts import AmountCommand, ParsedAmount
+from tallystick.cli.support.options import (
+    MAX_DAYS,
+    MAX_SECONDS,
+    AmountArgument,
+    AmountOptions,
+    ReferenceOption,
+    UniqueOption,
+)
+from tallystick.cli.support.posted_records import amount_posted
+from tallystick.cli.support.session import Owns, Session, owns_account
+from tallystick.errors import InvalidArgument
+from tallystick.keys.keyfile import Signer
+from tallystick_ledger.ids import AccountId, UnitId, issuance_account
+
+issue_app = typer.Typer(help="Issue new units.")
+burn_app = typer.Typer(help="Destroy units you issued.")
+credit_app = typer.Typer(help="Set an account's credit limit.")
+transfer_app = typer.Typer(help="Pay from one account to another.")
+
+_Unit = Annotated[str, typer.Option(help="The unit's symbol or id, if AMOUNT does not name it.")]
+
+
+def _abroad(text: str, *names: str, **more: Any) -> object:  # noqa: ANN401 - typer's arguments
+    return typer.Option(*names, help=text, rich_help_panel="To another ledger", **more)
+
+
+@issue_app.command(cls=AmountCommand)
+def issue(
+    options: AmountOptions,
+    to: Annotated[str, typer.Argument(help="The account that receives it: name or id.")],
+    amount: AmountArgument,
+    unit: _Unit = "",
+    reference: ReferenceOption = "0",
+    unique: UniqueOption = False,
+) -> None:
+    """Issue new units to an account. Signed by the unit's issuer."""
+    with options.session(sends=True, owner=_issuer(to, amount, unit)) as opened:
+        account = opened.book.account(to)
+        parsed, unit_id = _amount_of(opened, amount, unit, account)
+        receipt = opened.client.units.issue(
+            unit_id, account, parsed.steps, reference=reference, unique=unique
+        )
+        steps = amount_posted(opened.client, receipt, parsed.steps)
+        did = f"Issued {opened.written(steps, unit_id)} to {opened.book.account_name(account)}"
+    options.posted(receipt, did, to=account, amount=str(steps))
+
+
+@burn_app.command(cls=AmountCommand)
+def burn(
+    options: AmountOptions,
+    account: Annotated[str, typer.Argument(help="Your account to take it from: name or id.")],
+    amount: AmountArgument,
+    reference: ReferenceOption = "0",
+    unique: UniqueOption = False,
+) -> None:
+    """Destroy units you issued. They are taken from one of your accounts."""
+    with options.session(sends=True, owner=account) as opened:
+        debit = opened.book.account(account)
+        parsed, unit_id = _amount_of(opened, amount, "", debit)
+        receipt = opened.client.units.burn(
+            unit_id, debit, parsed.steps, reference=reference, unique=unique
+        )
+        steps = amount_posted(opened.client, receipt, parsed.steps)
+        did = f"Burned {opened.written(steps, unit_id)} of {opened.book.account_name(debit)}"
+    options.posted(receipt, did, debit=debit, amount=str(steps))
+
+
+@credit_app.command(cls=AmountCommand)
+def credit(
+    options: AmountOptions,
+    account: Annotated[str, typer.Argument(help="Any account in the unit: name or id.")],
+    limit: AmountArgument,
+    unit: _Unit = "",
+) -> None:
+    """Set how far an account may go below zero; 0 for not at all. Signed by the unit's issuer."""
+    with options.session(sends=True, owner=_issuer(account, limit, unit)) as opened:
+        account_id = opened.book.account(account)
+        parsed, unit_id = _amount_of(opened, limit, unit, account_id)
+        receipt = opened.client.units.set_credit_limit(unit_id, account_id, parsed.steps)
+        steps = amount_posted(opened.client, receipt, parsed.steps, "limit")
+        name = opened.book.account_name(account_id)
+        did = f"{name} may go {opened.written(steps, unit_id)} below zero"
+    options.posted(receipt, did, account=account_id, amount=str(steps))
+
+
+@transfer_app.command(cls=AmountCommand)
+def transfer(
+    options: AmountOptions,
+    payer: Annotated[str, typer.Argument(help="Your account that pays: name or id.")],
+    payee: Annotated[
+        str, typer.Argument(help="The account that is paid: name or id, or NAME@LEDGER.")
+    ],
+    amount: AmountArgument,
+    reference: ReferenceOption = "0",
+    unique: UniqueOption = False,
+    at_most: Annotated[
+        str | None, _abroad("The highest price, with the fee: '13 USD'.", metavar="AMOUNT")
+    ] = None,
+    via: Annotated[str | None, _abroad("Default: the cheapest agent.", metavar="AGENT")] = None,
+    held_days: Annotated[
+        int | None,
+        _abroad("The longest that the money may be on hold. Default: 7.", min=1, max=MAX_DAYS),
+    ] = None,
+    wait_s: Annotated[
+        int | None, _abroad("How long to wait for the agent. Default: 60.", min=0, max=MAX_SECONDS)
+    ] = None,
+    out: Annotated[
+        Path | None, _abroad("The directory for both receipts. Default: this one.", "--out", "-o")
+    ] = None,
+    dry_run: Annotated[bool, _abroad("Show the terms, and do not pay.", "--dry-run")] = False,
+) -> None:
+    """Pay from one of your accounts to another account of the same unit, or on another ledger.
+
+    To a payee such as provider@north, an agent carries the money.
+
+    An amount in the payee's unit is what arrives; one in your own is the most that you spend.
+    """
+    terms = cross_ledger.Terms(at_most, via, held_days, wait_s, out, dry_run)
+    if "@" in payee and payee not in options.book().accounts:
+        cross_ledger.transfer(options, (payer, payee), amount, terms, reference, unique=unique)
+        return
+    if terms != cross_ledger.Terms():
+        raise InvalidArgument(
+            f"{payee} is on this ledger; nothing was paid.",
+            advice="--at-most, --via, --held-days, --wait-s, --out and --dry-run are for payees "
+            "such as provider@north.",
+        )
+    with options.session(sends=True, owner=payer) as opened:
+        debit, credit = opened.book.account(payer), opened.book.account(payee)
+        parsed = opened.amount(amount, debit)
+        receipt = opened.client.payments.transfer(
+            debit, credit, parsed.steps, reference=reference, unique=unique
+        )
+        steps = amount_posted(opened.client, receipt, parsed.steps)
+        sides = [opened.book.account_name(each) for each in (debit, credit)]
+        did = f"Paid {opened.written_for(steps, debit)} from {sides[0]} to {sides[1]}"
+    options.posted(receipt, did, debit=debit, credit=credit, amount=str(steps))
+
+
+def _amount_of(
+    opened: Session, words: Sequence[str], unit: str, account: AccountId
+) -> tuple[ParsedAmount, UnitId]:
+    """Reads an amount whose unit the record names, too.
+
+    Raises:
+        InvalidArgument: The account's unit is not known, or is another one.
+    """
+    held = opened.unit_of(account)
+    named = opened.book.unit(unit) if unit else held
+    name = opened.book.account_name(account)
+    if None not in (held, named) and held != named:
+        raise InvalidArgument(f"The account {name} does not hold {unit}.")
+    parsed = opened.amount_in(words, named, f"The account {name} holds")
+    if named is not None:
+        return parsed, named
+    if not parsed.symbol:
+        raise InvalidArgument(
+            f"This key cannot read account {name}.",
+            advice="Name the unit: 12.50 USD, or --unit USD.",
+        )
+    return parsed, opened.book.unit(parsed.symbol)
+
+
+def _issuer(account: str, words: Sequence[str], unit: str) -> Owns:
+    """Returns a test for keys of the unit's issuer, which owns its issuance account."""
+
+    def owns(opened: Session, signer: Signer) -> bool:
+        typed = [opened.book.units[word].id for word in words if word in opened.book.units]
+        noted = opened.noted_unit_of(opened.book.account(account))
+        unit_id = opened.book.unit(unit) if unit else next(iter(typed), noted)
+        if unit_id is None:
+            return False
+        return owns_account(opened, signer, issuance_account(unit_id))
+
+    return owns

@@ -1,0 +1,147 @@
+"""`tallystick principal`: who owns keys and accounts."""
+
+from enum import StrEnum
+from pathlib import Path
+from typing import Annotated, Any
+
+import typer
+
+from tallystick.cli.support import keyring
+from tallystick.cli.support.address_book import ReplaceOption, require_name, require_unused
+from tallystick.cli.support.formatting import counted, joined
+from tallystick.cli.support.options import (
+    JsonOption,
+    Options,
+    ProfileOption,
+    once_signed,
+    receipt_data,
+    session,
+)
+from tallystick.cli.support.output import Report, Table
+from tallystick.cli.support.session import Session
+from tallystick.errors import InvalidArgument
+from tallystick.keys.keyfile import KeyFile, existing_or_new, write_key_file
+from tallystick.profile import KEYS_DIRECTORY
+from tallystick_ledger.ids import PrincipalId
+from tallystick_ledger.records import PrincipalType
+
+app = typer.Typer(
+    no_args_is_help=True, help="Register principals: the owners of keys and accounts."
+)
+
+
+class Type(StrEnum):
+    """What a principal is."""
+
+    ORGANISATION = "organisation"
+    INDIVIDUAL = "individual"
+    SERVICE = "service"
+    OPERATOR = "operator"
+
+
+@app.command()
+def new(
+    options: Options,
+    names: Annotated[
+        list[str],
+        typer.Argument(help="Names for the address book, such as alice.", metavar="NAME..."),
+    ],
+    key_file: Annotated[
+        Path | None,
+        typer.Option(
+            help="Its key file; created if missing. Default: keys/NAME.key by the profile."
+        ),
+    ] = None,
+    kind: Annotated[
+        Type, typer.Option("--type", help="The kind of principal.")
+    ] = Type.ORGANISATION,
+) -> None:
+    """Register principals, each with its first key. Signed by an operator."""
+    for name in names:
+        require_name(name)
+    if key_file is not None and len(names) > 1:
+        raise InvalidArgument("One key file is for one principal.", advice="Give one name.")
+    with options.session(sends=True) as opened:
+        made = [_register(opened, name, key_file, PrincipalType[kind.name]) for name in names]
+    missing = max(each["receipt"]["missing_signatures"] for each in made)
+    if len(made) > 1:
+        place = Path(made[0]["key_file"]).parent
+        options.report(
+            {"principals": made},
+            once_signed(missing, f"Registered {joined(names)}; their keys are in {place}."),
+            [(each["name"], each["principal"]) for each in made],
+        )
+        return
+    (only,) = made
+    options.report(
+        only,
+        once_signed(missing, f"Registered {only['name']}; its key is in {only['key_file']}."),
+        [("principal", only["principal"]), ("public key", only["public_key"])],
+    )
+
+
+def _register(
+    opened: Session, name: str, key_file: Path | None, kind: PrincipalType
+) -> dict[str, Any]:
+    """Registers one principal and notes it; returns what `--json` says of it."""
+    path = key_file or opened.directory / KEYS_DIRECTORY / f"{name}.key"
+    if not path.exists():  # else the ledger says whether the key is registered
+        require_unused(name, opened.book.principals)
+    held = existing_or_new(path, name)
+    created = opened.client.principals.register(held.key, kind)
+    # Only now is it known whose key it is. Before, the file says nothing about it.
+    write_key_file(path, KeyFile(held.key, created.id, name), replace=True)
+    opened.book.principals[name] = PrincipalId(created.id)
+    opened.book.save()
+    return {
+        "name": name,
+        "principal": created.hex,
+        "public_key": held.key.public_key.hex(),
+        "key_file": str(path),
+        "receipt": receipt_data(created.receipt),
+    }
+
+
+@app.command()
+def add(
+    name: Annotated[str, typer.Argument(help="A name for the address book.")],
+    principal: Annotated[str, typer.Argument(help="The principal's id.")],
+    replace: ReplaceOption = False,
+    profile: ProfileOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Add an existing principal to the address book."""
+    require_name(name)
+    with session(profile) as opened:
+        principal_id = opened.book.principal(principal)
+        opened.book.principals[name] = principal_id
+        opened.book.save(replace=replace)
+    Report({"name": name, "principal": principal_id.hex()}, f"Noted {name}.").print(as_json=as_json)
+
+
+@app.command(name="list")
+def list_principals(profile: ProfileOption = None, as_json: JsonOption = False) -> None:
+    """List the principals of the address book, with the keys that are in keys/."""
+    with session(profile, as_json=as_json) as opened:
+        principals = opened.book.principals
+        held = list(keyring.held_keys(opened.directory))
+    keys = {
+        name: [each.name for each in held if each.content.principal == principal]
+        for name, principal in principals.items()
+    }
+    Report(
+        {
+            "principals": [
+                {"name": name, "principal": principal.hex(), "keys": keys[name]}
+                for name, principal in principals.items()
+            ]
+        },
+        f"{counted(len(principals), 'principal')} in the address book.",
+        table=Table(
+            ("name", "keys here", "principal"),
+            [
+                (name, ", ".join(keys[name]) or "-", principal.hex())
+                for name, principal in principals.items()
+            ],
+        ),
+    ).print(as_json=as_json)

@@ -1,0 +1,177 @@
+"""`tallystick order list|sign`: what waits for more operators."""
+
+import sys
+from typing import Annotated, Final
+
+import typer
+
+from tallystick.cli.support.formatting import counted, duration, moment
+from tallystick.cli.support.keyring import key_name
+from tallystick.cli.support.options import Options
+from tallystick.cli.support.output import Table
+from tallystick.cli.support.record_descriptions import Names, record_phrase
+from tallystick.cli.support.session import Session
+from tallystick.errors import InvalidArgument
+from tallystick.resources.proposals import Order
+from tallystick.texts.escaping import for_terminal
+from tallystick_ledger.ids import PrincipalId, operator_principal
+from tallystick_ledger.records import (
+    Authority,
+    AuthorityOperation,
+    Key,
+    KeyOperation,
+    Node,
+    NodeOperation,
+    NodeRole,
+    Principal,
+    Quorum,
+    Raw,
+    Record,
+    ReferenceWindow,
+    Suspend,
+    Zone,
+)
+
+_TYPED_DIGITS: Final = 6  # of a fingerprint whose record is on the screen and cannot change
+
+app = typer.Typer(no_args_is_help=True, help="List and sign orders that need more operators.")
+
+
+@app.command(name="list")
+def list_orders(options: Options) -> None:
+    """List orders that need more operators, with their signers and deadlines."""
+    with options.session() as opened:
+        waiting = opened.client.orders()
+        rows = [
+            (
+                str(order.number),
+                describe(opened, order),
+                ", ".join(_operator(opened, each) for each in order.signers) or "-",
+                str(order.missing),
+                moment(order.until_ns),
+                order.fingerprint,
+            )
+            for order in waiting
+        ]
+    options.report(
+        {
+            "orders": [
+                {
+                    "number": order.number,
+                    "kind": type(order.record).__name__.upper(),
+                    "what": row[1],
+                    "signers": [each.hex() for each in order.signers],
+                    "missing": order.missing,
+                    "until_ns": order.until_ns,
+                    "fingerprint": order.fingerprint,
+                }
+                for order, row in zip(waiting, rows, strict=True)
+            ]
+        },
+        f"{counted(len(rows), 'order')} for more operators to sign.",
+        table=Table(("order>", "what", "signed by", "missing>", "until", "fingerprint"), rows),
+    )
+
+
+@app.command()
+def sign(
+    options: Options,
+    order: Annotated[
+        str,
+        typer.Argument(
+            help="The number in `order list`, best with a hyphen and the fingerprint.",
+            metavar="NUMBER[-FINGERPRINT]",
+        ),
+    ],
+) -> None:
+    """Sign an order as another operator. It takes effect with the last signature it needs.
+
+    On a terminal it shows what the order says, and asks for its fingerprint.
+    """
+    with options.session(sends=True) as opened:
+        number, _, fingerprint = order.strip().partition("-")
+        found = next((each for each in opened.client.orders() if str(each.number) == number), None)
+        what = "" if found is None else describe(opened, found)
+        if found is not None and not fingerprint:
+            _compare(found, what, as_json=options.as_json)
+        receipt = opened.client.orders.sign(order if found is None or fingerprint else found)
+    options.signed(receipt, f"Order {number} is done: {what}.", number=int(number), what=what)
+
+
+def _compare(order: Order, what: str, *, as_json: bool) -> None:
+    """Has a person compare an order with what they mean to sign; a script needs two nodes.
+
+    Raises:
+        InvalidArgument: The answer is another fingerprint, or only one node shows the order.
+    """
+    if sys.stdin.isatty() and sys.stdout.isatty() and not as_json:
+        typer.echo(for_terminal(f"Order {order.number}: {what}."), err=True)
+        typer.echo(f"Fingerprint: {order.fingerprint}", err=True)
+        question = f"To sign it, type at least {_TYPED_DIGITS} digits of the fingerprint"
+        typed = typer.prompt(question, err=True).strip().lower()
+        if len(typed) < _TYPED_DIGITS or not order.fingerprint.startswith(typed):
+            raise InvalidArgument(
+                "That is not the fingerprint; nothing was signed.",
+                advice="Compare it with the other operators.",
+            )
+    elif not order.is_confirmed:
+        raise InvalidArgument(
+            f"Only one node shows what order {order.number} is.",
+            advice=f"If it is what you mean, name it with its fingerprint: {order.name}.",
+        )
+
+
+def describe(opened: Session, order: Order) -> str:
+    """Says what an order would do. Keys without a name here are written out, to be compared."""
+    record = order.record
+    if isinstance(record, Key):
+        name, whose = key_name(opened.directory, record.key), _operator(opened, record.principal)
+        adds = record.operation is KeyOperation.ADD and record.scope is not None
+        scope = "" if record.scope is None else record.scope.name
+        return (
+            f"add the {scope} key {name} to {whose}"
+            if adds
+            else f"revoke the key {name} of {whose}"
+        )
+    if isinstance(record, Principal):
+        return f"make {key_name(opened.directory, record.key)} an operator"
+    if isinstance(record, Suspend):
+        account = opened.book.account_name(record.account)
+        return f"{record.operation.name.lower()} the account {account}, order {record.reference}"
+    if isinstance(record, Node):
+        return _node(opened, record)
+    return _for_the_ledger(record) or str(record_phrase(record, Names.of(opened)))
+
+
+def _for_the_ledger(record: Record | Raw) -> str:
+    """Says what changes for the ledger as a whole; empty for other orders."""
+    if isinstance(record, Zone):
+        return f"publish version {record.version} of the time zone {record.name}"
+    if isinstance(record, ReferenceWindow):
+        return f"refuse used references for {duration(record.window_ns)}, {record.cap:,} of each"
+    if isinstance(record, Quorum):
+        return f"let {counted(record.quorum, 'operator')} decide"
+    if isinstance(record, Authority):
+        what = "trust" if record.operation is AuthorityOperation.ADD else "end"
+        return f"{what} the TLS authority {record.certificate_hash.hex()}"
+    return ""
+
+
+def _node(opened: Session, record: Node) -> str:
+    """Says what becomes of a node. The fingerprint of the order stands for all its keys."""
+    done = f"{record.operation.name.lower()} node {record.raft_id}"
+    if record.details is None:
+        return f"{done}, which may vote" if record.operation is NodeOperation.PROMOTE else done
+    votes = ", which may vote" if record.role is NodeRole.VOTER else ""
+    key = key_name(opened.directory, record.details.keys.ledger_key)
+    return f"{done} at {record.details.addresses} with the ledger key {key}{votes}"
+
+
+def _operator(opened: Session, principal: PrincipalId) -> str:
+    """An operator by the name of its key, or as the address book has it."""
+    genesis = opened.client.genesis
+    for position, key in enumerate(() if genesis is None else genesis.operators):
+        if operator_principal(opened.client.ledger_id, position) == principal:
+            name = key_name(opened.directory, key)
+            return f"operator {position + 1}" if name == key.hex() else name
+    return opened.book.principal_name(principal)

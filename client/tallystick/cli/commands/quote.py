@@ -1,0 +1,250 @@
+"""`tallystick quote`: what is signed off the ledger: prices for one principal, and exchanges.
+
+tallystick quote make alice 1000 USD --price MODEL:METER=1.50 -k shop   the provider; asks no node
+tallystick quote check QUOTE                                             the beneficiary
+tallystick meter till shop 2 USD --quote QUOTE …                         redeems it
+tallystick quote exchange stock till 5000 TOK --rate "100 TOK=3 USD" -k maker   one unit for another
+tallystick exchange purse wallet 30 USD --quote QUOTE                    takes it
+"""
+
+from collections.abc import Sequence
+from typing import Annotated
+
+import typer
+
+from tallystick.building.draft import build
+from tallystick.cli.support.amounts import AmountCommand
+from tallystick.cli.support.formatting import moment
+from tallystick.cli.support.ids import id_of
+from tallystick.cli.support.options import MAX_SECONDS, AmountArgument, JsonOption, Options
+from tallystick.cli.support.output import Report, Table, fields_of, steps_of
+from tallystick.cli.support.posted_records import afterwards
+from tallystick.cli.support.session import Session
+from tallystick.errors import InvalidArgument
+from tallystick.off_ledger.exchange_quotes import MAGIC, ExchangeQuote, make_exchange_quote
+from tallystick.off_ledger.quotes import Quote, make_quote
+from tallystick.texts.amounts import ParsedAmount, parse_amount
+from tallystick.texts.hexadecimal import digits_of
+from tallystick_ledger.ids import NO_ID, AccountId, NameId, PrincipalId
+from tallystick_ledger.limits import ID_BYTES
+from tallystick_ledger.records import NameKind, QuoteLine
+
+app = typer.Typer(
+    help="Sign prices for one principal, or an exchange of units; check a quote.",
+    no_args_is_help=True,
+)
+
+_ANSWER_WITHIN_S = 2.0
+_Quote = Annotated[
+    str, typer.Argument(help="The quote, as `quote make` or `quote exchange` printed it.")
+]
+_Seconds = Annotated[
+    float, typer.Option(min=1, max=MAX_SECONDS, help="The quote ends after this many seconds.")
+]
+
+
+@app.command(cls=AmountCommand)
+def make(
+    options: Options,
+    beneficiary: Annotated[str, typer.Argument(help="The principal that may use it: name or id.")],
+    amount: AmountArgument,
+    price: Annotated[
+        list[str],
+        typer.Option(
+            help="The price of a million of a meter, as in 1.50. Repeatable.",
+            metavar="MODEL:METER=PRICE",
+        ),
+    ],
+    seconds: _Seconds = 3_600.0,
+) -> None:
+    """Sign prices for a principal, for up to AMOUNT in all. PRICE or OWNER key.
+
+    Works offline if models and meters are given by their ids.
+    """
+    with options.session() as opened:
+        parsed = opened.amount_with_unit(amount)
+        unit = opened.book.units[parsed.symbol]
+        lines = []
+        for text in price:
+            place, _, number = text.rpartition("=")
+            model, _, meter = place.rpartition(":")
+            each = parse_amount(number, opened.book.exponents, unit=parsed.symbol)
+            _require_same("--price", each, parsed)
+            names = _name(opened, NameKind.MODEL, model), _name(opened, NameKind.METER, meter)
+            lines.append(build(QuoteLine, *names, each.steps))
+        quote = make_quote(
+            opened.client.signer,
+            opened.client.ledger_id,
+            opened.book.principal(beneficiary),
+            unit.id,
+            lines,
+            cap=parsed.steps,
+            valid_for_s=seconds,
+        )
+        written = opened.written(quote.signed.cap, quote.signed.unit)
+    _print(
+        quote.hex(), _data(quote), f"This quote covers up to {written}.", as_json=options.as_json
+    )
+
+
+@app.command(cls=AmountCommand)
+def exchange(
+    options: Options,
+    giving: Annotated[str, typer.Argument(help="Your account that pays: name or id.")],
+    taking: Annotated[str, typer.Argument(help="Your account that is paid: name or id.")],
+    cap: AmountArgument,
+    rate: Annotated[
+        str,
+        typer.Option(
+            help='What you give for what you take, as in "100 TOK=3 USD".', metavar="GIVEN=TAKEN"
+        ),
+    ],
+    taker: Annotated[
+        str, typer.Option(help="The only principal that may take it: name or id. Default: anyone.")
+    ] = "",
+    seconds: _Seconds = 3_600.0,
+) -> None:
+    """Sign an offer to exchange units, up to AMOUNT in all. SPEND or OWNER key. Works offline."""
+    given, _, taken = rate.partition("=")
+    with options.session() as opened:
+        accounts = opened.book.account(giving), opened.book.account(taking)
+        parsed = _of_account(opened, cap, accounts[0])
+        gives = _of_account(opened, [given], accounts[0])
+        takes = _of_account(opened, [taken], accounts[1])
+        quote = make_exchange_quote(
+            opened.client.signer,
+            opened.client.ledger_id,
+            accounts[0],
+            accounts[1],
+            gives.steps,
+            takes.steps,
+            cap=parsed.steps,
+            taker=opened.book.principal(taker) if taker else PrincipalId(NO_ID),
+            valid_for_s=seconds,
+        )
+        signed = quote.signed
+        offer = (
+            f"This quote gives {opened.written_for(signed.give, accounts[0])} for "
+            f"{opened.written_for(signed.take, accounts[1])}, up to "
+            f"{opened.written_for(signed.cap, accounts[0])} in all."
+        )
+    _print(quote.hex(), _exchange_data(quote), offer, as_json=options.as_json)
+
+
+def _name(opened: Session, kind: NameKind, text: str) -> NameId:
+    """Finds a name of the signer's by its text, or else the only one of others; ids are taken.
+
+    Raises:
+        InvalidArgument: There is none, or several.
+    """
+    what = kind.name.lower()
+    if not text or len(digits_of(text)) == 2 * ID_BYTES:
+        return NameId(id_of(what, text))
+    there = opened.client.names.find(kind, [text])
+    own = [each for each in there if each.owner == opened.client.signer.principal]
+    found = own or there
+    if len(found) != 1:
+        raise InvalidArgument(
+            f"{len(found) or 'No'} {what}s are registered as {text!r}.",
+            advice=f"`tallystick name list {what}` has their ids.",
+        )
+    return found[0].id
+
+
+def _print(quote: str, data: dict[str, object], said: str, *, as_json: bool) -> None:
+    """Prints a quote alone, because it goes into a pipe; what it says goes to standard error."""
+    if not as_json:
+        typer.echo(said, err=True)
+    Report(data, quote).print(as_json=as_json)
+
+
+def _of_account(opened: Session, words: Sequence[str], account: AccountId) -> ParsedAmount:
+    """Reads an amount with its unit, which has to be the account's.
+
+    The address book says what the account holds, else the ledger if it can be asked now. Where
+    neither does, the unit stands as it was typed.
+
+    Raises:
+        InvalidArgument: It is not an amount, has no unit, or has another one.
+    """
+    parsed = opened.amount_with_unit(words)
+    unit = opened.noted_unit_of(account)
+    if unit is None:
+        row = afterwards(
+            lambda: opened.client.accounts.get(account, deadline_s=_ANSWER_WITHIN_S), None
+        )
+        unit = None if row is None else row.unit
+    if unit is None:
+        return parsed
+    return opened.amount_in(words, unit, f"The account {opened.book.account_name(account)} holds")
+
+
+def _require_same(what: str, one: ParsedAmount, other: ParsedAmount) -> None:
+    if one.symbol != other.symbol:
+        raise InvalidArgument(f"{what} is in {one.symbol}, but AMOUNT is in {other.symbol}.")
+
+
+@app.command()
+def show(quote: _Quote, as_json: JsonOption = False) -> None:
+    """Show a quote without checking its signature."""
+    read = _read(quote)
+    if isinstance(read, ExchangeQuote):
+        signed = read.signed
+        said = f"{signed.give} steps for each {signed.take}, up to {signed.cap} until {_end(read)}."
+        Report(_exchange_data(read), said).print(as_json=as_json)
+        return
+    rows = [
+        (line.model.hex(), line.meter.hex(), line.tier.hex(), line.region.hex(), str(line.price))
+        for line in read.signed.lines
+    ]
+    Report(
+        _data(read),
+        f"Up to {read.signed.cap} steps for {read.signed.beneficiary.hex()} until {_end(read)}.",
+        table=Table(("model", "meter", "tier", "region", "price of a million>"), rows),
+    ).print(as_json=as_json)
+
+
+@app.command()
+def check(quote: _Quote, as_json: JsonOption = False) -> None:
+    """Check a quote's signature. Works offline."""
+    read = _read(quote)
+    read.verify()
+    data = _exchange_data(read) if isinstance(read, ExchangeQuote) else _data(read)
+    Report(data, f"Signed by {read.signed.key.hex()}, good until {_end(read)}.").print(
+        as_json=as_json
+    )
+
+
+def _read(text: str) -> Quote | ExchangeQuote:
+    if text.strip().lower().startswith(MAGIC.hex()):
+        return ExchangeQuote.from_hex(text)
+    return Quote.from_hex(text)
+
+
+def _end(quote: Quote | ExchangeQuote) -> str:
+    return moment(quote.signed.not_after_ns)
+
+
+def _data(quote: Quote) -> dict[str, object]:
+    signed = quote.signed
+    return {
+        "quote": quote.hex(),
+        **fields_of(quote, "id ledger=ledger_id"),
+        **fields_of(signed, "key beneficiary unit"),
+        "cap": str(signed.cap),
+        "not_after_ns": signed.not_after_ns,
+        "lines": [
+            {**fields_of(line, "model meter tier region"), "price": str(line.price)}
+            for line in signed.lines
+        ],
+    }
+
+
+def _exchange_data(quote: ExchangeQuote) -> dict[str, object]:
+    return {
+        "quote": quote.hex(),
+        **fields_of(quote, "id ledger=ledger_id"),
+        **fields_of(quote.signed, "key giving=give_account taking=take_account taker"),
+        **steps_of(quote.signed, "give take cap"),
+        "not_after_ns": quote.signed.not_after_ns,
+    }

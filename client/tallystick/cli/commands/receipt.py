@@ -1,0 +1,359 @@
+"""`tallystick receipt` and `tallystick verify`: a record as a file that proves itself."""
+
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import Annotated, Any
+
+import typer
+
+from tallystick.cli.support.ledger_files import files_of, origin_in_restored
+from tallystick.cli.support.options import JsonOption, Options, ProfileOption
+from tallystick.cli.support.output import CommandFailed, Report, fields_of, steps_of
+from tallystick.cli.support.posted_records import afterwards
+from tallystick.cli.support.record_descriptions import (
+    Names,
+    effect_phrase,
+    is_estimate,
+    record_accounts,
+    record_phrase,
+    refused,
+)
+from tallystick.cli.support.record_fields import plain_effect, plain_fields
+from tallystick.cli.support.trusted_ledgers import Trusted
+from tallystick.cli.support.usage_names import NamedUsage, cached_usage, look_up_usage
+from tallystick.errors import InvalidArgument
+from tallystick.texts.escaping import for_shell
+from tallystick.texts.members_files import GET_ONE
+from tallystick.texts.proof_files import parse_sent
+from tallystick.texts.text_files import read_text, write_text
+from tallystick.texts.timestamps import format_instant
+from tallystick_ledger import restoration
+from tallystick_ledger.checkpoints import Checkpoint, Endorsement
+from tallystick_ledger.codes import Code
+from tallystick_ledger.crossings import Half, check_crossing
+from tallystick_ledger.errors import LedgerError, ProofError, SavedTextError, UnknownNodesError
+from tallystick_ledger.genesis import Genesis
+from tallystick_ledger.limits import MAX_U64
+from tallystick_ledger.members_file import History
+from tallystick_ledger.receipts import SignedReceipt
+from tallystick_ledger.records import Capture, Destination, Kind, Raw, Record, decode
+
+app = typer.Typer(help="Get a file that proves a record to anyone.")
+verify_app = typer.Typer(help="Check a receipt. Offline.")
+
+_QuorumOption = Annotated[
+    int | None,
+    typer.Option(min=1, help="Number of node signatures required. Default: all."),
+]
+
+
+@app.command()
+def receipt(
+    options: Options,
+    account: Annotated[str, typer.Argument(help="An account that the record touched.")],
+    sequence: Annotated[
+        int, typer.Argument(min=1, max=MAX_U64, help="The record's sequence number.")
+    ],
+    out: Annotated[
+        Path | None, typer.Option("--out", "-o", help="Default: SEQUENCE.tlog-proof")
+    ] = None,
+    quorum: _QuorumOption = None,
+) -> None:
+    """Save the proof of a record in an account's history as a file.
+
+    Anyone with the ledger's genesis can check it with `tallystick verify`, without a node.
+    """
+    with options.session(owner=account) as opened:
+        account_id = opened.book.account(account)
+        found = opened.client.proofs.receipt(account_id, sequence, quorum=quorum)
+        names = Names.of(opened, have_ids=True)
+        phrase = None if found is None else _phrase(found, names)
+        history = opened.client.node_history
+        usage = None
+        if found is not None:
+            origin = Checkpoint.parse(found.checkpoint.text).origin
+            usage = afterwards(partial(look_up_usage, opened, account_id, found, origin), None)
+    if found is None or phrase is None:
+        raise CommandFailed(
+            f"The history of {account} has no record {sequence} that this key may read.",
+            advice=f"List its records: tallystick history {for_shell(account)}",
+        )
+    path = out or Path(f"{sequence}.tlog-proof")
+    try:
+        write_text(path, found.encode())
+    except OSError as error:
+        raise CommandFailed(f"{path} cannot be written: {error.strerror}.") from error
+    endorsement = history.verify(found)
+    options.print(
+        _report(found, phrase, endorsement, f"Written to {path}.", {"file": str(path)}, usage)
+    )
+
+
+@verify_app.command()
+def verify(
+    file: Annotated[Path, typer.Argument(help="From `tallystick receipt`.")],
+    other: Annotated[
+        Path | None,
+        typer.Argument(help="The other receipt of a payment between two ledgers."),
+    ] = None,
+    genesis: Annotated[
+        list[Path] | None,
+        typer.Option(
+            help="A ledger's genesis; repeat it for two. Default: that of the profile, and those "
+            "of the payees in the address book."
+        ),
+    ] = None,
+    quorum: _QuorumOption = None,
+    members: Annotated[
+        list[Path] | None,
+        typer.Option(
+            help="Who the nodes were at each size of the log: a file of `tallystick members save`, "
+            "one for each ledger. Default: what the profile and the address book know."
+        ),
+    ] = None,
+    restored: Annotated[
+        list[Path] | None,
+        typer.Option(
+            help="What operators have decided when they restored a ledger from a back-up: the "
+            "file that `tallystick checkpoint` wrote, or RESTORED in a node's directory."
+        ),
+    ] = None,
+    profile: ProfileOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Check a receipt, or the two of a payment between ledgers: offline, by the genesis alone.
+
+    Names of accounts and units come from your address book, and names of models and meters from
+    earlier runs of `tallystick receipt`. Exit code 1 if a receipt does not prove what it says, or
+    if two are not one payment.
+    """
+    trusted = Trusted(genesis or (), profile)
+    files = [file] if other is None else [file, other]
+    read = [_read(each) for each in files]
+    ledgers = trusted.pick([(each, origin) for each, (_, origin) in zip(files, read, strict=True)])
+    among, checked = [*ledgers, *trusted.given], []
+    for path, (found, origin), ledger in zip(files, read, ledgers, strict=True):
+        endorsement = _endorsed(path, found, trusted.history(ledger, among, members), quorum)
+        for decisions in files_of(ledger, among, restored, origin_in_restored):
+            _require_left(found, decisions, ledger)
+        usage = cached_usage(trusted.directory, found, origin)
+        checked.append(
+            _Checked(path, found, endorsement, trusted.name(ledger), trusted.names(ledger), usage)
+        )
+        if other is not None and (destination := checked[-1].destination):
+            trusted.require_one(destination)
+    (_alone(*checked) if other is None else _pair(*checked)).print(as_json=as_json)
+
+
+@dataclass(frozen=True, slots=True)
+class _Checked:
+    """A verified receipt; `ledger_name` is empty but for another ledger of the address book."""
+
+    file: Path
+    receipt: SignedReceipt
+    endorsement: Endorsement
+    ledger_name: str
+    names: Names
+    usage: NamedUsage | None
+
+    @property
+    def destination(self) -> Destination | None:
+        """Whom it pays on another ledger, if it is such a capture."""
+        with suppress(LedgerError):
+            if isinstance(record := decode(self.receipt.record), Capture):
+                return record.destination
+        return None
+
+    def report(self, summary: str, more: dict[str, Any]) -> Report:
+        phrase = _phrase(self.receipt, self.names)
+        return _report(
+            self.receipt, phrase, self.endorsement, summary, {"verified": True} | more, self.usage
+        )
+
+    def facts(self, label: str, half: Half) -> list[tuple[str, str]]:
+        """Its half of a payment, for people."""
+        names, sides = self.names, (half.debit_account, half.credit_account)
+        amount = names.money(half.amount, names.unit_of(*sides))
+        origin, endorsed = self.endorsement.checkpoint.origin, self.endorsement
+        signed = f"cosigned by {len(endorsed.cosigners)} of {endorsed.node_count} nodes"
+        return [
+            (label, f"{amount} from {names.account(sides[0])} to {names.account(sides[1])}"),
+            ("  record", f"{half.sequence}, at {format_instant(half.timestamp_ns)} UTC, {signed}"),
+            ("  ledger", f"{self.ledger_name}  {origin}".lstrip()),
+        ]
+
+
+def _endorsed(file: Path, read: SignedReceipt, history: History, quorum: int | None) -> Endorsement:
+    try:
+        endorsement = history.verify(read)
+        endorsement.require(quorum)
+    except UnknownNodesError as error:
+        raise CommandFailed(f"{file} cannot be checked: {error}.", advice=GET_ONE) from error
+    except ProofError as error:
+        raise CommandFailed(
+            f"{file} proves nothing: {error}.", advice="Do not rely on what it says."
+        ) from error
+    return endorsement
+
+
+def _alone(checked: _Checked) -> Report:
+    summary = f"Verified, on ledger {checked.ledger_name}." if checked.ledger_name else "Verified."
+    destination = checked.destination
+    if destination is None or not checked.receipt.outcome.is_ok:
+        return checked.report(summary, {})
+    cited = Capture.decode(checked.receipt.record).delivered
+    summary += (
+        " The other half is not shown: to prove that the payee was paid, add the receipt of "
+        f"record {cited} of ledger {destination.ledger.hex()}…"
+    )
+    return checked.report(summary, {"end_to_end": False})
+
+
+def _pair(one: _Checked, other: _Checked) -> Report:
+    """Checks two verified receipts as one payment.
+
+    Raises:
+        CommandFailed: They are none.
+    """
+    capture, transfer = (one, other) if one.destination else (other, one)
+    both = f"{one.file} and {other.file} are genuine, but not one payment"
+    if capture.destination is None:
+        raise CommandFailed(
+            f"{both}: neither is a capture with a destination.", advice="Verify each one alone."
+        )
+    try:
+        crossing = check_crossing(capture.receipt, transfer.receipt)
+    except ProofError as error:
+        raise CommandFailed(
+            f"{both}: {error}.", advice="They do not prove that the payee was paid."
+        ) from error
+    data = {
+        "verified": True,
+        "end_to_end": True,
+        **fields_of(crossing, "hold payer payee"),
+        **steps_of(crossing, "price amount"),
+        "capture": capture.report("", {}).data,
+        "transfer": transfer.report("", {}).data,
+    }
+    facts = [
+        *capture.facts("charged", crossing.charged),
+        *transfer.facts("delivered", crossing.delivered),
+        ("payer", crossing.payer.hex()),
+        ("payee", crossing.payee.hex()),
+        ("hold", crossing.hold.hex()),
+    ]
+    return Report(data, "Verified: paid once, end to end.", facts)
+
+
+def _require_left(receipt: SignedReceipt, file: Path, genesis: Genesis) -> None:
+    """Requires that the operators have not given the record up.
+
+    Raises:
+        CommandFailed: They have.
+        InvalidArgument: The file holds no decision of theirs.
+    """
+    try:
+        notes = restoration.parse_all(read_text(file, error_type=InvalidArgument))
+        restorations = restoration.check_all(notes, genesis)
+    except ProofError as error:
+        raise InvalidArgument(f"{file} restores nothing: {error}.") from error
+    at_s = receipt.timestamp_ns // 1_000_000_000
+    found = restoration.explains(restorations, receipt.leaf_index + 1, at_s)
+    if found is not None:
+        raise CommandFailed(
+            f"The nodes did sign this, but record {receipt.sequence:,} is not in the ledger any "
+            "more: the operators have restored it from a back-up, which ends with record "
+            f"{found.last_sequence:,}.",
+            advice="Have it sent again, with this receipt as the reason.",
+        )
+
+
+def _read(file: Path) -> tuple[SignedReceipt, str]:
+    """Reads a receipt, and the origin of its ledger; says nothing about what it claims.
+
+    Raises:
+        InvalidArgument: There is no such file.
+        CommandFailed: It is no receipt, or not a whole one.
+    """
+    try:
+        read = parse_sent(file.read_bytes(), SignedReceipt.parse)
+        origin = Checkpoint.parse(read.checkpoint.text).origin
+    except OSError as error:
+        raise InvalidArgument(f"{file} cannot be read: {error.strerror}.") from error
+    except (ProofError, SavedTextError) as error:
+        raise CommandFailed(
+            f"{file} cannot be checked, because it is not a whole receipt: {error}.",
+            advice="Ask for the file that `tallystick receipt` wrote, as an attachment.",
+        ) from error
+    return read, origin
+
+
+def _phrase(receipt: SignedReceipt, names: Names) -> list[tuple[str, str]]:
+    """What the record did, in words, and the whole ids of its accounts, to compare."""
+    effects = receipt.decoded_effects()
+    sides = [side for each in effects for side in (each.debit_account, each.credit_account)]
+    try:
+        record: Record | Raw = decode(receipt.record)
+    except LedgerError as error:
+        return [("", f"unreadable: {error}")]
+    accounts = zip(("from", "to"), record_accounts(record) or sides, strict=False)
+    phrase = record_phrase(record, names, *sides)
+    code = receipt.outcome.code
+    return [
+        ("", str(phrase if code is Code.OK else refused(phrase, code))),
+        *(("effect", str(effect_phrase(each, names))) for each in effects),
+        *((word, f"{each.hex()}  {names.called(each)}".rstrip()) for word, each in accounts),
+    ]
+
+
+def _report(
+    receipt: SignedReceipt,
+    phrase: list[tuple[str, str]],
+    endorsement: Endorsement,
+    summary: str,
+    more: dict[str, Any],
+    usage: NamedUsage | None,
+) -> Report:
+    outcome, effects = receipt.outcome.code, receipt.decoded_effects()
+    kind, fields = _record(receipt.record)
+    signer, tree = receipt.header.signer.hex(), endorsement.checkpoint
+    signed = f"{len(endorsement.cosigners)} of {endorsement.node_count} nodes"
+    facts = [
+        ("record", f"{receipt.sequence}  {kind}  {outcome.name}"),
+        *phrase,
+        *([] if usage is None else [("usage", usage.text)]),
+        ("time", f"{format_instant(receipt.timestamp_ns)} UTC, by the log"),
+        ("signer", signer),
+        ("ledger", tree.origin),
+        ("log", f"{tree.size} envelopes, cosigned by {signed}"),
+    ]
+    data = {
+        **more,
+        "sequence": receipt.sequence,
+        "timestamp_ns": receipt.timestamp_ns,
+        "kind": kind,
+        "code": outcome.name,
+        "fields": fields,
+        "estimated": is_estimate(afterwards(lambda: decode(receipt.record), None)),
+        "usage": None if usage is None else usage.data,
+        "effects": [plain_effect(each) for each in effects],
+        "envelope_id": receipt.header.envelope_id.hex(),
+        "signer": signer,
+        "origin": tree.origin,
+        "tree_size": tree.size,
+        "tree_root": tree.root.hex(),
+        "cosigners": sorted(endorsement.cosigners),
+        "nodes": endorsement.node_count,
+    }
+    return Report(data, summary, facts)
+
+
+def _record(data: bytes) -> tuple[str, dict[str, Any]]:
+    number = int.from_bytes(data[:2], "little")
+    kind = Kind(number).name if number in set(Kind) else f"{number:#06x}"
+    try:
+        return kind, plain_fields(decode(data))
+    except LedgerError as error:
+        return kind, {"unreadable": str(error)}

@@ -1,0 +1,78 @@
+"""`tallystick repeated`: what was paid more than once under a reference that was to be unique.
+
+The ledger refuses to repeat a --unique reference for some time, and then executes it again. Ledgers
+of earlier releases forgot references after a day.
+"""
+
+import typer
+
+from tallystick.cli.support.formatting import counted
+from tallystick.cli.support.options import Options
+from tallystick.cli.support.output import Table, fields_of
+from tallystick.cli.support.period import (
+    AccountsOption,
+    FromOption,
+    PrincipalOption,
+    ToOption,
+    ZoneOption,
+    accounts_of,
+    owner_of,
+    period_of,
+)
+from tallystick.texts.timestamps import format_instant
+
+app = typer.Typer(help="List references that were used more than once.")
+
+
+@app.command()
+def repeated(
+    options: Options,
+    account: AccountsOption = None,
+    principal: PrincipalOption = "",
+    start: FromOption = "",
+    end: ToOption = "",
+    zone: ZoneOption = "UTC",
+) -> None:
+    """List --unique references that were used again, with all their uses, from the whole history.
+
+    Name all accounts of an owner: what was paid from two of them counts, too.
+    """
+    period = period_of(start, end, zone)
+    with options.session(owner=owner_of(account, principal)) as opened:
+        accounts = accounts_of(opened, account, principal)
+        until_ns = period.to_ns if end else 0
+        found = opened.client.history.repeated(
+            *accounts, since_ns=period.from_ns, until_ns=until_ns
+        )
+        rows = [
+            (
+                str(each.reference),
+                str(use.sequence),
+                format_instant(use.timestamp_ns, period.zone),
+                use.kind.name,
+                opened.written_for(use.amount, use.account),
+                opened.book.account_name(use.account),
+            )
+            for each in found
+            for use in each.uses
+        ]
+    data = [
+        {
+            "reference": str(each.reference),
+            "uses": [
+                {
+                    **fields_of(use, "sequence timestamp_ns kind"),
+                    "amount": str(use.amount),
+                    "unique": use.unique,
+                    "account": use.account.hex(),
+                }
+                for use in each.uses
+            ],
+        }
+        for each in found
+    ]
+    options.report(
+        {"repeated": data},
+        f"{counted(len(found), 'reference')} used more than once.",
+        table=Table(("reference>", "sequence>", "time", "kind", "amount>", "account"), rows),
+    )

@@ -1,0 +1,69 @@
+"""`tallystick rows`: what the ledger keeps, row by row: quotes, lists, relations and the rest."""
+
+from typing import Annotated, Final
+
+import typer
+
+from tallystick.cli.support.formatting import counted
+from tallystick.cli.support.options import Options
+from tallystick.cli.support.output import Table
+from tallystick.cli.support.period import owner_of
+from tallystick.cli.support.record_fields import plain_fields, text_of
+from tallystick.errors import InvalidArgument
+from tallystick.texts.address_book import Book
+from tallystick.texts.hexadecimal import bytes_of
+from tallystick_ledger.state_rows import ROW_TYPES, Row
+from tallystick_ledger.state_rows.readers import READERS
+
+app = typer.Typer(help="List what the ledger keeps, row by row.")
+
+_KINDS: Final = {table.name.lower().replace("_", "-"): ROW_TYPES[table] for table in READERS}
+
+
+@app.command()
+def rows(
+    options: Options,
+    kind: Annotated[str, typer.Argument(help=f"Which rows: {', '.join(_KINDS)}.")],
+    ids: Annotated[
+        list[str] | None, typer.Argument(help="Only these rows. Default: all that concern you.")
+    ] = None,
+    principal: Annotated[str, typer.Option(help="List the rows that concern this principal.")] = "",
+    unit: Annotated[str, typer.Option(help="With `account`: all accounts of a unit.")] = "",
+) -> None:
+    """List rows of one kind with all their fields, ids and smallest steps as the ledger has them.
+
+    The issuer of a unit can list its accounts, but sees no balances of others.
+    """
+    if kind not in _KINDS:
+        raise InvalidArgument(f"There are no rows {kind!r}.", advice=f"Use {', '.join(_KINDS)}.")
+    row_type = _KINDS[kind]
+    with options.session(owner=owner_of(None, principal)) as opened:
+        names = _names(opened.book)
+        if ids:
+            known = {name: digits for digits, name in names.items()}
+            keys = [_key(row_type, known.get(text, text)) for text in ids]
+            found = opened.client.rows.get(row_type, keys)
+        else:
+            found = list(opened.client.rows(row_type, principal or None, unit=unit or None))
+        fields = [plain_fields(row) for row in found if row is not None]
+    texts = [
+        text_of({name: names.get(str(value), value) for name, value in each.items()})
+        for each in fields
+    ]
+    table = Table((kind,), [(text,) for text in texts])
+    options.report({"rows": fields}, f"{counted(len(fields), 'row')}.", table=table)
+
+
+def _key(row_type: type[Row], text: str) -> bytes | int:
+    """An id or a key in hexadecimal, or a sequence number."""
+    is_number = next(iter(row_type.LAYOUT.fields.values())).is_number
+    return int(text) if is_number and text.isdecimal() else bytes_of(text)
+
+
+def _names(book: Book) -> dict[str, str]:
+    """What the address book calls ids."""
+    return {
+        **{entry.id.hex(): name for name, entry in book.units.items()},
+        **{entry.id.hex(): name for name, entry in book.accounts.items()},
+        **{known.hex(): name for name, known in book.principals.items()},
+    }

@@ -1,0 +1,173 @@
+"""`tallystick rules show|upgrade`: which rules the ledger follows, and the change to newer ones."""
+
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from tallystick.cli.support.approvals_file import VERSION, collect
+from tallystick.cli.support.formatting import counted
+from tallystick.cli.support.options import (
+    JsonOption,
+    Options,
+    ProfileOption,
+    session,
+)
+from tallystick.cli.support.output import Report, Table, fields_of
+from tallystick.cli.support.session import Session
+from tallystick.errors import InvalidArgument
+from tallystick.resources.rules import NONE_LOST, Lost, RulesState
+from tallystick_ledger import rules
+from tallystick_ledger.limits import MAX_OPERATORS
+from tallystick_ledger.records import Quorum
+
+app = typer.Typer(no_args_is_help=True, help="Show the rules in force; change over to newer ones.")
+
+
+@app.command()
+def show(profile: ProfileOption = None, as_json: JsonOption = False) -> None:
+    """Show which version of the rules is in force, and which each node knows."""
+    with session(profile) as opened:
+        state = opened.client.rules()
+    following = state.version + 1
+    old = [str(each.raft_id) for each in state.nodes if each.newest_rules_version < following]
+    follows = f"The ledger follows version {state.version} of the rules"
+    if state.silent:
+        more = f"; not all nodes answer: {', '.join(state.silent)}."
+    elif not old:
+        more = f", and all nodes know version {following}: `tallystick rules upgrade`."
+    elif len(old) < len(state.nodes):
+        more = f"; these nodes do not know version {following} yet: {', '.join(old)}."
+    else:
+        more = "."
+    rows = [
+        (str(each.raft_id), each.address, str(each.rules_version), str(each.newest_rules_version))
+        for each in state.nodes
+    ]
+    Report(
+        _data(state),
+        follows + more,
+        table=Table(("node>", "address", "follows>", "knows>"), rows),
+    ).print(as_json=as_json)
+
+
+@app.command()
+def upgrade(
+    options: Options,
+    file: Annotated[
+        Path | None,
+        typer.Argument(help="Collects the approvals, where several operators have to approve."),
+    ] = None,
+    _draft: Annotated[bool, typer.Option("--draft", hidden=True)] = False,  # scripts may pass it
+    lost: Annotated[
+        list[int] | None,
+        typer.Option(
+            "--lost",
+            min=1,
+            help="The Raft id of a node that is lost for good: the upgrade does not wait for it. "
+            "Each operator has to name the same ones. Repeatable.",
+        ),
+    ] = None,
+) -> None:
+    """Approve the next version of the rules, and change over once enough operators have.
+
+    Signed by an operator. All nodes have to run and to know the version, except those that are
+    lost. It never goes back.
+    """
+    with options.session(sends=True) as opened:
+        state = opened.client.rules()
+        version = state.version + 1
+        report = (
+            _change_over(opened, file, version, frozenset(lost or ()))
+            if version <= rules.NEWEST
+            else Report(
+                _data(state),
+                f"The ledger follows version {state.version} of the rules. This release knows no "
+                "newer one.",
+            )
+        )
+    options.print(report)
+
+
+@app.command()
+def references(
+    options: Options,
+    days: Annotated[int, typer.Argument(help="For how many days.", min=1, max=400)],
+) -> None:
+    """Change how long the ledger remembers --unique references, by an order of the operators.
+
+    It needs version 3 of the rules. References that were used before are not forgotten earlier.
+    """
+    with options.session(sends=True) as opened:
+        receipt = opened.client.rules.remember_references(days)
+    done = f"References with --unique are refused for {counted(days, 'day')} from now on."
+    options.signed(receipt, done, days=days)
+
+
+@app.command()
+def quorum(
+    options: Options,
+    operators: Annotated[int, typer.Argument(help="How many.", min=1, max=MAX_OPERATORS)],
+) -> None:
+    """Change how many operators have to sign an order, by an order of the present ones.
+
+    It needs version 3 of the rules.
+    """
+    with options.session(sends=True) as opened:
+        receipt = opened.client.send(Quorum(operators))
+    done = f"{counted(operators, 'operator')} decide together from now on."
+    options.signed(receipt, done, quorum=operators)
+
+
+def _change_over(opened: Session, file: Path | None, version: int, lost: frozenset[int]) -> Report:
+    client = opened.client
+    own = {VERSION: client.rules.approve(version)}
+    if lost:
+        own[lost] = client.rules.approve_loss(version, lost)
+    approvals = {subject: [approval] for subject, approval in own.items()}
+    genesis = client.genesis
+    quorum = 1 if genesis is None else genesis.operator_quorum
+    if genesis is not None and file is not None:
+        approvals = collect(file, own, genesis, version)
+    elif quorum > 1:
+        raise InvalidArgument(
+            f"{quorum} operators have to approve new rules.",
+            advice="Name a file for their approvals: `tallystick rules upgrade approvals.txt`.",
+        )
+    count = min(map(len, approvals.values()))
+    if count < quorum:
+        options = "".join(f" --lost {each}" for each in sorted(lost))
+        return _awaiting(file, version, count, quorum, options)
+    named = Lost(lost, tuple(approvals[lost])) if lost else NONE_LOST
+    state = client.rules.upgrade(version, approvals[VERSION], lost=named)
+    late = ", ".join(state.behind(version))
+    where = f"; not there yet: {late}." if late else f", on all {len(state.nodes)} nodes."
+    follows = f"The ledger follows version {version} of the rules{where}"
+    if version < rules.NEWEST:
+        again = "" if file is None else ", with a new file,"
+        follows += f" Run the command again{again} for version {version + 1}."
+    return Report(_data(state), follows)
+
+
+def _awaiting(file: Path | None, version: int, count: int, quorum: int, options: str) -> Report:
+    return Report(
+        {"version": version, "approved": count, "needed": quorum, "file": str(file)},
+        f"{count} of {quorum} operators {'has' if count == 1 else 'have'} approved version "
+        f"{version} of the rules. Send {file} to the next one, who runs "
+        f"`tallystick rules upgrade {file}{options}`.",
+    )
+
+
+def _data(state: RulesState) -> dict[str, object]:
+    return {
+        "version": state.version,
+        "nodes": [
+            fields_of(
+                each,
+                "raft_id address software=version version=rules_version "
+                "newest=newest_rules_version",
+            )
+            for each in state.nodes
+        ]
+        + [{"address": address, "error": error.code} for address, error in state.silent.items()],
+    }

@@ -1,0 +1,175 @@
+"""`tallystick statement`: opening, movements and closing of a period; do they add up?
+
+With details also what was used: quantities by meter. They stand in the columns of amounts, what the
+account pays for under `out`. The ledger does not say what one meter alone costs.
+"""
+
+from collections.abc import Mapping, Sequence
+from typing import Annotated, Any, Final
+
+import typer
+
+from tallystick.cli.support.options import Options
+from tallystick.cli.support.output import CommandFailed, Report, Table
+from tallystick.cli.support.period import (
+    AccountsOption,
+    FromOption,
+    Period,
+    PrincipalOption,
+    RebuildOption,
+    ToOption,
+    ZoneOption,
+    accounts_of,
+    names_of_grants,
+    owner_of,
+    period_of,
+    projection,
+    texts_of,
+)
+from tallystick.cli.support.record_descriptions import Names
+from tallystick.cli.support.session import Session
+from tallystick.cli.support.statement_layout import Sheet
+from tallystick.statements.statement import BREAKDOWNS, Flow, Statement
+from tallystick.statements.sync import Compared, compare
+from tallystick_ledger.ids import AccountId
+
+app = typer.Typer(help="Print what accounts received and paid in a period.")
+
+# Not worth a row where nothing has the key.
+_SILENT_IF_NONE: Final = frozenset({"source", "end_state", "card", "grant", "model"})
+
+
+@app.command()
+def statement(
+    options: Options,
+    account: AccountsOption = None,
+    principal: PrincipalOption = "",
+    start: FromOption = "",
+    end: ToOption = "",
+    zone: ZoneOption = "UTC",
+    rebuild: RebuildOption = False,
+    details: Annotated[
+        bool,
+        typer.Option(
+            "--details",
+            help="Also by source of the count, end of holds, rate card, grant, model and meter.",
+        ),
+    ] = False,
+) -> None:
+    """Print statements: opening, movements, closing. Exit code 1 if they do not add up.
+
+    Each time, the balances are compared with the ledger's own.
+    """
+    period = period_of(start, end, zone)
+    with options.session(owner=owner_of(account, principal)) as opened:
+        accounts = accounts_of(opened, account, principal)
+        with projection(opened, accounts, rebuild=rebuild) as kept:
+            compared = compare(opened.client, kept, accounts)
+            made = [
+                kept.statement(each, period.from_ns, period.to_ns, log_time_ns=compared.log_time_ns)
+                for each in accounts
+            ]
+            names = Names.of(opened)
+            names.more = names_of_grants(opened, kept, accounts)
+        options.print(_report(opened, made, compared, period, names, details=details))
+        if not _is_right(made, compared):
+            raise CommandFailed(
+                "The statement does not add up.",
+                advice="Read everything from the ledger again: --rebuild.",
+            )
+
+
+def _is_right(made: list[Statement], compared: Compared) -> bool:
+    return all(each.adds_up for each in made) and not compared.differing
+
+
+def _report(
+    opened: Session,
+    made: list[Statement],
+    compared: Compared,
+    period: Period,
+    names: Names,
+    *,
+    details: bool,
+) -> Report:
+    data: dict[str, Any] = {
+        "statements": [each.as_json() for each in made],
+        "differing_from_ledger": [each.hex() for each in compared.differing],
+        "is_right": _is_right(made, compared),
+    }
+    texts = texts_of(opened, _names_in(made)) if details else {}
+    count = sum(each.movements.count for each in made)
+    state = "final" if all(each.is_final for each in made) else "so far"
+    word = "add up" if data["is_right"] else "DO NOT ADD UP"
+    return Report(
+        data,
+        f"{len(made)} account{'' if len(made) == 1 else 's'}, {count} movements, {state}: "
+        f"they {word} to the last unit.",
+        tables=[_table(names, each, texts, period, details=details) for each in made],
+    )
+
+
+def _table(
+    names: Names,
+    made: Statement,
+    texts: Mapping[bytes, str],
+    period: Period,
+    *,
+    details: bool,
+) -> Table:
+    """A sheet for people; for programs a line each with the account and the unit in it."""
+    sheet = Sheet(made, names, texts, period.zone)
+    keys = [
+        by for by in BREAKDOWNS if by not in _SILENT_IF_NONE or (details and any(made.flows[by]))
+    ]
+    return Table(
+        ("", "count>", "in>", "out>", "on hold>"),
+        list(sheet.rows(keys, with_usage=details)),
+        title=sheet.title,
+        note=sheet.end,
+        piped=_lines(names, made, texts, keys, with_usage=details),
+    )
+
+
+def _names_in(made: list[Statement]) -> set[bytes]:
+    models = {bytes.fromhex(model) for each in made for model in each.flows["model"]}
+    return models.union(*(name for each in made for name in each.usage))
+
+
+def _lines(
+    names: Names,
+    made: Statement,
+    texts: Mapping[bytes, str],
+    keys: Sequence[str],
+    *,
+    with_usage: bool,
+) -> list[tuple[str, ...]]:
+    name = names.account(made.account)
+
+    def written(steps: int) -> str:
+        return names.money(steps, made.unit)
+
+    def row(by: str, what: str, flow: Flow) -> tuple[str, ...]:
+        change = flow.change
+        money = (change.credits_posted, change.debits_posted, change.debits_pending)
+        return (name, by, what, str(flow.count), *map(written, money))
+
+    def ends(what: str, balance: int, held: int) -> tuple[str, ...]:
+        return (name, "", what, "", written(balance), "", written(held))
+
+    rows = [ends("opening balance", made.opening.balance, made.opening.debits_pending)]
+    for by in keys:
+        for what, flow in made.flows[by].items():
+            label = what or "none"
+            if by == "counterparty" and what:
+                label = names.account(AccountId(bytes.fromhex(what)))
+            if by == "model" and what:
+                label = texts[bytes.fromhex(what)]
+            rows.append(row(by, label, flow))
+    for (model, meter), used in made.usage.items() if with_usage else ():
+        label = f"{texts[meter]} of {texts[model]}" if model else texts[meter]
+        quantities = str(used.credit), str(used.debit)
+        rows.append((name, "meter", label, str(used.count), *quantities, ""))
+    rows.append(row("", "movements", made.movements))
+    rows.append(ends("closing balance", made.closing.balance, made.closing.debits_pending))
+    return rows

@@ -1,0 +1,250 @@
+"""`tallystick trail reads|operators`: what was read with AUDIT keys, and what operators signed.
+
+Each node notes the answers that it gave to AUDIT keys, so all nodes of the profile are asked, and
+one that does not answer is named: what it has noted is missing from the list. What operators did is
+in the ledger, which any node knows.
+"""
+
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from heapq import merge
+from itertools import islice
+from typing import Annotated, Any, Final, TypeAlias
+
+import typer
+
+from tallystick.cli.commands.show import record_data, record_line
+from tallystick.cli.support.formatting import counted, moment
+from tallystick.cli.support.keyring import key_name, key_named
+from tallystick.cli.support.options import Options
+from tallystick.cli.support.output import Report, Table, fields_of
+from tallystick.cli.support.period import Period, ZoneOption, period_of
+from tallystick.cli.support.record_descriptions import Names
+from tallystick.cli.support.session import Session
+from tallystick.errors import InvalidArgument, TallystickError
+from tallystick.limits import MAX_PAGE_READS
+from tallystick.reading.audit_log import AuditRead, OperatorAct, ReadsPage
+from tallystick.texts.address_book import Book
+from tallystick.texts.timestamps import format_instant
+from tallystick_ledger.envelope import Envelope
+from tallystick_ledger.ids import PublicKey
+
+app = typer.Typer(no_args_is_help=True, help="List what auditors read and operators did.")
+
+_ID: Final = re.compile(r"\b[0-9a-f]{32}\b")
+_ANSWER_WITHIN_S: Final = 5.0
+_COLUMNS: Final = ("sequence", "operator", "signer")
+
+_LimitOption: TypeAlias = Annotated[
+    int, typer.Option("--limit", "-n", min=1, help="The maximum number to list.")
+]
+_OldestOption: TypeAlias = Annotated[bool, typer.Option("--oldest", help="Oldest first.")]
+_SinceOption: TypeAlias = Annotated[
+    str, typer.Option(metavar="DATE", help="The start: 2026-12-01 or 2026-12-01T18:00.")
+]
+_UntilOption: TypeAlias = Annotated[
+    str, typer.Option(metavar="DATE", help="The end; a day itself is not included.")
+]
+
+
+@app.command()
+def reads(
+    options: Options,
+    account: Annotated[
+        str, typer.Option("--account", "-a", help="Only reads about this account.")
+    ] = "",
+    principal: Annotated[
+        str, typer.Option(help="Only reads about this principal or an account of it.")
+    ] = "",
+    reader: Annotated[str, typer.Option(help="Only reads with this key, by name or hex.")] = "",
+    limit: _LimitOption = 50,
+    oldest: _OldestOption = False,
+    since: _SinceOption = "",
+    until: _UntilOption = "",
+    zone: ZoneOption = "UTC",
+) -> None:
+    """List what was read with AUDIT keys, and by whom. For operators and auditors.
+
+    Asks all nodes of the profile. Exit code 5 if none answers.
+    """
+    period = period_of(since, until, zone)
+    if account and principal:
+        raise InvalidArgument("Name an account or a principal, not both.")
+    with options.session() as opened:
+        about: bytes | None = opened.book.account(account) if account else None
+        if principal:
+            about = opened.book.principal(principal)
+        wanted: dict[str, Any] = {
+            "about": about,
+            "key": key_named(opened.directory, reader) if reader else None,
+            "since_ns": period.from_ns,
+            "until_ns": period.to_ns if until else 0,
+            "oldest_first": oldest,
+        }
+        trails = [_ask(opened, each, limit, wanted) for each in opened.client.endpoints]
+        options.print(_report(opened, trails, limit, period, oldest=oldest))
+
+
+@app.command()
+def operators(
+    options: Options,
+    limit: _LimitOption = 50,
+    oldest: _OldestOption = False,
+    since: _SinceOption = "",
+    until: _UntilOption = "",
+    zone: ZoneOption = "UTC",
+) -> None:
+    """List what operators did: each record that one has signed. For operators and auditors."""
+    period = period_of(since, until, zone)
+    with options.session() as opened:
+        names = Names.of(opened)
+        acts = opened.client.trail.operators(oldest_first=oldest)
+        found = list(islice(_records(acts, names, period, oldest=oldest), limit))
+        shown, piped = [], []
+        for data, phrase in found:
+            number, operator, signer = (str(data[name]) for name in _COLUMNS)
+            time = format_instant(data["timestamp_ns"], period.zone)
+            piped.append((number, time, operator, signer, data["kind"], data["code"], phrase))
+            who = _short(key_name(opened.directory, PublicKey(bytes.fromhex(signer))))
+            shown.append((number, time, operator, who, phrase))
+    options.report(
+        {"records": [data for data, _ in found]},
+        f"{counted(len(found), 'record')}.",
+        table=Table(
+            ("number>", f"time, {period.zone}", "operator>", "key", "what"), shown, piped=piped
+        ),
+    )
+
+
+def _records(
+    acts: Iterable[OperatorAct], names: Names, period: Period, *, oldest: bool
+) -> Iterator[tuple[dict[str, Any], str]]:
+    """Each record of a period, for programs and in words."""
+    for act in acts:
+        is_past = act.timestamp_ns >= period.to_ns if oldest else act.timestamp_ns < period.from_ns
+        if is_past:
+            return
+        if not period.from_ns <= act.timestamp_ns < period.to_ns:
+            continue
+        envelope = Envelope.parse(act.info.envelope)
+        heads = list(envelope.heads())
+        for head in heads if oldest else reversed(heads):
+            content = bytes(head.data)
+            data = record_data(head.index, content, act.info)
+            more = {
+                "sequence": act.sequence + head.index,
+                "timestamp_ns": act.timestamp_ns + head.index,
+                "operator": act.operator,
+                "signer": envelope.header.signer.hex(),
+                "envelope_id": envelope.header.envelope_id.hex(),
+            }
+            yield more | data, record_line(head.index, content, act.info, names, data["code"])
+
+
+@dataclass(frozen=True, slots=True)
+class _Trail:
+    """One node's answer: its reads and its last page, or the error."""
+
+    address: str
+    reads: Sequence[AuditRead] = ()
+    page: ReadsPage | None = None
+    error: TallystickError | None = None
+
+    def data(self) -> dict[str, Any]:
+        """Returns it for JSON."""
+        if self.page is None:
+            return {"address": self.address, "error": self.error and self.error.code}
+        return {
+            "address": self.address,
+            "raft_id": self.page.raft_id,
+            "complete_since_ns": self.page.complete_since_ns,
+        }
+
+
+def _ask(opened: Session, address: str, limit: int, wanted: dict[str, Any]) -> _Trail:
+    """Asks a node for as many reads as are shown."""
+    found: list[AuditRead] = []
+    try:
+        # Fails at once if the node is down; the question itself would be repeated for seconds.
+        opened.client.status(address, deadline_s=_ANSWER_WITHIN_S)
+        while True:
+            size = min(limit - len(found), MAX_PAGE_READS)
+            behind = found[-1].number if found else 0
+            page = opened.client.trail.reads(
+                address, behind=behind, page_size=size, deadline_s=_ANSWER_WITHIN_S, **wanted
+            )
+            found += page.reads
+            if len(page.reads) < size or len(found) == limit:
+                return _Trail(address, found, page)
+    except TallystickError as error:
+        return _Trail(address, error=error)
+
+
+def _report(
+    opened: Session, trails: Sequence[_Trail], limit: int, period: Period, *, oldest: bool
+) -> Report:
+    """Merges what the nodes said.
+
+    Raises:
+        TallystickError: None of them said anything.
+    """
+    answers = [(each.page, each.reads) for each in trails if each.page is not None]
+    errors = [each.error for each in trails if each.error is not None]
+    if not answers and errors:
+        raise errors[-1]
+    each_node = [[(page.raft_id, read) for read in found] for page, found in answers]
+    merged = merge(*each_node, key=lambda each: each[1].timestamp_ns, reverse=not oldest)
+    shown = list(islice(merged, limit))
+    book = opened.book
+    rows, piped = [], []
+    for node, read in shown:
+        outcome = "answered" if read.answered else "refused"
+        time = format_instant(read.timestamp_ns, period.zone)
+        who = key_name(opened.directory, read.key)
+        what = f"{read.method} {_with_names(read.asked, book)}"
+        piped.append((time, str(node), read.key.hex(), read.method, outcome, read.asked))
+        rows.append((time, str(node), _short(who), what if read.answered else f"{what}: refused"))
+    return Report(
+        {
+            "reads": [{"node": node, **_data(read)} for node, read in shown],
+            "nodes": [each.data() for each in trails],
+        },
+        " ".join((f"{counted(len(shown), 'read')}.", *_missing(opened, trails))),
+        [
+            (f"node {page.raft_id}", f"complete since {moment(page.complete_since_ns)}")
+            for page, _ in answers
+        ],
+        table=Table((f"time, {period.zone}", "node>", "key", "read"), rows, piped=piped),
+    )
+
+
+def _missing(opened: Session, trails: Sequence[_Trail]) -> Iterator[str]:
+    """Says whose reads are not in the list."""
+    for each in trails:
+        if each.error is not None:
+            yield f"What {each.address} answered is missing: {each.error.details}"
+    client = opened.client
+    count = 0 if client.genesis is None else len(client.node_history.newest.members)
+    if len(trails) < count:
+        yield f"The profile names only {len(trails)} of {count} nodes."
+
+
+def _data(read: AuditRead) -> dict[str, Any]:
+    return {
+        **fields_of(read, "number timestamp_ns key method asked"),
+        "concerned": [each.hex() for each in read.concerned],
+        **fields_of(read, "concerns_more answered"),
+    }
+
+
+def _with_names(text: str, book: Book) -> str:
+    """Puts names from the address book for ids."""
+    names = {entry.id.hex(): name for name, entry in book.accounts.items()}
+    names |= {known.hex(): name for name, known in book.principals.items()}
+    return _ID.sub(lambda found: names.get(found[0], found[0]), text)
+
+
+def _short(key: str) -> str:
+    """A key's name, or the beginning of its digits."""
+    return f"{key[:8]}…" if len(key) == 64 else key

@@ -1,0 +1,111 @@
+"""`tallystick zone make|publish|show`: time zones by which limits count days and months."""
+
+import json
+from dataclasses import asdict
+from pathlib import Path
+from typing import Annotated
+
+import typer
+from pydantic import BaseModel, ValidationError
+
+from tallystick.cli.support.formatting import counted, moment
+from tallystick.cli.support.options import JsonOption, Options
+from tallystick.cli.support.output import CommandFailed, Report, Table
+from tallystick.texts.text_files import read_text
+from tallystick.texts.time_zones import database
+from tallystick.texts.timestamps import in_zone, parse_instant
+from tallystick_ledger.errors import SavedTextError
+from tallystick_ledger.ids import TimestampNs
+from tallystick_ledger.saved_documents import json_error, parse_json
+from tallystick_ledger.settings import complaint
+from tallystick_ledger.zones import ZoneTable
+
+app = typer.Typer(no_args_is_help=True, help="Publish time zones for limits.")
+
+_Name = Annotated[
+    str, typer.Argument(help="A name of the time-zone database, such as Asia/Shanghai.")
+]
+
+
+@app.command()
+def make(
+    name: _Name,
+    since: Annotated[str, typer.Option("--from", help="First day, such as 2026-01-01.")],
+    until: Annotated[str, typer.Option("--until", help="Last day, such as 2036-01-01.")],
+    out: Annotated[Path, typer.Option("--out", "-o", help="The file to write.")],
+    as_json: JsonOption = False,
+) -> None:
+    """Write a zone's table to a file, from the newest time-zone database of this machine."""
+    from tallystick.texts import zone_tables  # noqa: PLC0415 - loads the database's reader
+
+    table = zone_tables.make(name, in_zone(parse_instant(since)), in_zone(parse_instant(until)))
+    out.write_text(json.dumps({"name": name, **asdict(table)}, indent=2) + "\n", encoding="utf-8")
+    count = len(table.transitions)
+    Report(
+        {"name": name, "path": str(out), "transitions": count, "database": database()},
+        f"Wrote {name} with {counted(count, 'change')} of its offset to {out}; from version "
+        f"{database()} of the time-zone database.",
+    ).print(as_json=as_json)
+
+
+@app.command()
+def publish(
+    options: Options,
+    path: Annotated[Path, typer.Argument(help="A file that `tallystick zone make` wrote.")],
+) -> None:
+    """Publish a zone or a newer table of it. Signed by an operator."""
+    name, table = _read(path)
+    with options.session(sends=True) as opened:
+        (row,) = opened.client.zones([name])
+        version = 1 if row is None else row.version + 1
+        receipt = opened.client.zones.publish(name, version, table)
+    options.signed(receipt, f"Published version {version} of {name}.", name=name, version=version)
+
+
+@app.command()
+def show(options: Options, name: _Name) -> None:
+    """Show the current table of a zone."""
+    with options.session() as opened:
+        (row,) = opened.client.zones([name])
+    if row is None:
+        raise CommandFailed(f"There is no zone {name}.", advice="An operator has to publish it.")
+    spans = row.table.spans()
+    options.report(
+        {"name": name, "version": row.version, **asdict(row.table)},
+        f"Version {row.version} of {name}, until {moment(row.table.horizon_ns)}.",
+        table=Table(
+            ("from", "offset>"), [(moment(start), _offset(offset)) for start, _, offset in spans]
+        ),
+    )
+
+
+class _ZoneFile(BaseModel):
+    """Reads what `make` writes, even if a program saved its numbers as `"3600"` or `3600.0`."""
+
+    name: str
+    from_ns: int
+    horizon_ns: int
+    first_offset_s: int
+    transitions: list[tuple[int, int]]
+
+
+def _read(path: Path) -> tuple[str, ZoneTable]:
+    text = read_text(path, error_type=CommandFailed)
+    try:
+        read = _ZoneFile.model_validate(parse_json(text))
+    except SavedTextError as error:
+        found = f"{path}: {error}"
+    except ValidationError as error:
+        found = complaint(_ZoneFile, error.errors(), path=path, text=text, error_at=json_error)
+    else:
+        transitions = tuple((TimestampNs(at), offset) for at, offset in read.transitions)
+        ends = TimestampNs(read.from_ns), TimestampNs(read.horizon_ns)
+        return read.name, ZoneTable(*ends, read.first_offset_s, transitions)
+    raise CommandFailed(f"{found}.", advice="Make the file with `tallystick zone make`.")
+
+
+def _offset(seconds: int) -> str:
+    minutes, rest = divmod(abs(seconds), 60)
+    hours, minutes = divmod(minutes, 60)
+    sign = "-" if seconds < 0 else "+"
+    return f"{sign}{hours:02}:{minutes:02}" + (f":{rest:02}" if rest else "")

@@ -1,0 +1,30 @@
+"""The address book on the command line: `tallystick.texts.address_book` reads and writes it."""
+
+from typing import Annotated, TypeAlias
+
+import typer
+
+from tallystick.texts.address_book import (
+    FILE_NAME,
+    AccountEntry,
+    Book,
+    UnitEntry,
+    load_book,
+    require_name,
+    require_unused,
+)
+
+__all__ = [
+    "FILE_NAME",
+    "AccountEntry",
+    "Book",
+    "ReplaceOption",
+    "UnitEntry",
+    "load_book",
+    "require_name",
+    "require_unused",
+]
+
+ReplaceOption: TypeAlias = Annotated[
+    bool, typer.Option("--replace", help="Replace the entry if the name exists.")
+]

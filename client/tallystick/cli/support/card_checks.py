@@ -1,0 +1,92 @@
+"""What `tallystick card publish` asks before it publishes, and remarks afterwards."""
+
+import sys
+from collections.abc import Sequence
+from typing import Final
+
+import typer
+
+from tallystick.cli.support.price_options import format_instant
+from tallystick.errors import InvalidArgument
+from tallystick.prices import Book, Card, Reason
+from tallystick.prices.catalog import Found
+from tallystick.resources.price_lists import doubts_about
+from tallystick.texts.escaping import for_csv
+from tallystick_ledger import limits
+
+NS_PER_S: Final = 1_000_000_000
+# The notice period begins when the ledger has the card. A request for the shortest notice means "as
+# soon as possible", so this adds the time until then.
+_ON_THE_WAY_S: Final = 10.0
+
+
+def notice(seconds: float) -> float:
+    """The notice to give, from `--in`.
+
+    Raises:
+        InvalidArgument: It is shorter than a ledger takes.
+    """
+    least = limits.MIN_NOTICE_NS / NS_PER_S
+    if seconds < least:
+        raise InvalidArgument(
+            f"A card takes effect {least:g} seconds or more after its publication.",
+            advice=f"Write --in {least:g}, or leave it out.",
+        )
+    return max(seconds, least + _ON_THE_WAY_S)
+
+
+def check_doubts(book: Book, card: Card, models: Sequence[str], *, doubtful: bool) -> None:
+    """Asks whether to publish prices that look like typing errors; refuses without a terminal.
+
+    Raises:
+        InvalidArgument: There are some, and `--doubtful` was not given.
+        typer.Abort: The answer was no.
+    """
+    found = doubts_about(book, card, models)
+    if not found or doubtful:
+        return
+    listed = "\n  ".join(found[:5] + ([f"and {len(found) - 5} more"] if len(found) > 5 else []))
+    if sys.stdin.isatty() and sys.stdout.isatty():
+        typer.confirm(f"  {listed}\nPublish these prices?", abort=True, err=True)
+        return
+    raise InvalidArgument(
+        f"Some prices look wrong.\n  {listed}", advice="If they are right, add --doubtful."
+    )
+
+
+def change_notes(card: Card, changes: Sequence[Card], models: Sequence[str]) -> list[str]:
+    """Remarks on dates at which the book changes the prices of a card that is published."""
+    notes = []
+    for later in changes:
+        changed = [each for each in models if set(card.lines_of(each)) != set(later.lines_of(each))]
+        listed = ", ".join(changed[:3]) + (f" and {len(changed) - 3} more" if changed[3:] else "")
+        date = format_instant(later.effective_from_ns).partition("T")[0]
+        notes.append(
+            f"the book changes these prices on {date}: {listed}. Run this again then, or add "
+            "--later to publish them now"
+        )
+        card = later
+    return notes
+
+
+def gap_notes(book: Book, card: Card, models: Sequence[str]) -> list[str]:
+    """Remarks on prices for long requests that the book does not have: these cannot be billed."""
+    found = [
+        f"{model} {item.what}"
+        for model in models
+        for item in book.items_of(Found(card.provider, model))
+        if item.reason is Reason.NO_BAND
+    ]
+    if not found:
+        return []
+    listed = ", ".join(found[:3]) + (f" and {len(found) - 3} more" if found[3:] else "")
+    return [f"the book has no price for some long requests, which nobody can bill: {listed}"]
+
+
+def odd_names(models: Sequence[str]) -> list[str]:
+    """Remarks on names that a spreadsheet would take for something else."""
+    return [
+        f"a spreadsheet takes the name {model!r} for a formula; exports put a mark in front of it"
+        for model in models
+        if for_csv(model) != model
+    ]

@@ -1,0 +1,198 @@
+"""What `statement` and `export` share: whose accounts, which period, and the projection's file."""
+
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from datetime import tzinfo
+from functools import partial
+from typing import Annotated, Final, TypeAlias
+
+import typer
+
+from tallystick.cli.support.session import Owns, Session
+from tallystick.errors import InvalidArgument
+from tallystick.resources.grants import GrantState
+from tallystick.statements.projection import Projection
+from tallystick.statements.rows import Exported
+from tallystick.texts.text_files import locked
+from tallystick.texts.timestamps import LAST_NS, parse_instant, parse_zone
+from tallystick_ledger.ids import AccountId, NameId, PrincipalId, grant_account
+
+FILE_NAME: Final = "tallystick-statements.sqlite"
+
+AccountsOption: TypeAlias = Annotated[
+    list[str] | None, typer.Option("--account", "-a", help="An account, by name or id; repeatable.")
+]
+PrincipalOption: TypeAlias = Annotated[
+    str,
+    typer.Option("--principal", help="All its accounts in the address book, and its grants."),
+]
+FromOption: TypeAlias = Annotated[
+    str,
+    typer.Option(
+        "--from",
+        metavar="DATE",
+        help="Start of the period: 2026-12-01 or 2026-12-01T18:00. Default: everything.",
+    ),
+]
+ToOption: TypeAlias = Annotated[
+    str,
+    typer.Option(
+        "--to", metavar="DATE", help="End of the period: the first day after it. Default: now."
+    ),
+]
+ZoneOption: TypeAlias = Annotated[
+    str,
+    typer.Option("--zone", help="Time zone of days and months, such as Europe/Berlin."),
+]
+RebuildOption: TypeAlias = Annotated[
+    bool, typer.Option("--rebuild", help="Read everything from the ledger again.")
+]
+
+
+@dataclass(frozen=True, slots=True)
+class Period:
+    """From when to when, by whose days.
+
+    Attributes:
+        from_ns: The first instant.
+        to_ns: The first one after it.
+        zone: What days and months are those of.
+    """
+
+    from_ns: int
+    to_ns: int
+    zone: tzinfo
+
+
+def period_of(start: str, end: str, zone: str) -> Period:
+    """Reads the options of a period.
+
+    Raises:
+        InvalidArgument: A date or the zone cannot be read, or the period ends before it begins.
+    """
+    found = parse_zone(zone)
+    from_ns = parse_instant(start, found) if start else 0
+    to_ns = parse_instant(end, found) if end else LAST_NS
+    if from_ns >= to_ns:
+        raise InvalidArgument(
+            "The period is empty: its end is not after its start.",
+            advice="The last date is not part of it: June is 2026-06-01 to 2026-07-01.",
+        )
+    return Period(from_ns, to_ns, found)
+
+
+def owner_of(accounts: list[str] | None, principal: str) -> str | Owns | None:
+    """Returns whose key is to read, for `session`: the first account's owner, or the principal."""
+    if accounts or not principal:
+        return accounts[0] if accounts else None
+    return lambda opened, signer: signer.principal == opened.book.principal(principal)
+
+
+def accounts_of(opened: Session, accounts: list[str] | None, principal: str) -> list[AccountId]:
+    """Returns the accounts that options name, each once.
+
+    Those of a principal include the accounts of the grants that it gave, which pay in its place.
+
+    Raises:
+        InvalidArgument: None are named, or the principal has none in the address book.
+    """
+    found = [opened.book.account(name) for name in accounts or ()]
+    if principal:
+        owner = opened.book.principal(principal)
+        noted = [entry.id for entry in opened.book.accounts.values()]
+        rows = opened.client.accounts.get_many(noted)
+        mine = [row.account for row in rows if row is not None and row.owner == owner]
+        mine += [grant_account(each.terms.grant) for each in _given_by(opened, owner)]
+        if not mine:
+            raise InvalidArgument(
+                f"This key may read no account of {principal} in the address book.",
+                advice="Add the account (tallystick account add), name it (--account), or use "
+                "a key of its owner (--key).",
+            )
+        found += mine
+    if not found:
+        raise InvalidArgument("No account is named.", advice="Add --account or --principal.")
+    return list(dict.fromkeys(found))
+
+
+def exported_of(
+    opened: Session, kept: Projection, accounts: Iterable[AccountId], period: Period
+) -> Iterator[Exported]:
+    """Yields accounts with what they did in a period.
+
+    Raises:
+        InvalidArgument: The address book does not know a unit.
+    """
+    for account in accounts:
+        state = kept.followed(account)
+        if state is None:
+            continue
+        measure = opened.measure(state.unit)
+        if measure is None:
+            raise InvalidArgument(
+                f"The address book does not know the unit {state.unit.hex()} and its decimals.",
+                advice="Add it: tallystick unit add.",
+            )
+        yield Exported(
+            account,
+            state.owner,
+            measure.symbol,
+            measure.exponent,
+            kept.postings(account, period.from_ns, period.to_ns),
+            kept.usages(account, period.from_ns, period.to_ns),
+            partial(kept.last_sequence, account),
+            partial(kept.counterparty, account),
+        )
+
+
+def _given_by(opened: Session, principal: PrincipalId) -> list[GrantState]:
+    return [each for each in opened.client.grants(principal) if each.sponsor == principal]
+
+
+def names_of_grants(
+    opened: Session, kept: Projection, accounts: Iterable[AccountId]
+) -> dict[AccountId, str]:
+    """Names the accounts of grants that concern these accounts, such as `grant for alice`."""
+    found = {}
+    followed = [state for each in accounts if (state := kept.followed(each)) is not None]
+    for state in followed:
+        for grant, payer in kept.sponsored(state.account).items():
+            found[grant] = f"grant for {opened.book.account_name(payer)}"
+    for owner in dict.fromkeys(state.owner for state in followed):
+        for given in _given_by(opened, owner):
+            grantee = opened.book.principal_name(given.terms.grantee)
+            found[grant_account(given.terms.grant)] = f"grant for {grantee}"
+    return found
+
+
+def texts_of(opened: Session, names: Iterable[bytes]) -> dict[bytes, str]:
+    """Returns the texts of NAMEs; where two are equal, with their ids.
+
+    A NAME that the ledger does not have is called by its id.
+    """
+    ids = sorted({NameId(name) for name in names if name})
+    found = opened.client.names.get(ids) if ids else {}
+    texts = {name: found[name].text if name in found else name.hex() for name in ids}
+    counts = Counter(texts.values())
+    return {
+        name: text if counts[text] == 1 else f"{text} {name.hex()}" for name, text in texts.items()
+    }
+
+
+@contextmanager
+def projection(
+    opened: Session, accounts: list[AccountId], *, rebuild: bool
+) -> Iterator[Projection]:
+    """Opens the projection beside the profile.
+
+    Commands may use it at the same time. One that makes it again waits for the others, and they for
+    it: else they would miss what it has not read yet.
+    """
+    path = opened.directory / FILE_NAME
+    with locked(path, is_shared=not rebuild), Projection(path, opened.client.ledger_id) as made:
+        if rebuild:
+            for account in accounts:
+                made.forget(account)
+        yield made

@@ -1,0 +1,109 @@
+"""Advice for the command line when a price book has no price."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from tallystick.errors import TallystickError
+from tallystick.prices import Action, Book, Item, Meter, Reason, UnknownModel, Unpriced
+from tallystick.prices.catalog import Found
+from tallystick.prices.errors import UnpricedReason
+from tallystick.prices.genai import meter_of
+from tallystick.prices.importing import nearest_priced
+from tallystick.prices.lines import ANY
+from tallystick.prices.litellm_fields import Field, classify
+from tallystick.prices.meters import BY_LABEL
+from tallystick.texts.escaping import for_shell
+from tallystick_ledger.saved_documents import did_you_mean
+
+
+@contextmanager
+def advised(book: Book, source: str, provider: str, model: str) -> Iterator[None]:
+    """Adds to errors about missing prices why these are missing, and what to type.
+
+    Args:
+        book: The price book.
+        source: Its name on the command line.
+        provider: The provider.
+        model: The model.
+    """
+    try:
+        yield
+    except UnknownModel as error:
+        raise _unknown(book, source, provider, model) from error
+    except Unpriced as error:
+        _explain(error, book, source)
+        raise
+
+
+def _unknown(book: Book, source: str, provider: str, model: str) -> TallystickError:
+    refused = [
+        item for item in book.items_of(Found(provider, model)) if item.action is Action.REFUSED
+    ]
+    if refused:
+        first = refused[0]
+        return UnknownModel(
+            f"The book {source} has no readable price for {model}: {first.what} is "
+            f"{first.literal!r}, and {first.reason.value}.",
+            advice=f"`tallystick prices import {for_shell(source)}` lists all that it refused.",
+        )
+    if provider not in book.providers:
+        near = did_you_mean(provider, book.providers) or "."
+        return UnknownModel(
+            f"The book {source} has no prices of {provider}{near}",
+            advice=f"`tallystick prices providers {for_shell(source)}` lists whose it has.",
+        )
+    models = {model for card in book.cards if card.provider == provider for model in card.models}
+    near = did_you_mean(model, models) or "."
+    command = f"tallystick prices models {for_shell(source)} {for_shell(provider)}"
+    return UnknownModel(
+        f"The book {source} has no prices of {provider} for {model}{near}",
+        advice=f"`{command}` lists the models.",
+    )
+
+
+def _explain(error: Unpriced, book: Book, source: str) -> None:
+    lines = [
+        line
+        for card in book.cards
+        if card.provider == error.provider
+        for line in card.lines_of(error.model)
+    ]
+    tiers = sorted({line.tier for line in lines} - {ANY})
+    regions = sorted({line.region for line in lines} - {ANY})
+    priced = frozenset(line.meter for line in lines if line.same_as is None)
+    meter = BY_LABEL.get(error.meter)
+    lost = [
+        item
+        for item in book.items_of(Found(error.provider, error.model))
+        if item.action is Action.REFUSED and meter is not None and _meter_of(item) is meter
+    ]
+    if error.reason is UnpricedReason.NO_REGION:
+        known = f"only for {', '.join(regions)}" if regions else "for no region"
+        error.advice = f"The book has prices of its own {known}; --region '' takes the usual ones."
+    elif lost:
+        item = lost[0]
+        why = f"{item.what} is {item.literal}: {item.reason.value}"
+        error.advice = f"The book has a price that was refused. {why}."
+    elif meter is not None and (parent := nearest_priced(meter, priced)):
+        error.advice = f"--same-as-parents bills {meter.label} like {parent.label}."
+    elif unknown := _unknown_field(book, error):
+        error.advice = f"Its field {unknown} prices nothing that is known here; is it misspelt?"
+    else:
+        words = [for_shell(each) for each in (source, error.provider, error.model)]
+        error.advice = (
+            f"`tallystick prices models {words[0]} {words[1]} --model {words[2]}` shows what it "
+            f"prices; its tiers are {', '.join(tiers) or 'none'}."
+        )
+
+
+def _unknown_field(book: Book, error: Unpriced) -> str:
+    """A field of the model's entry that looks like a price and means nothing; maybe empty."""
+    items = book.items_of(Found(error.provider, error.model))
+    return next((item.what for item in items if item.reason is Reason.NO_METER), "")
+
+
+def _meter_of(item: Item) -> Meter | None:
+    """The meter that a refused field prices, whichever book it is of."""
+    what = item.what.partition(" ")[0]
+    field = classify(what, "")
+    return field.meter if isinstance(field, Field) else meter_of(what)

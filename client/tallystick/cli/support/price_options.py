@@ -1,0 +1,258 @@
+"""What commands about prices share: price books, usages and answers of APIs, instants."""
+
+import datetime as dt
+import json
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Annotated, Any, Final, TypeAlias
+
+import typer
+
+from tallystick.building.draft import build
+from tallystick.cli.support.ids import id_of
+from tallystick.errors import InvalidArgument
+from tallystick.prices import (
+    Book,
+    Bundled,
+    ImportPolicy,
+    Reading,
+    Seller,
+    Usage,
+    bundled_book,
+    join_events,
+    open_book,
+    parse_usage,
+    read_usage,
+)
+from tallystick.prices.errors import UsageReason, UsageRefused
+from tallystick.prices.matching import bare_name
+from tallystick.texts.escaping import for_shell
+from tallystick.texts.text_files import read_text
+from tallystick_ledger.errors import SavedTextError
+from tallystick_ledger.ids import NO_ID, NameId
+from tallystick_ledger.records import ServedUsage
+from tallystick_ledger.saved_documents import parse_json
+
+BOOK_HELP: Final = "A table of yours in CSV or TOML; litellm, genai, or a file of either kind."
+_EPOCH: Final = dt.datetime(1970, 1, 1, tzinfo=dt.UTC)
+_NS_PER_US: Final = 1_000
+
+RepairOption: TypeAlias = Annotated[
+    bool, typer.Option("--repair", help="Take the nearest price for inexact ones.")
+]
+FreeZerosOption: TypeAlias = Annotated[
+    bool,
+    typer.Option(
+        "--free-zeros", help="Treat zero prices as free, unless something contradicts it."
+    ),
+]
+SameAsOption: TypeAlias = Annotated[
+    bool, typer.Option("--same-as-parents", help="Bill a meter without a price like its parent.")
+]
+AsWrittenOption: TypeAlias = Annotated[
+    bool,
+    typer.Option("--as-written", help="Leave out announced changes that the book does not have."),
+]
+UsageOption: TypeAlias = Annotated[
+    str, typer.Option(help="input=1200,cache_read=8000,output=80", metavar="USAGE")
+]
+AnswerOption: TypeAlias = Annotated[
+    Path | None,
+    typer.Option(
+        help="An API's JSON answer (OpenAI, Anthropic, Gemini, Bedrock, OpenTelemetry): what it "
+        "says of usage, model and tier."
+    ),
+]
+NullsOption: TypeAlias = Annotated[
+    bool,
+    typer.Option(
+        "--null-details-are-none",
+        help="With --answer: null where tokens are split means that there is nothing to split.",
+    ),
+]
+FreeOption: TypeAlias = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--free",
+        metavar="FIELD",
+        help="With --answer: a field that costs nothing, as the refusal names it; repeatable.",
+    ),
+]
+
+USED_OPTION: Final = typer.Option(
+    help="How much of a meter, by its id, once for each.", metavar="METER=QUANTITY"
+)
+
+
+def read_served(used: list[str], tier: str, region: str) -> ServedUsage:
+    """Reads usage whose meters, tier and region are given by their ids, as in the ledger.
+
+    Raises:
+        InvalidArgument: It cannot be read, or there is too much of it.
+    """
+    counted: dict[NameId, int] = {}
+    for text in used:
+        name, _, quantity = text.partition("=")
+        meter = NameId(id_of("meter", name))
+        if not (quantity.isascii() and quantity.isdigit()) or meter in counted:
+            raise InvalidArgument(
+                f"{text!r} is not a usage.", advice="Write METER=QUANTITY, each meter once."
+            )
+        counted[meter] = int(quantity)
+    lines = tuple(sorted(counted.items()))
+    return build(ServedUsage, _name("tier", tier), _name("region", region), lines)
+
+
+def _name(what: str, text: str) -> NameId:
+    return NameId(id_of(what, text) if text else NO_ID)
+
+
+@dataclass(frozen=True, slots=True)
+class AnswerOptions:
+    """Options about an API's answer.
+
+    Attributes:
+        nulls_are_none: `--null-details-are-none`.
+        free: `--free`.
+    """
+
+    nulls_are_none: bool = False
+    free: Sequence[str] = ()
+
+
+def read_used(
+    usage: str, answer: Path | None, options: AnswerOptions | None = None
+) -> tuple[Usage, Reading | None]:
+    """Reads what was used, from text or from an answer, and all that the answer says.
+
+    Raises:
+        InvalidArgument: Neither or both are given, or it cannot be read.
+        UsageRefused: Its usage cannot be read without guessing.
+    """
+    if bool(usage) == (answer is not None):
+        raise InvalidArgument("Give the usage once.", advice="Give --usage or --answer.")
+    if answer is None:
+        return parse_usage(usage), None
+    reading = read_answer(answer, options)
+    return reading.usage, reading
+
+
+def notes_of(reading: Reading | None) -> list[tuple[str, str]]:
+    """What people have to know about a reading, as facts of a report."""
+    return [] if reading is None else [("note", note) for note in reading.notes]
+
+
+def model_notes(reading: Reading | None, priced: str) -> list[str]:
+    """A remark if an answer is of another model than the one whose price it gets.
+
+    A provider's prefix, a date and the like around a name make no other model.
+    """
+    answered = "" if reading is None else reading.model
+    if not answered or bare_name(answered) == bare_name(priced):
+        return []
+    return [f"the answer is of {answered}; the price is that of {priced}"]
+
+
+def check_split(reading: Reading | None, priced: Iterable[str]) -> None:
+    """Makes sure that a null in an answer hides nothing that has a price of its own.
+
+    Args:
+        reading: The answer's, if there is one.
+        priced: Labels of the meters that the model has own prices for.
+
+    Raises:
+        UsageRefused: NULL_DETAILS.
+    """
+    hidden = set() if reading is None else {meter.label for meter in reading.unstated}
+    found = sorted(hidden & set(priced))
+    if found:
+        error = UsageRefused(
+            UsageReason.NULL_DETAILS, f"Some tokens may be {found[0]}, which has its own price"
+        )
+        error.advice = _ADVICE[UsageReason.NULL_DETAILS]
+        raise error
+
+
+def format_instant(at_ns: int) -> str:
+    """Writes an instant for people, to the second."""
+    moment = _EPOCH + dt.timedelta(microseconds=at_ns // _NS_PER_US)
+    return moment.strftime("%Y-%m-%dT%H:%M:%SZ")
+
+
+def open_source(source: str, policy: ImportPolicy, seller: Seller | None = None) -> Book:
+    """Opens a price book by its name or file; `seller` is for tables, which do not name theirs.
+
+    Raises:
+        BookUnreadable: There is no such file, or it is none.
+    """
+    names = {which.name.lower(): which for which in Bundled}
+    if source in names:
+        return bundled_book(names[source], policy)
+    return open_book(Path(source), policy, seller)
+
+
+def read_answer(path: Path, options: AnswerOptions | None = None) -> Reading:
+    """Reads the usage of an API's answer, out of a file as people save it.
+
+    Nulls that were not declared to be none are in the reading's `unstated`; see `check_split`.
+
+    Raises:
+        InvalidArgument: There is no such file, or it is not one answer in JSON.
+        UsageRefused: Its usage cannot be read without guessing.
+    """
+    options = options or AnswerOptions()
+    text = read_text(path, error_type=InvalidArgument)
+    try:
+        body = _one_answer(text)
+    except SavedTextError as error:
+        raise InvalidArgument(f"{path} cannot be read: {error}.") from error
+    try:
+        reading = read_usage(body, null_details_are_none=True, free=options.free)
+    except UsageRefused as error:
+        error.advice = _ADVICE.get(error.reason, _BY_HAND).format(field=for_shell(error.field))
+        raise
+    return replace(reading, unstated=frozenset()) if options.nulls_are_none else reading
+
+
+_BY_HAND: Final = "Give the counts yourself: --usage input=1200,output=80."
+_ADVICE: Final = {
+    UsageReason.UNREAD: "If it costs nothing, add `--free {field}`. Else give the counts "
+    "yourself: --usage input=1200,output=80.",
+    UsageReason.OTHER_MODEL: "Price the tokens of each model by themselves: --usage and --model.",
+    UsageReason.NULL_DETAILS: "If there is nothing to split, add --null-details-are-none.",
+}
+
+
+def _one_answer(text: str) -> dict[str, Any]:
+    """The answer in a text: JSON, or a stream of events of which one has the usage.
+
+    Raises:
+        SavedTextError: It is none, or there are several.
+    """
+    lines = [line.strip() for line in text.splitlines() if line.strip()]
+    events = [line.removeprefix("data:").strip() for line in lines if line.startswith("data:")]
+    if events:
+        answer = join_events(each for each in map(_object, events) if each)
+        if answer is None:
+            raise SavedTextError(
+                "it is not the whole stream of one answer; the last event has the counts"
+            )
+        return dict(answer)
+    if len(lines) > 1 and all(map(_object, lines)):
+        raise SavedTextError(f"it holds {len(lines)} answers, one a line; save one as a file")
+    body = parse_json(text)
+    if isinstance(body, list):
+        raise SavedTextError(f"it is a list of {len(body)} values; save one answer as a file")
+    if not isinstance(body, dict):
+        raise SavedTextError("it is JSON, but not an object, as answers are")
+    return body
+
+
+def _object(line: str) -> dict[str, Any] | None:
+    """The object that a line holds by itself, if it does."""
+    try:
+        value = json.loads(line) if line.startswith("{") else None
+    except (ValueError, RecursionError):
+        return None
+    return value if isinstance(value, dict) else None

@@ -1,0 +1,381 @@
+"""Describes records and effects with names, amounts and plain words.
+
+There are two forms. `record_phrase_to` is for the owner of an account, in its history: "paid -12.50
+USD bob.usd". An amount with a sign changed the balance; one without was only reserved, released or
+requested. `record_phrase` is for anybody who reads an envelope or a receipt: "paid 12.50 USD from
+alice.usd to bob.usd".
+
+Each kind of record declares its words (`Record.SAID`); those of effects are in the table below. A
+record's fields say who and how much: the same few names of fields mean the same in all of them.
+"""
+
+import sys
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field
+from enum import Enum
+from typing import Final, Self
+
+from tallystick.cli.support.address_book import Book
+from tallystick.cli.support.amounts import format_amount
+from tallystick.cli.support.session import Session
+from tallystick.cross_ledger.address_book import Known
+from tallystick.cross_ledger.routing import writer
+from tallystick.errors import ConfigurationError
+from tallystick.statements.posting import OF_EFFECTS, OF_RECORDS
+from tallystick_ledger.codes import Code
+from tallystick_ledger.ids import AccountId, PrincipalId, UnitId, issuance_account
+from tallystick_ledger.records import (
+    RECORD_TYPES,
+    Burn,
+    Capture,
+    CorrectionReason,
+    Destination,
+    Issue,
+    Kind,
+    Meter,
+    Raw,
+    Record,
+    Release,
+    Reserve,
+    ReturnReason,
+)
+from tallystick_ledger.results import Cause, Effect
+
+# From the side of the debit, and from that of the credit.
+EFFECTS: Final[Mapping[Cause, tuple[str, str]]] = {
+    Cause.CAPTURE: ("charged", "earned"),
+    Cause.RELEASE: ("hold released", "hold released"),
+    Cause.EXPIRY: ("hold expired", "hold expired"),
+    Cause.VOUCHER: ("charged by voucher", "earned by voucher"),
+    Cause.CHANNEL_CLOSE: ("channel freed", "channel ended"),
+    Cause.METER: ("charged", "earned"),
+    Cause.REFUND: ("refunded", "got back"),
+    Cause.DISPUTE: ("gave back", "got back"),
+    Cause.GRANT_RETURN: ("grant returned", "grant returned"),
+    Cause.CLAW_BACK: ("grant taken back", "grant taken back"),
+    Cause.GRANT: ("granted", "granted"),
+    Cause.PIN: ("reserved", "payer reserved"),
+    Cause.NETTING: ("set off", "set off"),
+    Cause.NETTED: ("settled", "settled"),
+    Cause.POSITION: ("due in netting", "due in netting"),
+    Cause.CLAIM: ("owed", "owed"),
+    Cause.PAY_CLAIM: ("paid claim", "claim paid"),
+    Cause.EXCHANGE: ("exchanged", "exchanged"),
+    Cause.REPRICE: ("gave back", "got back"),
+}
+
+_DEBIT: Final = ("debit_account", "payer_account", "pool_account")
+_CREDIT: Final = ("credit_account", "payee_account")
+_AMOUNT: Final = ("amount", "maximum", "deposit", "additional", "cumulative", "cap", "limit")
+# These say more; the words stand before what the field holds.
+_IDS: Final[Mapping[str, str]] = {
+    "hold": "hold",
+    "channel": "channel",
+    "mandate": "mandate",
+    "claim": "claim",
+    "grant": "grant",
+    "card": "rate card",
+    "key": "key",
+}
+_PRINCIPALS: Final[Mapping[str, str]] = {
+    "principal": "",
+    "payee": "by",
+    "grantee": "to",
+    "first": "",
+    "second": "and",
+}
+_PLAIN: Final[Mapping[str, str]] = {
+    "text": "",
+    "name": "",
+    "symbol": "",
+    "exponent": "decimals:",
+    "scope": "",
+    "cited": "of record",
+    "window": "window",
+    "reason": "reason:",
+    "reference": "reference",
+}
+# An account's owner sees these even if only the effects of a record are shown.
+_GROUNDS: Final = ("cited", "reason", "reference")
+ESTIMATE: Final = "estimated usage"
+_SHORT_DIGITS: Final = 8
+
+
+def _known_unit(book: Book, account: AccountId) -> UnitId | None:
+    entry = book.accounts.get(book.account_name(account))
+    unit = None if entry is None else book.units.get(entry.unit)
+    if unit is not None:
+        return unit.id
+    return next(
+        (each.id for each in book.units.values() if issuance_account(each.id) == account), None
+    )
+
+
+@dataclass(slots=True)
+class Names:
+    """How accounts, principals and amounts are called, as far as the address book knows them.
+
+    Attributes:
+        book: The address book.
+        find_unit: Returns an account's unit if the book does not have it; optional.
+        write: Writes an amount of a unit that the book does not know; optional.
+        are_ids_short: Whether ids without a name are shortened, for a terminal.
+        have_ids: Whether names have their ids beside them, for those who have other names.
+        more: Names of accounts that the address book does not have.
+    """
+
+    book: Book
+    find_unit: Callable[[AccountId], UnitId | None] | None = None
+    write: Callable[[int, UnitId], str] | None = None
+    are_ids_short: bool = True
+    have_ids: bool = False
+    more: Mapping[AccountId, str] = field(default_factory=dict)
+    _units: dict[AccountId, UnitId | None] = field(default_factory=dict)
+    _payees: dict[tuple[bytes, bytes], tuple[str, Callable[[int], str]]] | None = None
+
+    @classmethod
+    def of(cls, opened: Session, *, have_ids: bool = False) -> Self:
+        """Returns those of a session, which also asks the ledger; ids are whole in pipes."""
+        is_short = sys.stdout.isatty() or have_ids
+        return cls(opened.book, opened.unit_of, opened.written, is_short, have_ids)
+
+    def account(self, account: AccountId) -> str:
+        """Returns an account's name, or its id."""
+        return self._with_id(self.called(account), account)
+
+    def called(self, account: AccountId) -> str:
+        """Returns an account's name, empty where it has none."""
+        name = self.book.account_name(account)
+        if name != account.hex():
+            return name
+        if account in self.more:
+            return self.more[account]
+        units = self.book.units.items()
+        issued = (symbol for symbol, unit in units if issuance_account(unit.id) == account)
+        return next((f"issuer of {symbol}" for symbol in issued), "")
+
+    def principal(self, principal: PrincipalId) -> str:
+        """Returns a principal's name, or its id."""
+        name = self.book.principal_name(principal)
+        return self._with_id("" if name == principal.hex() else name, principal)
+
+    def money(self, steps: int, unit: UnitId | None) -> str:
+        """Returns an amount in its unit, or in smallest steps where the unit is not known."""
+        symbol = "" if unit is None else self.book.symbol(unit)
+        if not symbol:
+            if self.write is None or unit is None:
+                return f"{steps} steps"
+            return self.write(steps, unit)
+        return format_amount(steps, symbol, self.book.units[symbol].exponent)
+
+    def unit_of(self, *accounts: AccountId | None) -> UnitId | None:
+        """Returns the unit of the first of some accounts whose unit is known."""
+        for account in accounts:
+            if account is None:
+                continue
+            if account not in self._units:
+                known = _known_unit(self.book, account)
+                if known is None and self.find_unit is not None:
+                    known = self.find_unit(account)
+                self._units[account] = known
+            if self._units[account] is not None:
+                return self._units[account]
+        return None
+
+    def destination(self, destination: Destination) -> str:
+        """Returns what an account on another ledger is to get; in steps for a stranger."""
+        if self._payees is None:
+            self._payees = {}
+            with suppress(ConfigurationError):  # only the notation depends on it
+                for name, each in Known(self.book.path.parent).payees().items():
+                    self._payees[each.account, each.ledger_id[:4]] = name, writer(each)
+        if found := self._payees.get((destination.account, destination.ledger)):
+            name, write = found
+            return f"{write(destination.amount)} to {self._with_id(name, destination.account)}"
+        account, ledger = self.id(destination.account), destination.ledger.hex()
+        return f"{destination.amount} steps to {account} on ledger {ledger}"
+
+    def id(self, value: bytes) -> str:
+        """Returns an id, short where there is no room for it."""
+        text = value.hex()
+        return f"{text[:_SHORT_DIGITS]}…" if self.are_ids_short else text
+
+    def _with_id(self, name: str, value: bytes) -> str:
+        if not name:
+            return self.id(value)
+        return f"{name} ({self.id(value)})" if self.have_ids else name
+
+
+@dataclass(frozen=True, slots=True)
+class Phrase:
+    """A description of one thing that happened.
+
+    Attributes:
+        what: The verb: `paid`.
+        amount: `-12.50 USD`; empty for none.
+        whom: The other side, or both; empty for none.
+        more: What else there is to say.
+    """
+
+    what: str
+    amount: str = ""
+    whom: str = ""
+    more: str = ""
+
+    def __str__(self) -> str:
+        """Returns it as one line."""
+        said = " ".join(part for part in (self.what, self.amount, self.whom) if part)
+        if not self.more:
+            return said
+        return f"{said}, {self.more}" if self.amount or self.whom else f"{said} {self.more}"
+
+    @property
+    def rest(self) -> str:
+        """All but the verb and the amount."""
+        return ", ".join(part for part in (self.whom, self.more) if part)
+
+
+def record_phrase(record: Record | Raw, names: Names, *hints: AccountId) -> Phrase:
+    """Describes a record for readers on neither side of it.
+
+    Args:
+        record: Of any kind.
+        names: How things are called.
+        hints: Accounts of the record's unit, for kinds that name none.
+    """
+    if isinstance(record, Raw):
+        return Phrase(f"record of kind {record.kind:#06x}")
+    debit, credit = _sides(record)
+    unit = getattr(record, "unit", None) or names.unit_of(debit, credit, *hints)
+    whom, more = _from_to(debit, credit, names), ", ".join(_more(record, names))
+    return Phrase(_verb(record), _amount(record, names, unit), whom, more)
+
+
+def record_phrase_to(account: AccountId, record: Record | Raw, names: Names) -> Phrase:
+    """Describes a record for the owner of an account."""
+    if isinstance(record, Raw):
+        return Phrase(f"record of kind {record.kind:#06x}")
+    debit, credit = _sides(record)
+    is_others = debit is not None and credit is not None and account not in (debit, credit)
+    if is_others:  # an exchange: what it did in this account, in another unit, is its effect
+        return record_phrase(record, names)
+    is_payee = credit == account
+    amount = _amount(record, names, names.unit_of(account))
+    if amount and record.KIND in OF_RECORDS and OF_RECORDS[record.KIND].posted:
+        amount = f"{'+' if is_payee else '-'}{amount}"
+    other = debit if is_payee else credit
+    whom = "" if other is None else names.account(other)
+    return Phrase(_verb(record, is_payee=is_payee), amount, whom, ", ".join(_more(record, names)))
+
+
+def effect_phrase(effect: Effect, names: Names) -> Phrase:
+    """Describes an effect for readers on neither side of it."""
+    debit, credit = effect.debit_account, effect.credit_account
+    amount = names.money(effect.amount, names.unit_of(debit, credit))
+    return Phrase(EFFECTS[effect.cause][0], amount, _from_to(debit, credit, names))
+
+
+def effect_phrase_to(account: AccountId, effect: Effect, names: Names) -> Phrase:
+    """Describes an effect for the owner of an account."""
+    is_payee = effect.credit_account == account
+    amount = names.money(effect.amount, names.unit_of(account))
+    if effect.amount and OF_EFFECTS[effect.cause].posted:
+        amount = f"{'+' if is_payee else '-'}{amount}"
+    other = effect.debit_account if is_payee else effect.credit_account
+    return Phrase(EFFECTS[effect.cause][is_payee], amount, names.account(other))
+
+
+def grounds(record: Record | Raw | None, names: Names) -> str:
+    """Returns what a record refers to: a record, a reason, a reference, a destination."""
+    return ", ".join((*_plain(record, _GROUNDS), *_abroad(record, names)))
+
+
+def is_estimate(record: Record | Raw | None) -> bool:
+    """Whether a record is a charge whose usage was estimated."""
+    return isinstance(record, Capture | Meter) and record.source.is_estimate
+
+
+def refused(phrase: Phrase, code: Code) -> Phrase:
+    """Returns the phrase for the same thing if it was refused, with the reason."""
+    rest = f"{phrase.rest}: " if phrase.rest else ""
+    return Phrase(f"not {phrase.what}", phrase.amount.lstrip("+-"), f"{rest}{code.meaning}")
+
+
+def _verb(record: Record, *, is_payee: bool = False) -> str:
+    operation = getattr(record, "operation", None)
+    if isinstance(operation, Enum):
+        return record.SAID[operation.name]
+    return said(record.KIND, is_payee=is_payee)
+
+
+def said(kind: Kind, *, is_payee: bool = False) -> str:
+    """Returns what a kind without operations did, in the payer's words or the payee's."""
+    words = RECORD_TYPES[kind].SAID
+    return words["payee" if is_payee and "payee" in words else ""]
+
+
+def record_accounts(record: Record | Raw) -> list[AccountId]:
+    """Returns from whose account to whose a record moves money; empty for other kinds."""
+    return [] if isinstance(record, Raw) else [each for each in _sides(record) if each is not None]
+
+
+def _sides(record: Record) -> tuple[AccountId | None, AccountId | None]:
+    """Returns the account that pays and the one that is paid."""
+    debit, credit = (
+        next((getattr(record, name) for name in names if hasattr(record, name)), None)
+        for names in (_DEBIT, _CREDIT)
+    )
+    if isinstance(record, Issue):
+        return issuance_account(record.unit), credit
+    return debit, issuance_account(record.unit) if isinstance(record, Burn) else credit
+
+
+def _amount(record: Record, names: Names, unit: UnitId | None) -> str:
+    steps = next((getattr(record, name) for name in _AMOUNT if hasattr(record, name)), 0)
+    return names.money(steps, unit) if steps else ""
+
+
+def _from_to(debit: AccountId | None, credit: AccountId | None, names: Names) -> str:
+    given = ("from", debit), ("to", credit)
+    return " ".join(f"{word} {names.account(who)}" for word, who in given if who is not None)
+
+
+def _more(record: Record, names: Names) -> Iterator[str]:
+    """Yields the other facts in a record that matter to people."""
+    account = getattr(record, "account", None)
+    if account and any(account):
+        yield names.account(account)
+    for name, word in _PRINCIPALS.items():
+        principal = getattr(record, name, None)
+        if principal and any(principal):
+            yield f"{word} {names.principal(principal)}".strip()
+    for name, word in _IDS.items():
+        value = getattr(record, name, None)
+        if value and any(value):
+            yield f"{word} {names.id(value)}"
+    yield from _plain(record, _PLAIN)
+    if is_estimate(record):
+        yield ESTIMATE
+    yield from _abroad(record, names)
+
+
+def _abroad(record: Record | Raw | None, names: Names) -> Iterator[str]:
+    """Yields what a record says of another ledger."""
+    if isinstance(record, Reserve) and record.destination is not None:
+        yield f"to pay {names.destination(record.destination)}"
+    if isinstance(record, Capture) and record.destination is not None:
+        paid = names.destination(record.destination)
+        yield f"for paying {paid} (record {record.delivered} there)"
+
+
+def _plain(record: Record | Raw | None, names: Iterable[str]) -> Iterator[str]:
+    """Yields fields that need no name or unit, without empty ones."""
+    for name in names:
+        value = getattr(record, name, None)
+        if value and value is not CorrectionReason.OTHER:
+            text = value.name.lower() if isinstance(value, Enum) else str(value)
+            if isinstance(record, Release):
+                text = ReturnReason.text_of(record.reason).removesuffix(".")
+                text = text[0].lower() + text[1:]
+            yield f"{_PLAIN[name]} {text}".strip()

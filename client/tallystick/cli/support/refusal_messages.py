@@ -1,0 +1,133 @@
+"""Refusals in words for people: with names and amounts, and whose key it takes.
+
+A refusal's code says what rule was broken. What the rule looked at is read after the refusal, so it
+may have changed since; where it no longer explains the refusal, the code's own words stay.
+"""
+
+from typing import Final
+
+from tallystick.cli.support import keyring
+from tallystick.cli.support.cited_records import find_earlier_use
+from tallystick.cli.support.formatting import moment
+from tallystick.cli.support.posted_records import read_back
+from tallystick.cli.support.record_descriptions import record_accounts
+from tallystick.cli.support.session import Session, find_signer, owner_of
+from tallystick.errors import RecordRefused, TallystickError
+from tallystick.profile import KEYS_DIRECTORY
+from tallystick_ledger.codes import Code
+from tallystick_ledger.ids import NO_ID, AccountId, issuance_account
+from tallystick_ledger.records import (
+    Burn,
+    CreditLimit,
+    DisputeAnswer,
+    Extend,
+    Issue,
+    Limit,
+    PayClaim,
+    Raw,
+    Record,
+    Refund,
+    Reprice,
+    TopUp,
+)
+
+# What records call the account that pays or is meant, and how much of it they take.
+_ACCOUNTS: Final = ("debit_account", "payer_account", "pool_account", "account")
+_AMOUNTS: Final = ("amount", "maximum", "deposit", "additional")
+_FUNDS: Final = frozenset({Code.INSUFFICIENT_FUNDS, Code.FUNDS_HELD})
+_OF_OTHERS: Final = frozenset(
+    {Code.DEBIT_NOT_FOUND, Code.ACCOUNT_NOT_FOUND, Code.UNIT_NOT_FOUND, Code.SCOPE_DENIED}
+)
+
+
+def explain(opened: Session, error: RecordRefused) -> None:
+    """Adds what people need to know to a refusal of one of their commands."""
+    posted = read_back(opened.client, error.receipt, error.index)
+    if posted.is_alone:
+        error.details = error.details.removeprefix(f"Record {error.index}: ")
+    if posted.record is None:
+        return
+    try:
+        if error.refusal in _FUNDS:
+            _name_amounts(opened, error, posted.record)
+        elif error.refusal in _OF_OTHERS:
+            _name_owner(opened, error, posted.record)
+        elif error.refusal is Code.REFERENCE_USED and not isinstance(posted.record, Raw):
+            _name_earlier_use(opened, error, posted.record)
+        elif error.refusal is Code.NOT_PAYEE:
+            _name_payee(error, posted.record)
+        elif error.refusal is Code.KEY_NOT_FOUND and isinstance(posted.record, Limit):
+            error.details = "The principal has no SPEND key like this; limits are for SPEND keys."
+            error.advice = "Make one: tallystick key add NAME --scope spend. Or limit an account."
+    except TallystickError:
+        return  # the refusal itself stands
+
+
+def _name_amounts(opened: Session, error: RecordRefused, record: Record | Raw) -> None:
+    account = _account(opened, record)
+    needed = next((getattr(record, name) for name in _AMOUNTS if hasattr(record, name)), 0)
+    row = None if account is None else opened.row_of(account)
+    if row is None or row.available >= needed:
+        return
+    error.details = (
+        f"{opened.book.account_name(row.account)} has {opened.written(row.available, row.unit)} "
+        f"available, {opened.written(needed, row.unit)} is needed."
+    )
+    if row.debits_pending:
+        error.details += f" Another {opened.written(row.debits_pending, row.unit)} is on hold."
+
+
+def _name_owner(opened: Session, error: RecordRefused, record: Record | Raw) -> None:
+    """Says whose key it takes, if a key of this machine belongs to the owner."""
+    if isinstance(record, Issue | Burn | CreditLimit):
+        account = issuance_account(record.unit)
+        name = opened.book.symbol(record.unit) or record.unit.hex()
+    else:
+        account = _account(opened, record) or AccountId(NO_ID)
+        name = opened.book.account_name(account)
+    if not any(account):
+        error.advice = "Add -k NAME. `tallystick key list` lists the keys."
+        return
+    signer = find_signer(opened, owner_of(account))
+    if signer is None:
+        error.details += f" No key in {KEYS_DIRECTORY}/ belongs to the owner of {name}."
+        # `tallystick account open` names accounts after their owners.
+        owner = name.partition(".")[0]
+        example = owner if owner in opened.book.principals else "NAME"
+        error.advice = f"Add that key: -k {example}."
+    elif signer.public_key != opened.client.signer.public_key:
+        owner = opened.book.principal_name(signer.principal)
+        used = keyring.key_name(opened.directory, opened.client.signer.public_key)
+        error.details += f" {name} belongs to {owner}; the key {used} cannot sign for it."
+        error.advice = f"Add -k {signer.name}."
+
+
+def _name_earlier_use(opened: Session, error: RecordRefused, record: Record) -> None:
+    earlier = find_earlier_use(opened, record, record_accounts(record))
+    if earlier is not None:
+        error.details = (
+            f"This reference was already used by record {earlier.sequence}, at "
+            f"{moment(earlier.timestamp_ns)}. Nothing has changed."
+        )
+        error.advice = f"Check that it is the one you meant: tallystick show {earlier.sequence}"
+
+
+def _name_payee(error: RecordRefused, record: Record | Raw) -> None:
+    if isinstance(record, Refund | Reprice):
+        error.advice = (
+            f"Only the payee can refund. To ask for a refund: "
+            f"tallystick dispute open {record.cited} AMOUNT"
+        )
+    elif isinstance(record, DisputeAnswer | PayClaim):
+        error.advice = "Sign with a key of the payee: -k NAME."
+
+
+def _account(opened: Session, record: Record | Raw) -> AccountId | None:
+    """The account that a record takes money from, or that it is about."""
+    if isinstance(record, Extend):
+        (hold,) = opened.client.holds.get([record.hold])
+        return None if hold is None else hold.payer_account
+    if isinstance(record, TopUp):
+        (channel,) = opened.client.channels.get([record.channel])
+        return None if channel is None else channel.payer_account
+    return next((getattr(record, name) for name in _ACCOUNTS if hasattr(record, name)), None)

@@ -1,0 +1,109 @@
+"""The ledgers whose receipts `tallystick verify` can check, and what it calls their accounts.
+
+They are those of `--genesis`, that of the profile, and those of the payees in the address book.
+The nodes of another ledger can sign anything about any account id. So its receipts never
+show the names of your own accounts, only those that were introduced on that ledger.
+"""
+
+from collections.abc import Sequence
+from pathlib import Path
+
+from tallystick.cli.support.address_book import FILE_NAME, AccountEntry, Book, UnitEntry, load_book
+from tallystick.cli.support.genesis_file import read_genesis
+from tallystick.cli.support.ledger_files import history_of
+from tallystick.cli.support.output import CommandFailed
+from tallystick.cli.support.record_descriptions import Names
+from tallystick.cross_ledger.address_book import PROBABLY_FORGED, Known, known_histories
+from tallystick.errors import ConfigurationError
+from tallystick.profile import find_profile, load_profile
+from tallystick_ledger.checkpoints import origin_of
+from tallystick_ledger.genesis import Genesis
+from tallystick_ledger.members_file import History
+from tallystick_ledger.records import Destination
+
+
+class Trusted:
+    """The ledgers that a user trusts.
+
+    Attributes:
+        directory: That of the profile.
+        given: Those that the command line names.
+    """
+
+    def __init__(self, genesis: Sequence[Path], profile: Path | None) -> None:
+        """Reads the geneses and the introductions.
+
+        Raises:
+            ConfigurationError: A file cannot be used, or no ledger is known at all.
+        """
+        found = find_profile(profile)
+        self.directory = Path() if found is None else found.parent
+        self.given = [read_genesis(path) for path in genesis]
+        self._introduced = known_histories(self.directory)
+        try:
+            self._own = load_profile(profile).read_genesis()
+        except ConfigurationError:
+            if not self.given:
+                raise
+            self._own = None  # with --genesis, the command needs no profile
+        if not (self.given or self._own or self._introduced):
+            raise ConfigurationError(
+                "The profile names no genesis.", advice="Name the file with --genesis."
+            )
+
+    def pick(self, origins: Sequence[tuple[Path, str]]) -> list[Genesis]:
+        """Returns the genesis for each receipt, given its file and the origin that it names.
+
+        Raises:
+            CommandFailed: A ledger is unknown; or --genesis names some, and no receipt is of them.
+        """
+        known = {origin_of(each): each for each in self.given}
+        if not known or any(origin in known for _, origin in origins):
+            others = (self._own, *(each.genesis for each in self._introduced.values()))
+            known |= {origin_of(each): each for each in others if each is not None}
+        for file, origin in origins:
+            if origin not in known:
+                raise CommandFailed(
+                    f"{file} is a receipt of another ledger: {origin}, not {' or '.join(known)}.",
+                    advice="Name that ledger's genesis: --genesis. Or add a payee on that ledger "
+                    "to the address book: tallystick introduce FILE.",
+                )
+        return [known[origin] for _, origin in origins]
+
+    def require_one(self, destination: Destination) -> None:
+        """Raises CommandFailed if a destination fits two ledgers: it has four bytes of an id."""
+        known = (*self.given, self._own, *(each.genesis for each in self._introduced.values()))
+        fitting = {origin_of(each) for each in known if each and destination.is_on(each.ledger_id)}
+        if len(fitting) > 1:
+            raise CommandFailed(
+                f"The payment may be for {' or '.join(sorted(fitting))}.", advice=PROBABLY_FORGED
+            )
+
+    def history(
+        self, genesis: Genesis, among: Sequence[Genesis], members: Sequence[Path] | None
+    ) -> History:
+        """Returns the longest known history of a ledger's nodes; see `history_of`."""
+        found = [history_of(genesis, among, members, self.directory)]
+        found += [each for each in self._introduced.values() if each.genesis == genesis]
+        return max(found, key=lambda history: len(history.steps))
+
+    def name(self, genesis: Genesis) -> str:
+        """Returns what the address book calls another ledger; empty for any that it does not."""
+        named = (name for name, each in self._introduced.items() if each.genesis == genesis)
+        return "" if genesis == self._own else next(named, "")
+
+    def names(self, genesis: Genesis) -> Names:
+        """Returns the names of a ledger's accounts and units."""
+        known = Known(self.directory)
+        if not self.name(genesis) and self._own in (None, genesis):
+            agents = known.agents().items()
+            more = {each.account: agent for agent, each in agents if each.genesis == genesis}
+            return Names(load_book(self.directory), have_ids=True, more=more)
+        book = Book(self.directory / FILE_NAME)
+        for payee, each in known.payees().items():
+            if each.genesis != genesis:
+                continue
+            unit = book.units.setdefault(each.symbol, UnitEntry(each.unit, each.exponent))
+            is_its = unit == UnitEntry(each.unit, each.exponent)
+            book.accounts[payee] = AccountEntry(each.account, each.symbol if is_its else "")
+        return Names(book, have_ids=True)

@@ -1,0 +1,236 @@
+"""The part of the address book that has payees on other ledgers, and agents.
+
+Each is the introduction that made it known, in `introductions/NAME.json` beside
+`tallystick-book.json`. That file itself gets no new entries: earlier releases refuse a book with
+keys that they do not know. A payee's name is `provider@north`, an agent's has no `@`.
+
+A name gets another account, key or ledger only if that was asked for, and `north` is the same
+ledger in all names.
+"""
+
+import os
+import re
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from tallystick import limits
+from tallystick.cross_ledger.introductions import Introduction
+from tallystick.errors import ConfigurationError, InvalidArgument
+from tallystick.texts.address_book import Book, require_name
+from tallystick.texts.members_files import keep, read_kept
+from tallystick.texts.text_files import locked, read_text, write_text
+from tallystick_ledger.ids import LedgerId
+from tallystick_ledger.members_file import History, MembersFile, file_name
+from tallystick_ledger.saved_documents import did_you_mean
+
+DIRECTORY: Final = "introductions"
+_SUFFIX: Final = ".json"
+_FILE: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._@-]*\.json")
+_NAMING_BYTES: Final = 4  # of a ledger's id, in a destination
+PROBABLY_FORGED: Final = "A payment cannot tell them apart. One of the two is probably forged."
+
+
+class Known:
+    """The introductions of one address book; reads a file again when it has changed."""
+
+    def __init__(self, directory: Path | None) -> None:
+        """Reads nothing yet; `directory` has the address book, None to keep all in memory."""
+        self._directory = None if directory is None else directory / DIRECTORY
+        self._read: dict[str, tuple[tuple[int, int], Introduction]] = {}
+        self._learned: dict[LedgerId, History] = {}
+
+    def names(self) -> list[str]:
+        """Returns the names of all payees and agents, sorted."""
+        if self._directory is None:
+            return sorted(self._read)
+        try:
+            files = os.listdir(self._directory)  # noqa: PTH208 - each payment does it
+        except FileNotFoundError:
+            return []
+        except OSError as error:
+            problem = f"{self._directory} cannot be read: {error.strerror}."
+            raise ConfigurationError(problem) from error
+        return sorted(each.removesuffix(_SUFFIX) for each in files if _FILE.fullmatch(each))
+
+    def agents(self) -> dict[str, Introduction]:
+        """Returns the agents by name."""
+        return {name: self.get(name) for name in self.names() if "@" not in name}
+
+    def payees(self) -> dict[str, Introduction]:
+        """Returns the payees by name."""
+        return {name: self.get(name) for name in self.names() if "@" in name}
+
+    def one_of_each_ledger(self) -> dict[str, Introduction]:
+        """Returns a payee for each ledger's name."""
+        names = {_ledger_of(each): each for each in self.names() if "@" in each}
+        return {ledger_name: self.get(name) for ledger_name, name in names.items()}
+
+    def history(self, payee: Introduction) -> History:
+        """Returns who the nodes of a payee's ledger are, with what was learned since.
+
+        Raises:
+            ConfigurationError: The members file beside the address book is damaged.
+        """
+        if payee.ledger_id not in self._learned:
+            path = self._members_path(payee.ledger_id)
+            file = MembersFile(payee.genesis) if path is None else read_kept(path, payee.genesis)
+            self._learned[payee.ledger_id] = History.kept(file)
+        learned = self._learned[payee.ledger_id]
+        return learned if learned.continues(payee.history) else payee.history
+
+    def learn(self, file: MembersFile, history: History) -> None:
+        """Keeps a verified members file of another ledger, also for `tallystick verify`."""
+        self._learned[file.genesis.ledger_id] = history
+        if path := self._members_path(file.genesis.ledger_id):
+            with suppress(OSError, ConfigurationError):  # an address book may be for reading only
+                keep(path, MembersFile(file.genesis, file.steps))
+
+    def _members_path(self, ledger_id: LedgerId) -> Path | None:
+        return None if self._directory is None else self._directory.parent / file_name(ledger_id)
+
+    def get(self, name: str) -> Introduction:
+        """Returns a payee or an agent.
+
+        Raises:
+            InvalidArgument: Nobody was introduced under this name.
+            ConfigurationError: Its file is damaged.
+        """
+        found = self._find(name)
+        if found is None:
+            raise InvalidArgument(
+                f"{name!r} is not in the address book{did_you_mean(name, self.names())}.",
+                advice=f"Ask for its introduction, then: tallystick introduce FILE --as {name}",
+            )
+        return found
+
+    def add(self, name: str, introduction: Introduction, *, replace: bool = False) -> None:
+        """Keeps an introduction. A newer one for the same account and key replaces the older.
+
+        Args:
+            name: `provider@north` for a payee, a plain name for an agent.
+            introduction: Of that account.
+            replace: Whether the name may get another account, unit, key, ledger or URL.
+
+        Raises:
+            InvalidArgument: It may not, and would; or it contradicts what other names say.
+            ConfigurationError: The file cannot be written.
+        """
+        if self._directory is None:
+            self._require_free(name, introduction, replace=replace)
+            self._read[name] = ((0, 0), introduction)
+            return
+        try:
+            self._directory.mkdir(exist_ok=True)
+            with locked(self._directory):
+                self._require_free(name, introduction, replace=replace)
+                write_text(self._directory / f"{name}{_SUFFIX}", introduction.text)
+        except OSError as error:
+            problem = f"{self._directory} cannot be written: {error.strerror}."
+            raise ConfigurationError(problem) from error
+
+    def _require_free(self, name: str, new: Introduction, *, replace: bool) -> None:
+        _require_whole_name(name)
+        if not replace and (old := self._find(name)):
+            meanings = {
+                "ledger": old.ledger_id == new.ledger_id,
+                "account": old.account == new.account,
+                "unit": (old.unit, old.symbol, old.exponent)
+                == (new.unit, new.symbol, new.exponent),
+                "key": old.key == new.key,
+                "URL": old.url == new.url,
+            }
+            if changed := [what for what, is_same in meanings.items() if not is_same]:
+                raise InvalidArgument(
+                    f"{name} is in the address book with another {' and '.join(changed)}. "
+                    "Nothing was replaced.",
+                    advice="Choose another name. Or confirm the change with the account's owner, "
+                    "and add --replace.",
+                )
+        if "@" not in name:
+            return
+        for other in self.names():
+            if "@" in other and not (replace and other == name):
+                self._require_in_line(name, new, other)
+
+    def _require_in_line(self, name: str, new: Introduction, other: str) -> None:
+        """Requires that a payee's introduction does not contradict that of another one."""
+        old, ledger_name = self.get(other), _ledger_of(other)
+        if old.ledger_id != new.ledger_id:
+            if ledger_name == _ledger_of(name):
+                raise InvalidArgument(
+                    f"In the address book, {ledger_name} is another ledger.",
+                    advice="Choose another name after the @.",
+                )
+            if share_a_name(old.ledger_id, new.ledger_id):
+                raise InvalidArgument(
+                    f"The id of this ledger begins like that of another one, {ledger_name}.",
+                    advice=PROBABLY_FORGED,
+                )
+            return
+        advice = "One of the two is false. Ask that ledger's operators, and keep only the true one."
+        if any(
+            a != b for a, b in zip(self.history(old).rosters, new.history.rosters, strict=False)
+        ):
+            raise InvalidArgument(
+                f"This introduction gives its ledger other nodes than {other} has.", advice=advice
+            )
+        if old.unit == new.unit and (old.symbol, old.exponent) != (new.symbol, new.exponent):
+            raise InvalidArgument(
+                f"This introduction names its unit as {new.symbol} with {new.exponent} decimals, "
+                f"but {other} as {old.symbol} with {old.exponent}.",
+                advice=advice,
+            )
+
+    def _find(self, name: str) -> Introduction | None:
+        _require_whole_name(name)
+        stamp, kept = self._read.get(name, (None, None))
+        if self._directory is None:
+            return kept
+        path = self._directory / f"{name}{_SUFFIX}"
+        try:
+            stat = path.stat()
+        except OSError:
+            return None
+        if stamp != (stat.st_ino, stat.st_mtime_ns):
+            try:
+                kept = Introduction.parse(read_text(path, max_bytes=limits.MAX_INTRODUCTION_BYTES))
+            except InvalidArgument as error:
+                raise ConfigurationError(
+                    f"{path} is damaged. {error.details}", advice="Remove it, and introduce again."
+                ) from error
+            self._read[name] = ((stat.st_ino, stat.st_mtime_ns), kept)
+        return kept
+
+
+def known_histories(where: Book | Path) -> dict[str, History]:
+    """Returns the other ledgers by name, each with the longest history of its nodes that is known.
+
+    Args:
+        where: An address book, or its directory, which is that of the profile.
+
+    Raises:
+        ConfigurationError: An introduction is damaged.
+    """
+    if isinstance(where, Book):
+        where = where.path.parent
+    known, found = Known(where), dict[str, History]()
+    for name, payee in known.payees().items():
+        history = known.history(payee)
+        if len(history.steps) > len(found.setdefault(_ledger_of(name), history).steps):
+            found[_ledger_of(name)] = history
+    return found
+
+
+def share_a_name(one: LedgerId, other: LedgerId) -> bool:
+    """Whether a destination names both ledgers alike."""
+    return one[:_NAMING_BYTES] == other[:_NAMING_BYTES]
+
+
+def _ledger_of(name: str) -> str:
+    return name.partition("@")[2]
+
+
+def _require_whole_name(name: str) -> None:
+    for part in name.split("@", 1):
+        require_name(part)

@@ -1,0 +1,466 @@
+"""`client.bridges`: pays accounts on other ledgers, through agents.
+
+    await client.bridges.introduce(Path("provider.json").read_text(), "provider@north")
+    await client.bridges.introduce(Path("swift.json").read_text(), "swift")
+    paid = await client.bridges.send("provider@north", 9_000, from_account="alice.usd")
+
+The payer reserves the price for an agent, and names the payee and the amount in the hold. The agent
+pays the payee on the other ledger and captures the hold, or gives the money back. The payer watches
+its own ledger for the outcome. It needs no connection to the other ledger: the agent brings the
+receipt from there, and the nodes' signatures prove it.
+
+Amounts are in the smallest steps of the payee's unit, prices in those of the payer's.
+"""
+
+import asyncio
+import dataclasses
+import math
+from collections.abc import Callable
+from typing import Final
+
+from tallystick import limits
+from tallystick.base.connection import Connection
+from tallystick.building.draft import build, require_amount
+from tallystick.building.references import reference_number
+from tallystick.cross_ledger.address_book import PROBABLY_FORGED, Known, share_a_name
+from tallystick.cross_ledger.history_search import first_confirmed
+from tallystick.cross_ledger.introductions import Introduction, make_introduction
+from tallystick.cross_ledger.offers import MAX_DELIVERED
+from tallystick.cross_ledger.outcomes import Outcomes
+from tallystick.cross_ledger.payments import BegunPayment, BridgedPayment, Route
+from tallystick.cross_ledger.routing import Wish, order
+from tallystick.errors import InvalidArgument, NoRoute, ReferenceTaken, ReferenceUsed
+from tallystick.keys.keyfile import Signer
+from tallystick.reading.history import HistoryRecord
+from tallystick.reading.open_holds import RESERVES
+from tallystick.resources.accounts import Accounts
+from tallystick.resources.base import Resource
+from tallystick.resources.proofs import Proofs
+from tallystick.resources.units import Units
+from tallystick.transport.retry import TimeLeft
+from tallystick_ledger.ids import AccountId, Amount, HoldId, UnitId
+from tallystick_ledger.keys import SigningKey
+from tallystick_ledger.records import Destination, Reserve
+
+_NS_PER_S: Final = 1_000_000_000
+
+
+class Bridges(Resource):
+    """Introduces payees and agents, finds routes, and pays. Needs rules version 3."""
+
+    def __init__(self, connection: Connection) -> None:
+        """Made by the client."""
+        super().__init__(connection)
+        self._known = Known(connection.ids.directory)
+        self._units: dict[AccountId, UnitId] = {}
+        self._of_loop: Outcomes | None = None
+
+    async def introduction(
+        self,
+        account: AccountId | str,
+        *,
+        name: str = "",
+        ledger_name: str = "",
+        url: str = "",
+        signer: Signer | None = None,
+    ) -> Introduction:
+        """Signs the introduction of one of your accounts; give its `text` to those who pay you.
+
+        Args:
+            account: The account.
+            name: What payers might call it; empty for its name here, up to the first dot.
+            ledger_name: What they might call this ledger; empty for the last part of its origin.
+            url: Where an agent answers; empty for a payee.
+            signer: A key of the account's owner; for an agent, the one that signs its offers.
+
+        Raises:
+            InvalidArgument: The key reads no such account, the unit's decimals are not known, or a
+                name or the URL is not valid.
+            ConfigurationError: The client was not given the genesis.
+        """
+        account, book = self._ids.account(account), self._ids.book
+        unit = await self._unit_of(account, signer)
+        record = await Units(self._connection).registered(unit, signer=signer)
+        decimals = self._ids.decimals(unit) if record is None else (record.symbol, record.exponent)
+        called = book.account_name(account)
+        return make_introduction(
+            self._connection.signers.get(signer).key,
+            await Proofs(self._connection).members(),
+            account,
+            unit,
+            *decimals,
+            name=name or (called.partition(".")[0] if called in book.accounts else "payee"),
+            ledger_name=ledger_name,
+            url=url,
+        )
+
+    async def introduce(
+        self, introduction: Introduction | str, name: str = "", *, replace: bool = False
+    ) -> str:
+        """Checks an introduction and puts it into the address book; asks no node.
+
+        Anybody can sign one: compare its `fingerprint` with the owner's. A client without an
+        address book remembers it until the program ends.
+
+        Args:
+            introduction: The file's text, or what `Introduction.parse` made of it.
+            name: `provider@north` for a payee on another ledger, `swift` for an agent on this one;
+                empty for what a payee's introduction suggests.
+            replace: Whether the name may get another account, unit, key, ledger or URL.
+
+        Returns:
+            The name.
+
+        Raises:
+            InvalidArgument: It is not valid, does not fit the name, or the name is taken.
+            ConfigurationError: The address book cannot be written.
+        """
+        if isinstance(introduction, str):
+            introduction = Introduction.parse(introduction)
+        is_here = introduction.ledger_id == self._connection.ledger_id
+        if is_here and not introduction.url:
+            raise InvalidArgument(
+                "This account is on your own ledger, and no agent: its introduction has no URL.",
+                advice=f"Pay it directly: tallystick account add NAME {introduction.account.hex()}",
+            )
+        if is_here and not name:  # else a payee could slip in as the cheapest agent
+            raise InvalidArgument(
+                "This is the introduction of an agent, not of a payee. You would trust it with "
+                "the money of payments to anybody.",
+                advice="If you want that, give it a name: tallystick introduce FILE --as NAME",
+            )
+        if not is_here and share_a_name(introduction.ledger_id, self._connection.ledger_id):
+            raise InvalidArgument(
+                "The id of this ledger begins like that of your own.", advice=PROBABLY_FORGED
+            )
+        name = name or f"{introduction.name}@{introduction.ledger_name}"
+        if is_here == ("@" in name):
+            raise InvalidArgument(
+                f"This is an agent on your own ledger, so its name has no @: {name!r} has."
+                if is_here
+                else f"This account is on another ledger, so its name has an @: {name!r} has none.",
+                advice="Payees are called like provider@north, agents like swift.",
+            )
+        book = self._ids.book
+        if name in book.accounts and book.accounts[name].id != introduction.account:
+            raise InvalidArgument(
+                f"{name} is another account in the address book.", advice="Choose another name."
+            )
+        noted = book.units.get(book.symbol(introduction.unit)) if is_here else None
+        if noted is not None and noted.exponent != introduction.exponent:
+            raise InvalidArgument(
+                f"The introduction gives {introduction.symbol} {introduction.exponent} decimals, "
+                f"the address book {noted.exponent}."
+            )
+        self._known.add(name, introduction, replace=replace)
+        return name
+
+    async def routes(
+        self,
+        payee: str,
+        amount: int,
+        from_account: AccountId | str,
+        *,
+        spend: bool = False,
+        at_most: int | None = None,
+        via: str = "",
+        patience_s: float = limits.DEFAULT_PATIENCE_S,
+        most_held_s: float = limits.DEFAULT_MOST_HELD_S,
+        signer: Signer | SigningKey | None = None,
+    ) -> list[Route]:
+        """Asks all known agents what a payment costs; they learn neither payee nor amount.
+
+        Args:
+            payee: Its name in the address book, such as `provider@north`.
+            amount: What the payee gets.
+            from_account: The account that pays.
+            spend: Whether `amount` is the most that the payer spends instead, the fee included.
+            at_most: The highest price; None for any.
+            via: The only agent to ask; empty for all.
+            patience_s: For how long the agent may still begin to pay.
+            most_held_s: The longest that the money may be on hold if the agent does nothing. That
+                time is the agent's margin and `patience_s`.
+            signer: Whose key reads the account.
+
+        Returns:
+            The best route of each agent that has one, the cheapest first; never none.
+
+        Raises:
+            NoRoute: No agent has one; says why of each.
+            InvalidArgument: A name is not in the address book, or a number is out of range.
+        """
+        introduced = self._payee(payee, 1 if spend else amount)
+        if not 1 <= patience_s < math.inf or not most_held_s > 0:
+            raise InvalidArgument("patience_s is at least 1 second, and most_held_s above 0.")
+        if genesis := self._connection.genesis:
+            longest_s = genesis.hold_max_lifetime_ns / _NS_PER_S
+            most_held_s = min(most_held_s, longest_s)
+        highest = None if at_most is None else require_amount(at_most)
+        wish = Wish(
+            payee, introduced, require_amount(amount), spend, highest, patience_s, most_held_s
+        )
+        if "@" in via:
+            raise InvalidArgument(f"{via!r} is no agent: their names have no @.")
+        agents = {via: self._known.get(via)} if via else self._known.agents()
+        unit = await self._unit_of(self._ids.account(from_account), signer)
+        # Without a route among the answers that are at hand, the agents are asked again.
+        for since_s in (None, asyncio.get_running_loop().time()):
+            asked = (self._route(wish, *each, unit, since_s) for each in agents.items())
+            found = await asyncio.gather(*asked)
+            if routes := [each for each in found if isinstance(each, Route)]:
+                return sorted(routes, key=order)
+        raise NoRoute(payee, dict(zip(agents, map(str, found), strict=True)))
+
+    async def send(
+        self,
+        payee: str,
+        amount: int,
+        *,
+        from_account: AccountId | str,
+        reference: int | str = 0,
+        unique: bool = False,
+        at_most: int | None = None,
+        via: str = "",
+        route: Route | None = None,
+        patience_s: float = limits.DEFAULT_PATIENCE_S,
+        most_held_s: float = limits.DEFAULT_MOST_HELD_S,
+        signer: Signer | None = None,
+        deadline_s: float | None = None,
+    ) -> BridgedPayment:
+        """Pays an account on another ledger, and waits for the proof: `begin`, then `outcome`.
+
+        Arguments and errors are theirs. `deadline_s` is for both together; None for a minute.
+        """
+        time = TimeLeft(limits.DEFAULT_ARRIVAL_S if deadline_s is None else deadline_s)
+        begun = await self.begin(
+            payee,
+            amount,
+            from_account=from_account,
+            reference=reference,
+            unique=unique,
+            at_most=at_most,
+            via=via,
+            route=route,
+            patience_s=patience_s,
+            most_held_s=most_held_s,
+            signer=signer,
+            deadline_s=deadline_s,
+        )
+        is_new = begun.route is not None
+        return await self._outcomes.of(begun, signer, time.left_s or 0, is_new=is_new)
+
+    async def begin(
+        self,
+        payee: str,
+        amount: int,
+        *,
+        from_account: AccountId | str,
+        reference: int | str = 0,
+        unique: bool = False,
+        at_most: int | None = None,
+        via: str = "",
+        route: Route | None = None,
+        patience_s: float = limits.DEFAULT_PATIENCE_S,
+        most_held_s: float = limits.DEFAULT_MOST_HELD_S,
+        signer: Signer | None = None,
+        deadline_s: float | None = None,
+    ) -> BegunPayment:
+        """Reserves the price of a payment for the cheapest agent, and does not wait for it.
+
+        Args:
+            payee: Its name in the address book, such as `provider@north`.
+            amount: What the payee gets; the fee comes on top.
+            from_account: The account that pays.
+            reference: Your own id, a text or a number below 2**128; it stays on this ledger.
+            unique: If this payment was begun with the reference before, return that one, whatever
+                the agents say today; for 100 days, unless `client.status()` says otherwise.
+            at_most: The highest price; None for any.
+            via: The only agent to ask; empty for all.
+            route: One of `routes` for this payee and amount, instead of asking.
+            patience_s: See `routes`.
+            most_held_s: See `routes`.
+            signer: The payer.
+            deadline_s: When to give up reserving.
+
+        Raises:
+            NoRoute: No agent offers it on these terms, or the offer of `route` has expired.
+            ReferenceTaken: `unique`, and the reference was used for anything else.
+            TallystickError: As `routes` and `holds.reserve`.
+        """
+        account, introduced = self._ids.account(from_account), self._payee(payee, amount)
+        destination = Destination.of(introduced.ledger_id, introduced.account, amount)
+        time = TimeLeft(deadline_s)
+        try:
+            if route is None:
+                route, *_ = await self.routes(
+                    payee,
+                    amount,
+                    account,
+                    at_most=at_most,
+                    via=via,
+                    patience_s=patience_s,
+                    most_held_s=most_held_s,
+                    signer=signer,
+                )
+            else:
+                self._require_usable(
+                    route, Wish(payee, introduced, amount, False, at_most, 0, math.inf), via
+                )
+            expiry, price = self._connection.time_in(route.held_s), Amount(route.price)
+            fields = (
+                account,
+                route.offer.agent_account,
+                price,
+                expiry,
+                reference_number(reference),
+                unique,
+            )
+            record = build(Reserve, *fields, destination=destination)
+            made = await self._connection.create(HoldId, record, signer, time.left_s)
+        except (NoRoute, ReferenceUsed) as error:
+            first = await self.find(account, reference, signer=signer) if unique else None
+            if first is None and isinstance(error, NoRoute):
+                raise
+            first = first or await self._search(account, _having(reference), signer)
+            if first is None:
+                raise ReferenceTaken(
+                    f"Reference {reference} was used for something else."
+                ) from None
+            if first.destination != destination:
+                raise first.taking(reference) from None
+            return first
+        placed = made.receipt.sequence, made.receipt.timestamp_ns
+        agent = record.payee_account
+        return BegunPayment(made.id, account, agent, destination, price, *placed, expiry, route)
+
+    async def outcome(
+        self,
+        payment: BegunPayment | HoldId | str,
+        from_account: AccountId | str | None = None,
+        *,
+        signer: Signer | SigningKey | None = None,
+        deadline_s: float | None = None,
+    ) -> BridgedPayment:
+        """Waits until a payment has arrived or come back; for old ones, reads the history.
+
+        A majority of each ledger's nodes must have signed its receipt.
+
+        Args:
+            payment: From `begin` or `find`, or the id of its hold.
+            from_account: With an id: the account that pays.
+            signer: Whose key signs the requests.
+            deadline_s: How long to wait; None for a minute, 0 to look only. If the agent has
+                charged the hold by then, the receipts get some seconds more.
+
+        Raises:
+            PaymentReturned: The agent gave the money back; `reason` says why.
+            PaymentExpired: The agent did nothing here, and the money is back.
+            PaymentUnderWay: The hold is still open at the deadline, or cannot be read.
+            PaymentUnproved: The agent has charged the hold, but shows no valid receipt.
+            InvalidArgument: The account's history has no such payment.
+        """
+        if not isinstance(payment, BegunPayment):
+            hold = self._ids.plain(HoldId, payment)
+            if from_account is None:
+                raise InvalidArgument("With a hold's id, name the account that pays.")
+            account = self._ids.account(from_account)
+            found = await self._search(account, lambda made, _: made == hold, signer)
+            if found is None:
+                raise InvalidArgument(
+                    f"{self._ids.account_text(account)} has no payment to another ledger with "
+                    f"the hold {hold.hex()} that this key may see."
+                )
+            payment = found
+        within_s = limits.DEFAULT_ARRIVAL_S if deadline_s is None else deadline_s
+        return await self._outcomes.of(payment, signer, within_s, is_new=False)
+
+    async def find(
+        self,
+        from_account: AccountId | str,
+        reference: int | str,
+        *,
+        signer: Signer | SigningKey | None = None,
+    ) -> BegunPayment | None:
+        """Returns the payment with this UNIQUE reference from an account's history, if any.
+
+        It reads what the account has reserved for the agents of the address book, however long ago.
+        """
+        account = self._ids.account(from_account)
+        agents: set[AccountId | None] = {each.account for each in self._known.agents().values()}
+        searches = (
+            self._search(account, _having(reference), signer, each) for each in agents or {None}
+        )
+        found = filter(None, await asyncio.gather(*searches))
+        return max(found, key=lambda each: each.sequence, default=None)
+
+    async def _search(
+        self,
+        account: AccountId,
+        is_wanted: Callable[[bytes, Reserve], bool],
+        signer: Signer | SigningKey | None,
+        agent: AccountId | None = None,
+    ) -> BegunPayment | None:
+        def fits(each: HistoryRecord) -> bool:
+            record = each.record
+            if not isinstance(record, Reserve) or record.payer_account != account:
+                return False
+            return record.destination is not None and is_wanted(each.made, record)
+
+        wanted = dataclasses.replace(RESERVES, counterparty=agent)
+        found = await first_confirmed(self._connection, account, wanted, fits, signer)
+        record = None if found is None else found.record
+        if found is None or not isinstance(record, Reserve) or record.destination is None:
+            return None
+        terms = record.payee_account, record.destination, record.maximum
+        times = found.sequence, found.timestamp_ns, record.expires_at_ns
+        return BegunPayment(HoldId(found.made), account, *terms, *times)
+
+    @property
+    def _outcomes(self) -> Outcomes:
+        if self._of_loop is None or self._of_loop.loop is not asyncio.get_running_loop():
+            self._of_loop = Outcomes(self._connection, self._known)
+        return self._of_loop
+
+    def _payee(self, name: str, amount: int) -> Introduction:
+        if not 1 <= require_amount(amount) <= MAX_DELIVERED:
+            raise InvalidArgument("A payee on another ledger gets from 1 to 2**96 - 1 steps.")
+        if "@" not in str(name):
+            raise InvalidArgument(
+                f"{name!r} is no payee on another ledger.", advice="Name one like provider@north."
+            )
+        return self._known.get(name)
+
+    async def _unit_of(self, account: AccountId, signer: Signer | SigningKey | None) -> UnitId:
+        """Also shows, before money is reserved, that the key can follow the payment."""
+        if account not in self._units:
+            row = await Accounts(self._connection).get(account, signer=signer)
+            if row is None:
+                raise InvalidArgument(
+                    f"{self._ids.account_text(account)} is none that this key may see.",
+                    advice="Use a key of its owner.",
+                )
+            self._units[account] = row.unit
+        return self._units[account]
+
+    async def _route(
+        self, wish: Wish, name: str, agent: Introduction, unit: UnitId, since_s: float | None
+    ) -> Route | str:
+        if (agent.ledger_id, agent.unit) != (self._connection.ledger_id, unit):
+            return f"takes {agent.symbol}, which the account does not hold"
+        offers = await self._outcomes.agents.offers(agent, since_s)
+        if isinstance(offers, str):
+            return offers
+        return wish.route(name, agent, offers, self._connection.time_in(0))
+
+    def _require_usable(self, route: Route, wish: Wish, via: str) -> None:
+        if (route.payee, route.amount) != (wish.name, wish.amount) or via not in {"", route.agent}:
+            raise InvalidArgument("The route is for another payee, amount or agent.")
+        agent = self._known.get(route.agent)
+        found = wish.route(route.agent, agent, [route.offer], self._connection.time_in(0))
+        if isinstance(found, str):
+            raise NoRoute(wish.name, {route.agent: found})
+
+
+def _having(reference: int | str) -> Callable[[bytes, Reserve], bool]:
+    number = reference_number(reference)
+    return lambda _, record: record.unique and record.reference == number

@@ -1,0 +1,61 @@
+"""Searches of the payer's history that two nodes must answer alike.
+
+A payer pays again if it hears that the money is back, or that its reference began no such payment.
+So one node must not be able to say either. Each node is read to the end of the search, because the
+pages of a history that grows differ from node to node.
+"""
+
+import asyncio
+from collections.abc import Callable
+
+from tallystick import limits
+from tallystick.base.connection import Connection
+from tallystick.errors import ConnectionFailed, ProtocolError
+from tallystick.keys.keyfile import Signer
+from tallystick.reading.history import HistoryFilter, HistoryRecord, decode_page
+from tallystick.resources.confirmed import agreed
+from tallystick.transport.nodes import LIST_RECORDS
+from tallystick_ledger.errors import LedgerError
+from tallystick_ledger.ids import AccountId
+from tallystick_ledger.keys import SigningKey
+from tallystick_proto.v1.ledger_pb2 import ListRecordsRequest, ListRecordsResponse
+
+
+async def first_confirmed(
+    connection: Connection,
+    account: AccountId,
+    wanted: HistoryFilter,
+    fits: Callable[[HistoryRecord], bool],
+    signer: Signer | SigningKey | None,
+) -> HistoryRecord | None:
+    """Returns the newest record that fits; the oldest if `wanted` has a beginning.
+
+    Raises:
+        ConnectionFailed: No two nodes agree.
+        AccessDenied, ProtocolError: No node answered the question.
+    """
+
+    def request(token: bytes) -> ListRecordsRequest:
+        return ListRecordsRequest(
+            account=account,
+            filter=wanted.message(),
+            oldest_first=bool(wanted.since_ns),
+            page_size=limits.MAX_PAGE_RECORDS,
+            page_token=token,
+        )
+
+    def read(answer: ListRecordsResponse) -> tuple[HistoryRecord | None] | ListRecordsRequest:
+        try:
+            found = next(filter(fits, decode_page(answer, with_conts=False).records), None)
+        except LedgerError as error:
+            raise ProtocolError(f"A node shows a record that is none: {error}.") from error
+        return request(answer.page_token) if answer.page_token and not found else (found,)
+
+    try:
+        async with asyncio.timeout(limits.LONGEST_SEARCH_S):
+            said: tuple[HistoryRecord | None] = await agreed(
+                connection, LIST_RECORDS, request(b""), read, signer, None
+            )
+    except TimeoutError:
+        raise ConnectionFailed("No two nodes come to the end of the history.") from None
+    return said[0]

@@ -1,0 +1,172 @@
+"""Finds the record at which a payment's hold ends, in the payer's history or as that grows.
+
+All payments from one account through one agent share one watch, which runs while any of them waits.
+A watch remembers the newest ends that nobody waited for, because a hold can end before its payer
+hears that it was made. For what happened before the watch began, a payment reads the history.
+
+A node pauses after each answer of a watch, for longer than a quick agent takes. So the payment that
+begins a watch also looks into the history a few times during that first pause.
+"""
+
+import asyncio
+from collections import OrderedDict
+from collections.abc import Iterator
+from contextlib import aclosing, suppress
+from dataclasses import replace
+from typing import Final
+
+from tallystick import limits
+from tallystick.base.connection import Connection
+from tallystick.cross_ledger.history_search import first_confirmed
+from tallystick.cross_ledger.payments import BegunPayment
+from tallystick.errors import ConnectionFailed, TallystickError
+from tallystick.keys.keyfile import Signer
+from tallystick.reading.history import HistoryFilter, HistoryRecord, Outcome
+from tallystick.resources.history import History
+from tallystick_ledger.keys import SigningKey
+from tallystick_ledger.results import Cause
+
+_ENDS: Final = frozenset({Cause.CAPTURE, Cause.RELEASE, Cause.EXPIRY})
+
+
+class _Watch:
+    """Every end from `since` on is in `ended`, or is still to come."""
+
+    def __init__(self, since: int) -> None:
+        self.since = since
+        self.ended: OrderedDict[bytes, HistoryRecord] = OrderedDict()
+        self.waiting: dict[bytes, list[asyncio.Future[HistoryRecord | Exception]]] = {}
+        self.task: asyncio.Task[None] | None = None
+
+    def note(self, record: HistoryRecord) -> None:
+        for hold in _ended_by(record):
+            self.tell(hold, record)
+            self.ended[hold] = record
+        while len(self.ended) > limits.MAX_ENDS_KEPT:
+            self.since = self.ended.popitem(last=False)[1].sequence + 1
+
+    def fail(self, error: Exception) -> None:
+        for hold in self.waiting:
+            self.tell(hold, error)
+
+    def tell(self, hold: bytes, news: HistoryRecord | Exception) -> None:
+        for each in self.waiting.get(hold, ()):
+            if not each.done():
+                each.set_result(news)
+
+
+class Ends:
+    """The watches of one client in one event loop."""
+
+    def __init__(self, connection: Connection) -> None:
+        self._connection = connection
+        self._history = History(connection)
+        self._watches: dict[tuple[bytes, bytes, bytes], _Watch] = {}
+
+    async def confirmed(
+        self, payment: BegunPayment, signer: Signer | SigningKey | None
+    ) -> HistoryRecord | None:
+        """Returns the end as two nodes have it; None while the hold is open."""
+        wanted = replace(_wanted(payment), since_ns=payment.timestamp_ns)
+        return await first_confirmed(
+            self._connection,
+            payment.account,
+            wanted,
+            lambda record: payment.hold in _ended_by(record),
+            signer,
+        )
+
+    async def _search(
+        self, payment: BegunPayment, signer: Signer | SigningKey | None
+    ) -> HistoryRecord | int:
+        """Returns the end from the history, or the sequence number before which there is none."""
+        wanted, token = replace(_wanted(payment), since_ns=payment.timestamp_ns), b""
+        while True:
+            page = await self._history.page(
+                payment.account,
+                wanted=wanted,
+                oldest_first=True,
+                page_size=limits.MAX_PAGE_RECORDS,
+                page_token=token,
+                signer=signer,
+            )
+            for record in page.records:
+                if payment.hold in _ended_by(record):
+                    return record
+            if not (token := page.page_token):
+                return page.next_sequence
+
+    async def wait(
+        self, payment: BegunPayment, signer: Signer | SigningKey | None
+    ) -> HistoryRecord:
+        """Waits until one node says that a hold has ended.
+
+        Raises:
+            TallystickError: The key may not read the history, or the client was closed.
+        """
+        reader, since = self._connection.signers.key_to_read(signer), payment.sequence + 1
+        key = payment.account, payment.agent_account, reader.public_key
+        watch, looking = self._watches.get(key), None
+        if watch is None or watch.task is None or watch.task.done():
+            watch = self._watches[key] = _Watch(since)
+            watch.task = asyncio.create_task(self._follow(watch, payment, reader))
+            looking = asyncio.create_task(self._look(watch, payment, reader))
+        if payment.hold in watch.ended:
+            return watch.ended[payment.hold]
+        end: asyncio.Future[HistoryRecord | Exception] = asyncio.Future()
+        watch.waiting.setdefault(payment.hold, []).append(end)
+        try:
+            found = await self._search(payment, signer) if since < watch.since else since
+            news = await end if isinstance(found, int) else found
+        finally:
+            if looking is not None:
+                looking.cancel()
+            watch.waiting[payment.hold].remove(end)
+            if not watch.waiting[payment.hold]:
+                del watch.waiting[payment.hold]
+            if not watch.waiting and self._watches.get(key) is watch:
+                del self._watches[key]
+                watch.task.cancel()
+        if isinstance(news, Exception):
+            raise news
+        return news
+
+    async def _look(self, watch: _Watch, payment: BegunPayment, reader: SigningKey) -> None:
+        with suppress(TallystickError):  # the watch reports what is wrong
+            for delay_s in limits.FIRST_LOOKS_S:
+                await asyncio.sleep(delay_s)
+                found = await self._search(payment, reader)
+                if not isinstance(found, int):
+                    watch.tell(payment.hold, found)
+                    return
+
+    async def _follow(self, watch: _Watch, payment: BegunPayment, reader: SigningKey) -> None:
+        """Goes on through outages of the ledger: each payment has its own deadline."""
+        position = watch.since
+        while True:
+            try:
+                records = self._history.watch(
+                    payment.account, wanted=_wanted(payment), from_sequence=position, signer=reader
+                )
+                async with aclosing(records):
+                    async for record in records:
+                        watch.note(record)
+                        position = record.sequence + 1
+            except asyncio.CancelledError:  # by gRPC, if anybody still waits
+                watch.fail(ConnectionFailed("The client was closed."))
+                raise
+            except TallystickError as error:
+                if not isinstance(error, ConnectionFailed) or self._connection.submitter.is_closed:
+                    watch.fail(error)
+                    return
+            await asyncio.sleep(limits.BACKOFF_MAX_S)
+
+
+def _wanted(payment: BegunPayment) -> HistoryFilter:
+    """A filter by kinds would leave expired holds out."""
+    return HistoryFilter(outcome=Outcome.EXECUTED, counterparty=payment.agent_account)
+
+
+def _ended_by(record: HistoryRecord) -> Iterator[bytes]:
+    """The first of these decides: after a capture without a delivery none can follow."""
+    return (each.origin for each in record.effects if each.cause in _ENDS)

@@ -1,0 +1,192 @@
+"""Introductions: signed texts that make an account known to those who want to pay it.
+
+A payee's introduction tells payers on other ledgers its ledger, account and unit. An agent's tells
+payers on its own ledger its account, the key that signs its offers, and where to ask for them.
+
+The signature shows that nothing was changed since the key signed it. It does not show whose key
+that is: compare the fingerprint with the owner's, as you would confirm a bank account.
+"""
+
+import base64
+import hashlib
+import re
+from dataclasses import dataclass, field
+from typing import Any, Final, Self
+from urllib.parse import urlsplit
+
+from tallystick import limits
+from tallystick.cross_ledger import signed_json
+from tallystick.errors import InvalidArgument
+from tallystick.texts.address_book import require_name
+from tallystick_ledger.errors import FieldError, LedgerError
+from tallystick_ledger.genesis import Genesis
+from tallystick_ledger.ids import AccountId, LedgerId, PublicKey, UnitId, require_uint
+from tallystick_ledger.keys import SigningKey, is_acceptable_key
+from tallystick_ledger.limits import ID_BYTES, KEY_BYTES, MAX_UNIT_EXPONENT
+from tallystick_ledger.members_file import History, MembersFile
+from tallystick_ledger.notes import to_base64
+from tallystick_ledger.records.unit import encode_symbol
+
+FORMAT: Final = "tallystick/introduction/v1"
+_TEXTS: Final = ("name", "ledger_name", "symbol", "url", "members", "genesis")
+_NAMES: Final = (*_TEXTS, "account", "unit", "exponent", "key")
+_URL: Final = re.compile(r"https?://[A-Za-z0-9.:\[\]_-]{1,260}(/[A-Za-z0-9._~/-]{0,200})?")
+_FINGERPRINT_BYTES: Final = 16
+
+
+@dataclass(frozen=True, slots=True)
+class Introduction:
+    """An introduction whose signature was checked; `parse` and `make_introduction` make one.
+
+    Attributes:
+        history: The account's ledger: its genesis, and who its nodes were and are.
+        account: The account.
+        unit: Its unit.
+        symbol: The unit's symbol on that ledger.
+        exponent: The unit's decimal places.
+        name: What the owner suggests to call the account.
+        ledger_name: What it suggests to call the ledger.
+        key: The key that signed this. An agent signs its offers with it.
+        url: Where an agent answers, without a slash at the end; empty for a payee.
+        text: The file's content.
+    """
+
+    history: History = field(repr=False)
+    account: AccountId
+    unit: UnitId
+    symbol: str
+    exponent: int
+    name: str
+    ledger_name: str
+    key: PublicKey
+    url: str
+    text: str = field(repr=False, compare=False)
+
+    @property
+    def genesis(self) -> Genesis:
+        """The genesis of the account's ledger."""
+        return self.history.genesis
+
+    @property
+    def ledger_id(self) -> LedgerId:
+        """The id of the account's ledger."""
+        return self.genesis.ledger_id
+
+    @property
+    def fingerprint(self) -> str:
+        """Digits to compare with the owner's; they stand for key, ledger, account and unit."""
+        named = (self.key, self.ledger_id, self.account, self.unit, bytes([self.exponent]))
+        digest = hashlib.sha256(b"".join((FORMAT.encode(), *named, self.symbol.encode()))).digest()
+        return digest[:_FINGERPRINT_BYTES].hex("-", 2)
+
+    @classmethod
+    def parse(cls, text: str) -> Self:
+        """Reads and checks an introduction.
+
+        Raises:
+            InvalidArgument: It is none, or was changed after it was signed.
+        """
+        try:
+            if len(text) > limits.MAX_INTRODUCTION_BYTES:
+                raise FieldError(f"it has more than {limits.MAX_INTRODUCTION_BYTES:,} characters")
+            text = text.removeprefix("\ufeff")  # as `Path.read_text` leaves it
+            content = signed_json.parse_text(FORMAT, text, _NAMES)
+            key = PublicKey(signed_json.bytes_of("key", content["key"], KEY_BYTES))
+            signed_json.require_signature(content, key)
+            if not is_acceptable_key(key):
+                raise FieldError("anybody can sign with its key")
+            for name in _TEXTS:
+                if not isinstance(content[name], str):
+                    raise FieldError(f"{name} must be a text")
+            encode_symbol(content["symbol"])
+            require_uint("exponent", content["exponent"], MAX_UNIT_EXPONENT)
+            return cls(
+                _history(content),
+                AccountId(signed_json.bytes_of("account", content["account"], ID_BYTES)),
+                UnitId(signed_json.bytes_of("unit", content["unit"], ID_BYTES)),
+                content["symbol"],
+                content["exponent"],
+                require_name(content["name"]),
+                require_name(content["ledger_name"]),
+                key,
+                content["url"] and require_url(content["url"]),
+                text,
+            )
+        except LedgerError as error:
+            raise InvalidArgument(
+                f"This is no introduction: {error}.", advice="Ask the account's owner for one."
+            ) from error
+
+
+def make_introduction(
+    key: SigningKey,
+    ledger: Genesis | MembersFile,
+    account: AccountId,
+    unit: UnitId,
+    symbol: str,
+    exponent: int,
+    *,
+    name: str,
+    ledger_name: str = "",
+    url: str = "",
+) -> Introduction:
+    """Signs an introduction, without asking the ledger; its `text` is the file.
+
+    Args:
+        key: Of the account's owner. For an agent, the key that signs its offers.
+        ledger: The genesis of the account's ledger, or its members file if its nodes have changed.
+        account: The account.
+        unit: Its unit.
+        symbol: The unit's symbol.
+        exponent: The unit's decimal places.
+        name: What payers might call the account.
+        ledger_name: What they might call the ledger; empty for the last part of its origin.
+        url: Where an agent answers; empty for a payee.
+
+    Raises:
+        InvalidArgument: A name, the unit or the URL is not valid.
+    """
+    members = ledger if isinstance(ledger, MembersFile) else MembersFile(ledger)
+    last_part = re.findall("[a-z0-9][^/]*", f"ledger/{members.genesis.origin}")[-1]
+    content = {
+        "name": name,
+        "ledger_name": ledger_name or last_part,
+        "account": account.hex(),
+        "unit": unit.hex(),
+        "symbol": symbol,
+        "exponent": exponent,
+        "url": url,
+        "key": key.public_key.hex(),
+        "genesis": to_base64(members.genesis.encode()),
+        # Where the nodes are reached is nothing that strangers need to know.
+        "members": MembersFile(members.genesis, members.steps).encode() if members.steps else "",
+    }
+    return Introduction.parse(signed_json.sign_text(FORMAT, content, key))
+
+
+def require_url(url: str) -> str:
+    """Returns an agent's URL without a slash at its end.
+
+    Raises:
+        InvalidArgument: It is not http or https, or has more than host, port and a plain path.
+    """
+    try:
+        if _URL.fullmatch(url) and (parts := urlsplit(url)).hostname and parts.port != 0:
+            parts.hostname.encode("idna")
+            return url.rstrip("/")
+    except ValueError:
+        pass
+    raise InvalidArgument(
+        f"{url[:100]!r} cannot be the URL of an agent.",
+        advice="It looks like https://agent.example:8443/path, without user name or query.",
+    )
+
+
+def _history(content: dict[str, Any]) -> History:
+    try:
+        genesis = Genesis.decode(base64.b64decode(content["genesis"], validate=True))
+    except ValueError as error:
+        raise FieldError(f"its genesis is none: {error}") from error
+    if not content["members"]:
+        return History.from_genesis(genesis)
+    return MembersFile.parse(content["members"]).verify(genesis)

@@ -1,0 +1,204 @@
+"""Turns the end of a payment's hold into two verified receipts, or into an error that is true.
+
+Once money is on hold, whatever goes wrong is a `PaymentError` with that hold: a caller must never
+take a failed read for a payment that was not made.
+"""
+
+import asyncio
+import math
+from contextlib import suppress
+
+from tallystick import limits
+from tallystick.base.connection import Connection
+from tallystick.cross_ledger.address_book import Known
+from tallystick.cross_ledger.hold_watcher import Ends
+from tallystick.cross_ledger.http_client import BadAnswerError
+from tallystick.cross_ledger.introductions import Introduction
+from tallystick.cross_ledger.payments import BegunPayment, BridgedPayment
+from tallystick.cross_ledger.relayer_client import Agents
+from tallystick.errors import (
+    ConnectionFailed,
+    InvalidArgument,
+    PaymentExpired,
+    PaymentReturned,
+    PaymentUnderWay,
+    PaymentUnproved,
+    ProtocolError,
+    TallystickError,
+)
+from tallystick.keys.keyfile import Signer
+from tallystick.reading.history import HistoryRecord
+from tallystick.resources.proofs import Proofs
+from tallystick.texts.timestamps import format_instant
+from tallystick_ledger.crossings import check_crossing
+from tallystick_ledger.errors import LedgerError, ProofError
+from tallystick_ledger.keys import SigningKey
+from tallystick_ledger.receipts import SignedReceipt
+from tallystick_ledger.records import Capture, Raw, Record, Release, ReturnReason
+from tallystick_ledger.results import Cause
+
+
+class Outcomes:
+    """Follows the payments of one client in one event loop.
+
+    Attributes:
+        loop: That loop.
+        agents: Asks agents.
+    """
+
+    def __init__(self, connection: Connection, known: Known) -> None:
+        self.loop = asyncio.get_running_loop()
+        self.agents = Agents(connection, known)
+        self._connection = connection
+        self._known = known
+        self._ends = Ends(connection)
+        self._proofs = Proofs(connection)
+        self._turns = asyncio.Semaphore(limits.RECEIPTS_AT_ONCE)
+        self._node_missed_s = -math.inf
+
+    async def of(
+        self,
+        payment: BegunPayment,
+        signer: Signer | SigningKey | None,
+        within_s: float,
+        *,
+        is_new: bool,
+    ) -> BridgedPayment:
+        """Waits for the end of a hold, and proves it; see `bridges.outcome`."""
+        until_s = self.loop.time() + within_s
+        try:
+            end = None if is_new else await self._ends.confirmed(payment, signer)
+            if end is None:
+                async with asyncio.timeout_at(until_s):
+                    end = await self._ends.wait(payment, signer)
+                # A receipt proves a capture. That the money is back takes a second node's word.
+                if not isinstance(_ending(payment, end), Capture):
+                    end = await self._ends.confirmed(payment, signer)
+            if end is None:
+                raise ProtocolError("only one node says that the money is back")
+            record = _ending(payment, end)
+        except TimeoutError:
+            raise _under_way(payment, "is under way") from None
+        except TallystickError as error:
+            raise _under_way(payment, f"may be under way ({error.details.rstrip('.')})") from error
+        if isinstance(record, Capture):
+            until_s = max(until_s, self.loop.time() + limits.PROOF_GRACE_S)
+            return await self._proved(payment, end, record, signer, until_s)
+        self.agents.forget_offers()  # the price may have changed, or the route is closed
+        raise _returned(payment, record if isinstance(record, Release) else None)
+
+    async def _proved(
+        self,
+        payment: BegunPayment,
+        end: HistoryRecord,
+        record: Capture,
+        signer: Signer | SigningKey | None,
+        until_s: float,
+    ) -> BridgedPayment:
+        capture, name = None, "the agent"
+        asking = asyncio.create_task(self._transfer(payment, record.delivered))
+        try:
+            async with asyncio.timeout_at(until_s):
+                capture = await self._capture(payment, end.sequence, signer)
+                transfer = await asking
+            crossing = check_crossing(capture, transfer)
+            proved = crossing.hold, crossing.payee, crossing.amount
+            if proved != (payment.hold, payment.destination.account, payment.destination.amount):
+                raise ProofError("they are of another payment")
+        except (TimeoutError, BadAnswerError, ProofError, TallystickError) as error:
+            why = f"{name} {error}"
+            if isinstance(error, TimeoutError):
+                why = f"{name if capture else 'the ledger'} gave no receipt in time"
+            elif isinstance(error, ProofError):
+                why = f"the two receipts do not fit: {error}"
+            elif isinstance(error, TallystickError):
+                why = error.details.rstrip(".")
+            unproved = PaymentUnproved(
+                f"The agent has charged hold {payment.hold.hex()} in record {end.sequence}, but "
+                f"nothing proves yet that the payee was paid: {why}.",
+                payment.hold,
+                payment.account,
+            )
+            unproved.capture = capture
+            raise unproved from error
+        finally:
+            asking.cancel()
+            asking.add_done_callback(lambda done: done.cancelled() or done.exception())
+        fee = None
+        if payment.route is not None:
+            fee = max(0, crossing.price - payment.route.offer.converted(crossing.amount))
+        return BridgedPayment(
+            payment.hold, crossing.amount, crossing.price, fee, payment.sequence, capture, transfer
+        )
+
+    async def _capture(
+        self, payment: BegunPayment, sequence: int, signer: Signer | SigningKey | None
+    ) -> SignedReceipt:
+        """Gets the signatures of all nodes, or of a majority while a node is away."""
+        found = None
+        async with self._turns:
+            if self.loop.time() - self._node_missed_s > limits.SILENT_AGENT_S:
+                try:
+                    found = await self._proofs.receipt(
+                        payment.account, sequence, signer=signer, deadline_s=limits.ALL_SIGN_S
+                    )
+                except ConnectionFailed:
+                    self._node_missed_s = self.loop.time()
+            if found is None:
+                quorum = self._connection.members.history.newest.majority
+                found = await self._proofs.receipt(
+                    payment.account, sequence, quorum=quorum, signer=signer
+                )
+        if found is None:
+            raise ProtocolError(f"No node has a receipt of record {sequence}.")
+        return found
+
+    async def _transfer(self, payment: BegunPayment, sequence: int) -> SignedReceipt:
+        if not sequence:
+            raise BadAnswerError("has named no transfer")
+        agent, payee = self._parties(payment)
+        return await self.agents.receipt(agent, payee, sequence, payment.hold)
+
+    def _parties(self, payment: BegunPayment) -> tuple[Introduction, Introduction]:
+        """Returns the agent, and somebody on the payee's ledger."""
+        if payment.route is not None:
+            return self._known.get(payment.route.agent), self._known.get(payment.route.payee)
+        agents, payees = self._known.agents().values(), self._known.one_of_each_ledger().values()
+        with suppress(StopIteration):
+            return (
+                next(each for each in agents if each.account == payment.agent_account),
+                next(each for each in payees if payment.destination.is_on(each.ledger_id)),
+            )
+        raise InvalidArgument("the address book lacks its agent or the payee's ledger")
+
+
+def _ending(payment: BegunPayment, end: HistoryRecord) -> Record | Raw | None:
+    """Returns the record that ended the hold; None if it has expired."""
+    if (Cause.EXPIRY, payment.hold) in ((each.cause, each.origin) for each in end.effects):
+        return None
+    try:
+        return end.record
+    except LedgerError as error:
+        raise ProtocolError(f"a node shows a record that is none: {error}") from error
+
+
+def _under_way(payment: BegunPayment, state: str) -> PaymentUnderWay:
+    return PaymentUnderWay(
+        f"The payment of hold {payment.hold.hex()} {state}. If the agent does nothing, the money "
+        f"comes back at {format_instant(payment.expires_at_ns)} UTC.",
+        payment.hold,
+        payment.account,
+    )
+
+
+def _returned(payment: BegunPayment, release: Release | None) -> PaymentReturned:
+    hold, ids = payment.hold.hex(), (payment.hold, payment.account)
+    if release is None:
+        expired = PaymentExpired(f"Hold {hold} has expired, and the money is back.", *ids)
+        expired.reason = ReturnReason.NONE
+        return expired
+    reason = next((each for each in ReturnReason if each == release.reason), release.reason)
+    why = reason.text if isinstance(reason, ReturnReason) else f"Its reason is number {reason}."
+    error = PaymentReturned(f"The agent gave hold {hold} back. {why}", *ids)
+    error.reason = reason
+    return error

@@ -1,0 +1,153 @@
+"""What a payer asks agents: their offers, and the receipts of their transfers.
+
+Nothing that an agent says counts without a signature: its own under offers, those of the other
+ledger's nodes under a receipt and under each step of a members file. Concurrent payments share one
+request for offers, and its answer for a moment.
+"""
+
+import asyncio
+from dataclasses import dataclass
+from typing import Final
+
+from tallystick import limits
+from tallystick.base.connection import Connection
+from tallystick.cross_ledger import http_client
+from tallystick.cross_ledger.address_book import Known
+from tallystick.cross_ledger.http_client import BadAnswerError
+from tallystick.cross_ledger.introductions import Introduction
+from tallystick.cross_ledger.offers import RouteOffer, read_offers
+from tallystick.errors import InvalidArgument
+from tallystick.texts.escaping import for_terminal
+from tallystick.transport.retry import Backoff
+from tallystick_ledger.errors import LedgerError
+from tallystick_ledger.ids import HoldId
+from tallystick_ledger.members_file import History, MembersFile
+from tallystick_ledger.receipts import SignedReceipt
+
+_SHOWN_CHARACTERS: Final = 200
+
+
+@dataclass(frozen=True, slots=True)
+class _Heard:
+    """An agent's offers, or why there are none; times are the event loop's."""
+
+    offers: list[RouteOffer] | str
+    at_s: float
+    kept_s: float
+
+
+class Agents:
+    """Asks agents, for one client in one event loop."""
+
+    def __init__(self, connection: Connection, known: Known) -> None:
+        self._connection = connection
+        self._known = known
+        self._clock_s = asyncio.get_running_loop().time
+        self._heard: dict[tuple[str, bytes], _Heard] = {}
+        self._asking: dict[tuple[str, bytes], asyncio.Task[_Heard]] = {}
+        self._turns: dict[str, asyncio.Semaphore] = {}
+
+    async def offers(self, agent: Introduction, since_s: float | None) -> list[RouteOffer] | str:
+        """Returns an agent's signed offers, or a `BadAnswerError`'s text.
+
+        Args:
+            agent: Whom to ask.
+            since_s: The answer must be no older than this time of the loop; None for a recent one.
+        """
+        key = agent.url, agent.key
+        heard = self._heard.get(key)
+        if heard and heard.at_s >= (self._clock_s() - heard.kept_s if since_s is None else since_s):
+            return heard.offers
+        if key not in self._asking:
+            self._asking[key] = self._connection.finisher.begin(self._ask(agent))
+            self._asking[key].add_done_callback(lambda _: self._asking.pop(key))
+        return (await asyncio.shield(self._asking[key])).offers
+
+    def forget_offers(self) -> None:
+        """Has the next payment ask again."""
+        self._heard = {key: each for key, each in self._heard.items() if not _has_offers(each)}
+
+    async def _ask(self, agent: Introduction) -> _Heard:
+        url, began_s = f"{agent.url}/offers/{agent.ledger_id.hex()}", self._clock_s()
+        offers: list[RouteOffer] | str
+        try:
+            text = await http_client.get(url, limits.MAX_OFFERS_BYTES, limits.OFFERS_TIMEOUT_S)
+            offers = read_offers(text, agent.key)
+        except BadAnswerError as error:
+            offers = str(error)
+        except InvalidArgument as error:
+            offers = f"sends offers that are not valid ({_shown(error.__cause__ or error.details)})"
+        # An agent that hangs must not hold up each payment that another one takes.
+        is_silent = isinstance(offers, str) and self._clock_s() - began_s > limits.OFFERS_KEPT_S / 2
+        heard = _Heard(
+            offers, self._clock_s(), limits.SILENT_AGENT_S if is_silent else limits.OFFERS_KEPT_S
+        )
+        self._heard[agent.url, agent.key] = heard
+        return heard
+
+    async def receipt(
+        self, agent: Introduction, payee: Introduction, sequence: int, hold: HoldId
+    ) -> SignedReceipt:
+        """Returns a receipt that a majority of the nodes of the payee's ledger has signed.
+
+        The caller checks what it is about.
+
+        Raises:
+            BadAnswerError: The agent shows none.
+        """
+        ledger, history = payee.ledger_id.hex(), self._known.history(payee)
+        path = f"receipts/{ledger}/{sequence}/{hold.hex()}"
+        try:
+            receipt = SignedReceipt.parse(await self._get(agent, path, limits.MAX_RECEIPT_BYTES))
+            try:
+                _verify(receipt, history)
+            except LedgerError:
+                _verify(receipt, await self._newer(agent, history))
+        except LedgerError as error:
+            raise BadAnswerError(
+                f"shows a receipt that proves nothing ({_shown(error)})"
+            ) from error
+        return receipt
+
+    async def _newer(self, agent: Introduction, history: History) -> History:
+        """Asks who the nodes of a ledger are; returns `history` unless the agent proves more."""
+        path = f"members/{history.genesis.ledger_id.hex()}"
+        try:
+            file = MembersFile.parse(await self._get(agent, path, limits.MAX_INTRODUCTION_BYTES))
+            newer = file.verify(history.genesis)
+        except (BadAnswerError, LedgerError):
+            return history
+        if not newer.continues(history):
+            return history
+        self._known.learn(file, newer)
+        return newer
+
+    async def _get(self, agent: Introduction, path: str, max_bytes: int) -> str:
+        """Asks again for some seconds while the agent is away, or says "not now"."""
+        turns = self._turns.setdefault(agent.url, asyncio.Semaphore(limits.RECEIPTS_AT_ONCE))
+        backoff = Backoff(self._connection.environment.jitter)
+        async with turns:
+            until_s = self._clock_s() + limits.RECEIPT_TIMEOUT_S
+            while True:
+                try:
+                    return await http_client.get(
+                        f"{agent.url}/{path}", max_bytes, limits.RECEIPT_TIMEOUT_S
+                    )
+                except BadAnswerError as error:
+                    if not error.may_pass or self._clock_s() >= until_s:
+                        raise
+                await asyncio.sleep(backoff.next_delay_s())
+
+
+def _has_offers(heard: _Heard) -> bool:
+    return not isinstance(heard.offers, str)
+
+
+def _verify(receipt: SignedReceipt, history: History) -> None:
+    endorsement = history.verify(receipt)
+    endorsement.require(history.at(endorsement.checkpoint.size).majority)
+
+
+def _shown(cause: object) -> str:
+    """A cause may quote the agent: it becomes one short line without control characters."""
+    return for_terminal(str(cause)[:_SHOWN_CHARACTERS])

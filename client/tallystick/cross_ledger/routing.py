@@ -1,0 +1,75 @@
+"""Chooses among the offers of agents, and says of each agent without a route why it has none."""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from tallystick.cross_ledger.introductions import Introduction
+from tallystick.cross_ledger.offers import RouteOffer
+from tallystick.cross_ledger.payments import Route
+from tallystick.texts.amounts import format_amount
+from tallystick_ledger.limits import MAX_AMOUNT
+
+
+@dataclass(frozen=True, slots=True)
+class Wish:
+    """The payment that the caller wants; the fields are the arguments of `bridges.routes`."""
+
+    name: str
+    payee: Introduction
+    amount: int
+    spend: bool
+    at_most: int | None
+    patience_s: float
+    most_held_s: float
+
+    def route(
+        self, name: str, agent: Introduction, offers: list[RouteOffer], now_ns: int
+    ) -> Route | str:
+        """Returns the best route of an agent, or why it has none, in words that follow its name."""
+        ends = agent.ledger_id, agent.account, agent.unit, self.payee.ledger_id, self.payee.unit
+        routes = [
+            Route(
+                name,
+                self.name,
+                each.amount_for(self.amount) if self.spend else self.amount,
+                each.margin_s + self.patience_s,
+                each,
+            )
+            for each in offers
+            if _ends(each) == ends
+        ]
+        routes.sort(key=order)
+        reasons = [self._objection(each, agent, now_ns) for each in routes]
+        if "" in reasons:
+            return routes[reasons.index("")]
+        return reasons[0] if reasons else f"does not offer {self.payee.symbol} on that ledger"
+
+    def _objection(self, route: Route, agent: Introduction, now_ns: int) -> str:
+        offer, here, there = route.offer, writer(agent), writer(self.payee)
+        if offer.valid_until_ns <= now_ns:
+            return "has an offer that has expired"
+        if not offer.least <= route.amount <= offer.most:
+            return f"pays from {there(offer.least)} to {there(offer.most)}"
+        highest = MAX_AMOUNT if self.at_most is None else self.at_most
+        if route.price > highest:
+            return f"asks {here(route.price)}, more than {here(highest)}"
+        if route.held_s > self.most_held_s:
+            return (
+                f"needs the money on hold for up to {route.held_s:,.0f} s, "
+                f"longer than {self.most_held_s:,.0f} s"
+            )
+        return ""
+
+
+def order(route: Route) -> tuple[int, int, int, float]:
+    """Sorts the best route first: the most for the payee, the cheapest, the quickest."""
+    return -route.amount, route.price, route.arrival_ms, route.held_s
+
+
+def writer(party: Introduction) -> Callable[[int], str]:
+    """Returns what writes amounts in the unit of an introduced account."""
+    return lambda steps: format_amount(steps, party.symbol, party.exponent)
+
+
+def _ends(offer: RouteOffer) -> tuple[bytes, ...]:
+    return offer.from_ledger, offer.agent_account, offer.from_unit, offer.to_ledger, offer.to_unit

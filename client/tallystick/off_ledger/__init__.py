@@ -1,0 +1,1 @@
+"""Documents that are signed without contacting the ledger: quotes and vouchers."""

@@ -1,0 +1,120 @@
+"""Quotes: prices that a provider signs for one principal, without the ledger.
+
+    quote = make_quote(provider, client.ledger_id, alice, unit, lines, cap=9_000, valid_for_s=3_600)
+    text = quote.hex()                          # send it to the beneficiary
+    quote = Quote.from_hex(text)                # the beneficiary
+    quote.verify()                              # before relying on it
+    client.holds.reserve(mine, theirs, 500, terms=quote.terms(model), quote=quote)
+    price = quote.price(model, usage)
+    client.payments.meter(mine, theirs, price, model=model, usage=usage, quote=quote)
+
+A quote guarantees its prices until its end and up to its cap, even if the provider's cards change.
+It has 208 bytes and 80 for each line, see docs/format.md section 14.
+"""
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import Final
+
+from tallystick.building.draft import build, require_amount
+from tallystick.environment import MACHINE, Environment
+from tallystick.errors import InvalidArgument
+from tallystick.keys.keyfile import Signer
+from tallystick.off_ledger import signed_offer
+from tallystick.off_ledger.signed_offer import SignedOffer, end_of
+from tallystick_ledger import limits, pricing
+from tallystick_ledger.ids import NO_ID, CardId, LedgerId, NameId, PrincipalId, TimestampNs, UnitId
+from tallystick_ledger.keys import SigningKey
+from tallystick_ledger.records import CardTerms, Overrun, QuoteLine, ServedUsage, SignedQuote
+
+MAGIC: Final = b"TSQ1"
+FORMAT_VERSION: Final = signed_offer.FORMAT_VERSION
+
+
+@dataclass(frozen=True, slots=True)
+class Quote(SignedOffer[SignedQuote]):
+    """A signed quote. The constructor checks the values, but not the signature.
+
+    Attributes:
+        ledger_id: The ledger that it is for, 32 bytes.
+        signed: The signed part, which records include: key, beneficiary, unit, cap, end, lines.
+    """
+
+    _MAGIC = MAGIC
+    _NAME = "a quote"
+    _SIGNED = SignedQuote
+
+    def terms(
+        self,
+        model: NameId,
+        *,
+        tiers: Iterable[NameId] = (),
+        regions: Iterable[NameId] = (),
+        end_user: bytes = NO_ID,
+        overrun: Overrun = Overrun.REJECT,
+        debt_limit: int = 0,
+    ) -> CardTerms:
+        """Returns the terms of a hold with this quote; see `CardTerms`.
+
+        The quote's cap must also cover the debt limit.
+
+        Raises:
+            InvalidArgument: There are too many tiers or regions, or a debt limit without DEBT.
+        """
+        permitted = tuple(sorted(tiers)), tuple(sorted(regions))
+        no_card = CardId(NO_ID)
+        beyond = require_amount(debt_limit)
+        return build(CardTerms, no_card, model, *permitted, end_user, overrun, beyond, self.id)
+
+    def price(self, model: NameId, usage: ServedUsage) -> int:
+        """Returns the cost of usage, in the unit's smallest step, as the ledger will compute it.
+
+        Raises:
+            InvalidArgument: The quote has no price for it.
+        """
+        served = pricing.Served(model, usage.tier, usage.region, 0)
+        try:
+            return pricing.price(self.signed.lines, (), dict(usage.lines), served)
+        except pricing.UnpricedError as error:
+            raise InvalidArgument(f"The quote has no price: {error}.") from error
+
+    @classmethod
+    def _has_size(cls, size: int) -> bool:
+        count, odd = divmod(size - limits.QUOTE_BYTES, limits.QUOTE_LINE_BYTES)
+        return not odd and 1 <= count <= limits.MAX_QUOTE_LINES
+
+
+def make_quote(
+    provider: Signer | SigningKey,
+    ledger_id: LedgerId,
+    beneficiary: PrincipalId,
+    unit: UnitId,
+    lines: Iterable[QuoteLine],
+    *,
+    cap: int,
+    valid_for_s: float | None = None,
+    not_after_ns: TimestampNs | None = None,
+    environment: Environment = MACHINE,
+) -> Quote:
+    """Signs a quote. Nothing is sent.
+
+    Args:
+        provider: A PRICE or OWNER key of the provider.
+        ledger_id: The ledger that it is for.
+        beneficiary: The only principal that may redeem it.
+        unit: The unit of its prices.
+        lines: Its prices, at most 16.
+        cap: The most that it covers in total, in the unit's smallest step.
+        valid_for_s: How long it can be redeemed, in seconds from now; at most 400 days.
+        not_after_ns: The same as a time, nanoseconds since 1970; wins over `valid_for_s`.
+        environment: Clock and randomness.
+
+    Raises:
+        InvalidArgument: A value is not valid, or there is no end.
+        TypeError: The cap is not an int.
+    """
+    until_ns = end_of(valid_for_s, not_after_ns, environment)
+    ordered = tuple(sorted(lines, key=lambda line: line.place))
+    nonce = environment.random_bytes(limits.NONCE_BYTES)
+    terms = (beneficiary, unit, require_amount(cap), until_ns, nonce, ordered)
+    return Quote._sign(provider, ledger_id, *terms)  # noqa: SLF001 - its maker

@@ -1,0 +1,369 @@
+"""Asks several nodes: one alone is not trusted about refusals or the ledger's time.
+
+Theory of operation
+-------------------
+A lying node can keep an envelope and answer that it was refused. If the payer pays again, the node
+orders the first envelope, too. So "this was not paid" needs two nodes. Another node is asked for
+the envelope's id:
+
+- The envelope is there: the node's answer is its outcome.
+- It is not there, and the node's log has passed `valid_until`: it never will be. The time is read
+  before the envelope, so nothing can be ordered in between.
+- Otherwise the outcome is still open.
+
+Envelopes are dated by this machine's clock. If the ledger's time is ahead, because some clock was
+wrong, they are dated by the ledger's time, but only if most nodes confirm it: otherwise a lying
+node could make the client date envelopes a year ahead, which would then be valid in a year.
+
+If the client's key may not read the envelope (it belongs to somebody else, or the key's scope reads
+none), the first node is trusted. If the other nodes deny the request for another reason, such as a
+wrong clock on this machine, the refusal is also an `OutcomeUnknown`. A ledger's only node is always
+trusted.
+"""
+
+import asyncio
+import math
+from collections.abc import AsyncIterator, Callable, Hashable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from functools import partial
+from typing import Final, TypeVar
+
+import grpc
+import grpc.aio
+from google.protobuf.message import Message
+
+from tallystick import limits
+from tallystick.building.envelopes import Sendable
+from tallystick.errors import (
+    AccessDenied,
+    ConfigurationError,
+    ConnectionFailed,
+    ProtocolError,
+    TallystickError,
+    TooLate,
+)
+from tallystick.keys.signers import Signers
+from tallystick.reading.reads import (
+    EnvelopeInfo,
+    Presence,
+    Reader,
+    decode_envelope,
+    envelope_request,
+    meaning,
+)
+from tallystick.results import Receipt
+from tallystick.transport.nodes import GET_ENVELOPE, GET_STATUS, Answer, NodePool, ReadMethod
+from tallystick.transport.outcomes import Verdict, gist, is_done
+from tallystick.transport.unconfirmed_refusals import unsettled
+from tallystick_ledger.codes import Code
+from tallystick_ledger.envelope import HEADER
+from tallystick_ledger.ids import PrincipalId, PublicKey
+from tallystick_ledger.keys import SigningKey
+from tallystick_proto.v1 import ledger_pb2
+
+_SIGNER: Final = HEADER.slice_of("signer")
+_Fact = TypeVar("_Fact", bound=Hashable)
+_NS_PER_S: Final = 1_000_000_000
+_UNAUTHENTICATED: Final = grpc.StatusCode.UNAUTHENTICATED
+CLOCKS_DIFFER: Final = "token is not good"  # in a node's message if that is why it refuses
+_KEY_OVER: Final = (Code.KEY_REVOKED, Code.KEY_EXPIRED)
+
+
+@dataclass(frozen=True, slots=True)
+class _Question:
+    """A request about an envelope, the key that signs it, and the envelope's end, 0 if unknown."""
+
+    request: ledger_pb2.GetEnvelopeRequest
+    key: SigningKey
+    valid_until_ns: int
+
+
+class Witnesses:
+    """The configured nodes of one ledger, asked for a second opinion.
+
+    Attributes:
+        time_ns: The ledger's latest time that most of them have confirmed; 0 for none.
+    """
+
+    def __init__(
+        self,
+        pool: NodePool,
+        reader: Reader,
+        signers: Signers,
+        clock_ns: Callable[[], int],
+        attempt_timeout_s: float,
+    ) -> None:
+        """Sends nothing yet.
+
+        Args:
+            pool: The nodes.
+            reader: Sends the requests.
+            signers: Their keys sign the requests.
+            clock_ns: This machine's clock.
+            attempt_timeout_s: How long one node may take.
+        """
+        self._pool = pool
+        self._reader = reader
+        self._signers = signers
+        self._clock_ns = clock_ns
+        self._timeout_s = attempt_timeout_s
+        self._asked_time_s = -math.inf
+        self._helpful = ""  # the node that answered last, because a dead node costs time
+        self.time_ns = 0
+
+    def is_news(self, node_ns: int) -> bool:
+        """Whether a node's log time is ahead of this clock by more than clocks usually differ."""
+        earliest_ns = node_ns - limits.CLOCKS_DIFFER_NS
+        return earliest_ns > self._clock_ns() and earliest_ns > self.time_ns
+
+    async def note_time(self, node_ns: int) -> None:
+        """Asks all nodes for the ledger's time, if this is news and they were not just asked."""
+        now_s = asyncio.get_running_loop().time()
+        if self.is_news(node_ns) and now_s - self._asked_time_s >= limits.ASK_TIME_EVERY_S:
+            self._asked_time_s = now_s
+            await self.ask_time()
+
+    async def ask_time(self) -> None:
+        """Asks all nodes for the ledger's time, and keeps the latest that most have reached."""
+        said = await asyncio.gather(*map(self._log_time, self._pool.witnesses))
+        self.time_ns = max(self.time_ns, sorted(said, reverse=True)[len(said) // 2])
+
+    async def same(
+        self,
+        method: ReadMethod[Answer],
+        request: Message,
+        key: SigningKey,
+        read: Callable[[Answer], _Fact | Message],
+    ) -> _Fact | None:
+        """Returns an answer as soon as two nodes agree on it; None if no two do.
+
+        Args:
+            method: The RPC.
+            request: The request.
+            key: Signs it.
+            read: Extracts the part that must agree, or returns the next request to that node.
+        """
+
+        async def ask(address: str) -> _Fact | None:
+            said: _Fact | Message = request
+            try:
+                while isinstance(said, Message):
+                    said = read(
+                        await self._reader.ask_once(address, method, said, key, self._timeout_s)
+                    )
+            except TallystickError:
+                return None
+            return said
+
+        asked = [asyncio.create_task(ask(address)) for address in self._pool.witnesses]
+        heard: set[_Fact] = set()
+        try:
+            for answered in asyncio.as_completed(asked):
+                fact = await answered
+                if fact is not None:
+                    if self._pool.is_lone or fact in heard:
+                        return fact
+                    heard.add(fact)
+        finally:
+            for task in asked:
+                task.cancel()
+        return None
+
+    async def judge(
+        self, stored: Sendable, verdict: Verdict | None = None, source: str = ""
+    ) -> Verdict | None:
+        """Returns the outcome of an envelope; None while it is not certain.
+
+        Args:
+            stored: The envelope.
+            verdict: The outcome according to one node, if it answered.
+            source: The address of that node.
+        """
+        if _is_late(verdict) and self._clock_ns() <= stored.valid_until_ns >= self.time_ns:
+            await self.ask_time()
+        said = await self._judge(stored, verdict, source)
+        is_behind = self._clock_ns() <= stored.valid_until_ns < self.time_ns
+        return self._ahead(stored) if _is_late(said) and is_behind else said
+
+    async def _judge(
+        self, stored: Sendable, verdict: Verdict | None, source: str
+    ) -> Verdict | None:
+        signer = PublicKey(stored.envelope[_SIGNER])
+        whose = stored.principal if any(stored.principal) else self._signers.principal_of(signer)
+        if isinstance(verdict, Receipt) and not verdict.sequence:
+            # Nothing was ordered because the signer's key has ended: nodes that agree refuse it.
+            key = self._signers.key_of(signer)
+        else:
+            key = self._key(whose)
+        if key is None or (verdict is not None and self._pool.is_lone):
+            return verdict
+        request = envelope_request(stored.envelope_id, whose)
+        question = _Question(request, key, stored.valid_until_ns)
+        heard = [] if verdict is None else [gist(verdict)]
+        others = [each for each in self._pool.witnesses if verdict is None or each != source]
+        try:
+            async for info in self._answers(others, question):
+                said = meaning(info, stored)
+                if self._pool.is_lone or (not heard and is_done(said)) or gist(said) in heard:
+                    return said
+                heard.append(gist(said))
+        except AccessDenied as error:
+            return (
+                verdict
+                if verdict is None or _explains(error, verdict)
+                else _doubted(verdict, stored)
+            )
+        return None
+
+    async def find(
+        self,
+        request: ledger_pb2.GetEnvelopeRequest,
+        key: SigningKey,
+        deadline_s: float,
+        valid_until_ns: int = 0,
+    ) -> EnvelopeInfo:
+        """Returns the envelope with an id or sequence number.
+
+        Args:
+            request: The request.
+            key: Signs it.
+            deadline_s: When to give up.
+            valid_until_ns: When the envelope expires, if known.
+
+        Raises:
+            ConnectionFailed, AccessDenied, ProtocolError: No node answered the question.
+        """
+        first = await self._first(request, key, deadline_s)
+        now_ns = max(self._clock_ns(), self.time_ns)
+        is_open = first.presence is Presence.NOT_YET and not 0 < valid_until_ns < now_ns
+        is_good = first.receipt is not None and is_done(first.receipt)
+        if is_open or is_good or request.options.stale or request.WhichOneof("by") != "key":
+            return first
+        heard: list[Hashable] = []
+        question = _Question(request, key, valid_until_ns)
+        async for info in self._answers(self._pool.witnesses, question):
+            said = info.presence, gist(info.receipt or info.refusal)
+            if self._pool.is_lone or said in heard:
+                return info
+            heard.append(said)
+        if first.presence is Presence.FOUND:
+            raise ConnectionFailed("No second node confirms the outcome of the envelope.")
+        return EnvelopeInfo(Presence.NOT_YET)
+
+    async def _first(
+        self, request: ledger_pb2.GetEnvelopeRequest, key: SigningKey, deadline_s: float
+    ) -> EnvelopeInfo:
+        """Returns what one node has; if the first one refuses to say, the others are asked."""
+        try:
+            return await self._reader.envelope(request, key, deadline_s)
+        except (AccessDenied, ProtocolError):
+            for address in () if self._pool.is_lone else self._pool.witnesses:
+                with suppress(TallystickError):
+                    return await self._look_up(address, _Question(request, key, 0))
+            raise
+
+    def _ahead(self, stored: Sendable) -> TooLate:
+        """Returns the error for an envelope that expired by the ledger's time, not this clock."""
+        moment = datetime.fromtimestamp(self.time_ns // _NS_PER_S, UTC)
+        error = TooLate(
+            Code.TOO_LATE,
+            stored.envelope_id,
+            message=(
+                "The envelope has expired by the ledger's time, which is ahead of this machine's "
+                f"clock: {moment:%Y-%m-%d %H:%M:%S} UTC."
+            ),
+            advice="Call again: the SDK goes by the ledger's time from now on.",
+        )
+        error.retryable = True
+        return error
+
+    def _key(self, whose: PrincipalId | None) -> SigningKey | None:
+        """Returns the key for requests about a principal's envelope; None if there is none."""
+        if whose is None:
+            return None
+        try:
+            return self._signers.key_to_read(None, whose)
+        except ConfigurationError:
+            return None
+
+    async def _answers(
+        self, addresses: Sequence[str], question: _Question
+    ) -> AsyncIterator[EnvelopeInfo]:
+        """Yields the certain answers of the nodes, one after another.
+
+        Raises:
+            AccessDenied: A node denied the request, and no other one answered.
+        """
+        denied: AccessDenied | None = None
+        has_answer = False
+        for address in sorted(addresses, key=lambda each: each != self._helpful):
+            try:
+                info = await self._look_up(address, question)
+                self._helpful, has_answer = address, True
+                if info.presence is Presence.NOT_YET:
+                    log_time_ns = await self._log_time(address) if question.valid_until_ns else 0
+                    if log_time_ns <= question.valid_until_ns:
+                        continue
+                    info = await self._look_up(address, question)  # it may have come meanwhile
+                    if info.presence is Presence.NOT_YET:
+                        info = EnvelopeInfo(Presence.NEVER)
+            except AccessDenied as error:
+                denied = denied or error
+                continue
+            except TallystickError:
+                continue
+            yield info
+        if denied is not None and not has_answer:
+            raise denied
+
+    async def _look_up(self, address: str, question: _Question) -> EnvelopeInfo:
+        ask = partial(
+            self._reader.ask_once,
+            address,
+            GET_ENVELOPE,
+            question.request,
+            question.key,
+            self._timeout_s,
+        )
+        try:
+            return decode_envelope(await ask())
+        except AccessDenied:
+            if self.time_ns <= self._clock_ns() + limits.CLOCKS_DIFFER_NS:
+                raise
+        return decode_envelope(await ask(now_ns=self.time_ns))  # this machine's clock may be slow
+
+    async def _log_time(self, address: str) -> int:
+        """Returns the ledger's time according to one node; 0 if it does not answer."""
+        request = ledger_pb2.GetStatusRequest(linearizable=True)
+        try:
+            answer = await self._reader.ask_once(
+                address, GET_STATUS, request, None, self._timeout_s
+            )
+        except TallystickError:
+            return 0
+        return answer.log_time_ns
+
+
+def _explains(denied: AccessDenied, verdict: Verdict) -> bool:
+    """Whether one node is trusted alone, because of how another one denied the request.
+
+    Either the key's scope cannot read envelopes, or the key has ended, which explains the refusal.
+    """
+    call = denied.__cause__
+    if not isinstance(call, grpc.aio.AioRpcError) or call.code() is not _UNAUTHENTICATED:
+        return True
+    if CLOCKS_DIFFER in (call.details() or "") or not isinstance(verdict, Receipt):
+        return False
+    return all(result.code in _KEY_OVER for _, result in verdict.refusals)
+
+
+def _doubted(verdict: Verdict, stored: Sendable) -> Verdict:
+    """Returns the verdict of one node as an error that is also an `OutcomeUnknown`."""
+    error = verdict.error() if isinstance(verdict, Receipt) else verdict
+    return verdict if error is None else unsettled(error, stored)
+
+
+def _is_late(verdict: Verdict | None) -> bool:
+    return isinstance(verdict, TooLate) and verdict.refusal is Code.TOO_LATE

@@ -1,0 +1,157 @@
+"""A call that stays open for consecutive messages.
+
+Theory of operation
+-------------------
+Each call costs both sides more than the message in it: headers, a status, and objects for these. A
+program that makes one payment after another would spend most of its time on that. So a message that
+is sent soon after the last answer uses a `SubmitStream` that stays open. It carries one message at
+a time, so the next answer belongs to it. Messages that come while it is busy use calls of their
+own.
+
+A line ends when it was idle for `LINE_IDLE_S`, and after `LINE_LIFE_S`, long before a node would
+end it. If it breaks, the outcome of its message is unknown, as with a call.
+"""
+
+import asyncio
+import math
+from typing import TYPE_CHECKING, Final
+
+import grpc
+import grpc.aio
+
+from tallystick import limits
+from tallystick.transport.direct_connection import fail
+from tallystick_proto import wire
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    Call = grpc.aio.StreamStreamCall[bytes, wire.SubmitResponse]
+
+# With it a node says when to come back with a call that it has not read.
+_PUSHBACK_KEY: Final = "grpc-retry-pushback-ms"
+_MAX_PORT: Final = 65_535
+_PORT_DIGITS: Final = 5
+_ENDED: Final = "the node ended the call"
+
+
+class LineUnavailable(Exception):  # noqa: N818 - says what happened; never leaves the SDK
+    """The node accepts no stream and has not read the message: send it in a call of its own."""
+
+
+class Line:
+    """The open call of one channel. Belongs to its event loop."""
+
+    def __init__(
+        self, open_call: "Callable[[], Call]", found_links: "Callable[[int], None]"
+    ) -> None:
+        """Opens nothing yet.
+
+        Args:
+            open_call: Begins a `SubmitStream`.
+            found_links: Told the port at which the node takes links.
+        """
+        self._open_call = open_call
+        self._found_links = found_links
+        self._call: Call | None = None
+        self._is_busy = False
+        self._is_over = False  # as soon as it is no longer busy
+        self._is_refused = False
+        self._is_new = False
+        self._opened_s = 0.0
+        self._answered_s = -math.inf
+        self._timer: asyncio.TimerHandle | None = None
+
+    @property
+    def is_worthwhile(self) -> bool:
+        """Whether the next message should go this way."""
+        if self._is_busy or self._is_refused:
+            return False
+        return asyncio.get_running_loop().time() - self._answered_s < limits.LINE_IDLE_S
+
+    def answered(self) -> None:
+        """Notes an answer on this channel, by this line or another call: more may follow."""
+        self._answered_s = asyncio.get_running_loop().time()
+
+    async def ask(self, message: bytes, timeout_s: float) -> wire.SubmitResponse:
+        """Sends a message of envelopes; returns the answer.
+
+        Raises:
+            LineUnavailable: The node takes no stream.
+            grpc.aio.AioRpcError: The line broke, or nothing came in time.
+        """
+        self._is_busy = True
+        answer: object = None
+        call = self._current()
+        try:
+            async with asyncio.timeout(timeout_s):
+                await call.write(message)
+                answer = await call.read()
+                await self._look_for_links(call)
+        except TimeoutError:
+            fail(grpc.StatusCode.DEADLINE_EXCEEDED, "no answer in time")
+        except asyncio.CancelledError:
+            task = asyncio.current_task()
+            if task is None or task.cancelling():
+                raise
+            # gRPC raises it, too, when a call ends under a write.
+            fail(grpc.StatusCode.UNAVAILABLE, _ENDED)
+        except (asyncio.InvalidStateError, grpc.aio.UsageError):
+            fail(grpc.StatusCode.UNAVAILABLE, _ENDED)
+        except grpc.aio.AioRpcError as error:
+            self._is_refused = error.code() is grpc.StatusCode.UNIMPLEMENTED or _PUSHBACK_KEY in (
+                error.trailing_metadata() or ()
+            )
+            if self._is_refused:
+                raise LineUnavailable from error
+            raise
+        finally:
+            self._is_busy = False
+            if not isinstance(answer, wire.SubmitResponse):
+                self._answered_s = -math.inf
+                self.end()
+            elif self._is_over:
+                self.end()
+        if not isinstance(answer, wire.SubmitResponse):
+            fail(grpc.StatusCode.UNAVAILABLE, _ENDED)
+        return answer
+
+    def end(self) -> None:
+        """Ends the call, once a message that is on its way has its answer."""
+        self._is_over = self._is_busy
+        if self._is_busy:
+            return
+        if self._timer is not None:
+            self._timer.cancel()
+        if self._call is not None:
+            self._call.cancel()
+        self._timer = self._call = None
+
+    def _current(self) -> "Call":
+        now_s = asyncio.get_running_loop().time()
+        if self._call is not None and (
+            self._call.done() or now_s - self._opened_s > limits.LINE_LIFE_S
+        ):
+            self.end()
+        if self._call is None:
+            self._call, self._opened_s = self._open_call(), now_s
+            self._is_new = True
+            self._watch(limits.LINE_IDLE_S)
+        return self._call
+
+    async def _look_for_links(self, call: "Call") -> None:
+        if self._is_new:
+            self._is_new = False
+            port = str(dict(await call.initial_metadata() or ()).get(wire.LINKS_KEY, ""))
+            if port.isdecimal() and len(port) <= _PORT_DIGITS and int(port) <= _MAX_PORT:
+                self._found_links(int(port))
+
+    def _watch(self, wait_s: float) -> None:
+        self._timer = asyncio.get_running_loop().call_later(wait_s, self._end_if_idle)
+
+    def _end_if_idle(self) -> None:
+        left_s = self._answered_s + limits.LINE_IDLE_S - asyncio.get_running_loop().time()
+        if self._is_busy or left_s > 0:
+            self._watch(max(left_s, limits.LINE_IDLE_S / 2))
+        else:
+            self.end()

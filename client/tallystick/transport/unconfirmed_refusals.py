@@ -1,0 +1,44 @@
+"""Refusals that only one node has confirmed.
+
+A node that answers "nothing was ordered" may lie and order the envelope later: until `valid_until`,
+anybody who has the bytes can. So a refusal by one node has the type and code of the refusal, and is
+also an `OutcomeUnknown`: call `client.resolve(error)` before you pay again.
+"""
+
+import types
+from functools import cache
+
+from tallystick.building.envelopes import Sendable
+from tallystick.errors import OutcomeUnknown, TallystickError
+
+_ADVICE = "Before you pay again, call resolve() with this error."
+
+
+def unsettled(error: TallystickError, stored: Sendable) -> TallystickError:
+    """Returns the same error that is also an `OutcomeUnknown`."""
+    if isinstance(error, OutcomeUnknown):
+        return error
+    both = _blank(type(error), *error.args)
+    unknown = OutcomeUnknown(
+        stored.envelope, stored.envelope_id, stored.principal, stored.valid_until_ns
+    )
+    vars(both).update(vars(unknown) | vars(error))
+    both.advice = f"{error.advice} {_ADVICE}".strip()
+    return both
+
+
+def _blank(refusal: type[TallystickError], *args: object) -> TallystickError:
+    kind = _kind(refusal)  # type: ignore[arg-type]  # classes can be hashed
+    return kind.__new__(kind, *args)
+
+
+@cache
+def _kind(refusal: type[TallystickError]) -> type[TallystickError]:
+    def reduce(error: TallystickError) -> tuple[object, ...]:  # no module has this class
+        return _blank, (refusal, *error.args), vars(error)
+
+    codes = {"codes": " ".join(code.name for code in refusal.codes)}
+    names = {"__module__": refusal.__module__, "__reduce__": reduce}
+    return types.new_class(
+        refusal.__name__, (refusal, OutcomeUnknown), codes, lambda own: own.update(names)
+    )

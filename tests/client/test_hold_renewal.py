@@ -1,0 +1,157 @@
+"""Open holds are kept as long as their block is open, and pay while they run."""
+
+import asyncio
+import time
+from collections.abc import Callable
+
+import pytest
+from tests.client.conftest import Market
+
+from tallystick import BlockingHold, errors, limits
+from tallystick.base.blocking_calls import background_loop
+from tallystick.holding.reservation import Hold, Reservation
+from tallystick_ledger.state_rows import HoldRow, HoldStatus
+
+
+@pytest.fixture
+def reserve(market: Market) -> Callable[..., Reservation]:
+    def make(**options: object) -> Reservation:
+        options = {"payee": market.payee, "expires_in_s": 60} | options
+        return market.client.reserve(market.payer_account, market.payee_account, 100, **options)
+
+    return make
+
+
+async def row_of(market: Market, hold: Hold) -> HoldRow:
+    (row,) = await market.client.get_holds([hold.id])
+    assert row is not None
+    return row
+
+
+async def pass_time(market: Market, hold: Hold, seconds: float) -> None:
+    """Lets the hold's timer come after so long."""
+    market.cluster.clock.advance_s(seconds)
+    hold._upkeep.stop()
+    hold._upkeep.look()
+    if tasks := market.client._connection.finisher._tasks:
+        await asyncio.wait(tasks)
+
+
+async def test_an_answer_may_be_silent_for_minutes(
+    market: Market, reserve: Callable[..., Reservation]
+) -> None:
+    async with reserve() as hold:
+        await pass_time(market, hold, 20)
+        assert (await row_of(market, hold)).expires_at_ns == hold.expires_at_ns
+        assert hold.left_s() == pytest.approx(40)  # nothing was due yet
+        for _ in range(10):
+            await pass_time(market, hold, 31)
+            assert hold.left_s() == pytest.approx(60)
+        await hold.observe(30)
+    row = await row_of(market, hold)
+    assert (row.status, row.captured) == (HoldStatus.CAPTURED, 30)
+
+
+async def test_a_real_timer_keeps_the_hold(
+    market: Market, reserve: Callable[..., Reservation], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(type(market.cluster.clock), "__call__", lambda _: time.time_ns())
+    async with reserve(expires_in_s=3) as hold:
+        await asyncio.sleep((hold.expires_at_ns - time.time_ns()) / 1e9 + 0.1)
+        await hold.observe(30)
+    assert (await row_of(market, hold)).captured == 30
+
+
+async def test_what_was_served_is_paid_while_it_runs(
+    market: Market, reserve: Callable[..., Reservation]
+) -> None:
+    """So a process that dies loses the last half minute, and not the whole answer."""
+    async with reserve() as hold:
+        for used in (10, 25, 40):
+            await hold.observe(used)
+            await pass_time(market, hold, 31)
+            row = await row_of(market, hold)
+            assert (row.status, row.captured) == (HoldStatus.OPEN, used)
+        await pass_time(market, hold, 31)  # nothing new: nothing is written
+        assert (await row_of(market, hold)).captured == 40
+
+
+async def test_a_forgotten_block_gives_its_hold_up(
+    market: Market, reserve: Callable[..., Reservation], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "HOLD_IDLE_S", -1)
+    async with reserve() as hold:
+        await hold.observe(10)
+        expires_at_ns = hold.expires_at_ns
+        await pass_time(market, hold, 50)  # what was served is charged before it expires
+        row = await row_of(market, hold)
+        assert (row.status, row.captured) == (HoldStatus.OPEN, 10)
+        assert row.expires_at_ns == expires_at_ns
+
+
+async def test_a_hold_without_a_block_is_charged_before_it_expires(
+    market: Market, reserve: Callable[..., Reservation]
+) -> None:
+    hold = await reserve()
+    await hold.observe(24)
+    await pass_time(market, hold, 31)
+    assert (await row_of(market, hold)).captured == 0
+    await pass_time(market, hold, 19)
+    row = await row_of(market, hold)
+    assert (row.status, row.captured) == (HoldStatus.OPEN, 24)
+    await hold.observe(32)
+    await hold.end()
+    assert (await row_of(market, hold)).captured == 32
+
+
+async def test_a_payer_alone_keeps_its_hold_until_the_payee_ends_it(
+    market: Market, reserve: Callable[..., Reservation]
+) -> None:
+    async with reserve(payee=None) as hold:
+        await pass_time(market, hold, 31)
+        assert hold.left_s() == pytest.approx(60)
+        await market.client.capture(hold.id, 5, final=True, signer=market.payee)
+        await pass_time(market, hold, 31)  # refused, which harms nobody
+        assert hold._upkeep._timer is None or not hold._upkeep._is_kept
+    assert hold._upkeep._timer is None
+
+
+async def test_an_outage_is_tried_again_while_there_is_time(
+    market: Market, reserve: Callable[..., Reservation], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with reserve() as hold:
+        with monkeypatch.context() as patched:
+
+            async def fails(**_: object) -> None:
+                raise errors.ConnectionFailed("no node")
+
+            patched.setattr(hold, "extend", fails)
+            await pass_time(market, hold, 31)
+        assert hold._upkeep._timer is not None
+        await pass_time(market, hold, 15)
+        assert hold.left_s() == pytest.approx(60)
+
+
+async def test_closing_the_client_gives_open_holds_back(
+    market: Market, reserve: Callable[..., Reservation]
+) -> None:
+    async with reserve() as hold:
+        await market.client.close()
+        assert not hold.is_open
+    async with market.new_client() as other:
+        (row,) = await other.get_holds([hold.id])
+    assert row is not None
+    assert row.status is HoldStatus.RELEASED
+
+
+def test_a_blocking_program_has_it_as_well() -> None:
+    class Twin:
+        kept = False
+
+        def keep_open(self) -> None:
+            self.kept = True
+
+    twin = Twin()
+    BlockingHold(twin).__enter__()  # type: ignore[arg-type]
+    asyncio.run_coroutine_threadsafe(asyncio.sleep(0), background_loop()).result()
+    assert twin.kept

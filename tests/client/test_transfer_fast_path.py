@@ -1,0 +1,32 @@
+"""A plain transfer is a `Transfer`: it takes nothing else, and has the same bytes."""
+
+from itertools import product
+
+import pytest
+
+from tallystick.building.transfer_fast_path import plain_transfer
+from tallystick_ledger.errors import FieldError, LedgerError
+from tallystick_ledger.records import Transfer
+
+ONE, OTHER, NONCE = bytes(range(16)), bytes(16), bytes(15) + b"n"
+
+
+def test_it_agrees_with_the_record_at_all_edges() -> None:
+    accounts = (ONE, OTHER, ONE[1:], ONE + b"x", bytearray(ONE), "a name", None)
+    numbers = (-1, 0, 1, 2**64, 2**128 - 1, 2**128, 1.0, True)
+    taken = 0
+    for arguments in product(accounts, accounts, numbers, numbers, (False, True)):
+        plain = plain_transfer(*arguments)
+        try:
+            expected = Transfer(*arguments).encode(NONCE)
+        except LedgerError:
+            expected = None
+        assert (plain and plain.encode(NONCE)) == expected, arguments
+        taken += plain is not None
+    assert taken == 2 * 3 * (4 + 3)
+
+
+@pytest.mark.parametrize("nonce", [bytes(16), NONCE[1:], NONCE + b"x"])
+def test_it_refuses_a_bad_nonce(nonce: bytes) -> None:
+    with pytest.raises(FieldError, match="nonce"):
+        plain_transfer(ONE, OTHER, 1, 0, False).encode(nonce)
