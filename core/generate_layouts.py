@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Final
 
 from tallystick_ledger import limits, records, state_rows
-from tallystick_ledger.layout import Field, Layout
+from tallystick_ledger.encoding.layout import Field, Layout
 from tallystick_ledger.limits import ID_BYTES
 from tallystick_ledger.records.base import CONT_HASH_RANGE, Record
 from tallystick_ledger.rules import FIRST, NEWEST, THIRD, Rules

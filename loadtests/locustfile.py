@@ -43,7 +43,7 @@ from tallystick_loadtests.swarm.directory import (  # noqa: E402
     LoadDirectory,
     Told,
 )
-from tallystick_loadtests.swarm.own import OwnCluster  # noqa: E402
+from tallystick_loadtests.swarm.local_cluster import OwnCluster  # noqa: E402
 from tallystick_loadtests.swarm.pool import Pool, bulk_pool, single_pool  # noqa: E402
 
 BULKS_PER_USER_PER_S = 1.0

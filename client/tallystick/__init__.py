@@ -83,16 +83,16 @@ _NAMES: Final = {
     "tallystick.transport.stream": "MessageOutcome SubmitStream",
     "tallystick.off_ledger.vouchers": "Voucher",
     "tallystick.x402": "X402Offer X402Payment X402Scheme",
-    "tallystick_ledger.crossings": "Crossing reference_of verify_crossing",
+    "tallystick_ledger.proofs.cross_ledger": "Crossing reference_of verify_crossing",
     "tallystick_ledger.codes": "Code",
     "tallystick_ledger.genesis": "Genesis",
     "tallystick_ledger.ids": """
         AccountId CardId ChannelId ClaimId EnvelopeId GrantId HoldId LedgerId ListId MandateId
         NameId PrincipalId PublicKey SequenceNumber TimestampNs UnitId
     """,
-    "tallystick_ledger.keys": "SigningKey",
-    "tallystick_ledger.notes": "Note",
-    "tallystick_ledger.receipts": "SignedReceipt",
+    "tallystick_ledger.signing.keys": "SigningKey",
+    "tallystick_ledger.proofs.notes": "Note",
+    "tallystick_ledger.proofs.receipts": "SignedReceipt",
     "tallystick_ledger.records": """
         Approval Capture CaptureSource CardTerms CorrectionReason Destination Kind LimitTarget
         LimitWindow NameKind Overrun Price PrincipalType QuoteLine Record Refund Release Reserve

@@ -167,9 +167,6 @@ from tallystick.x402 import X402Offer as X402Offer
 from tallystick.x402 import X402Payment as X402Payment
 from tallystick.x402 import X402Scheme as X402Scheme
 from tallystick_ledger.codes import Code as Code
-from tallystick_ledger.crossings import Crossing as Crossing
-from tallystick_ledger.crossings import reference_of as reference_of
-from tallystick_ledger.crossings import verify_crossing as verify_crossing
 from tallystick_ledger.genesis import Genesis as Genesis
 from tallystick_ledger.ids import AccountId as AccountId
 from tallystick_ledger.ids import CardId as CardId
@@ -187,9 +184,11 @@ from tallystick_ledger.ids import PublicKey as PublicKey
 from tallystick_ledger.ids import SequenceNumber as SequenceNumber
 from tallystick_ledger.ids import TimestampNs as TimestampNs
 from tallystick_ledger.ids import UnitId as UnitId
-from tallystick_ledger.keys import SigningKey as SigningKey
-from tallystick_ledger.notes import Note as Note
-from tallystick_ledger.receipts import SignedReceipt as SignedReceipt
+from tallystick_ledger.proofs.cross_ledger import Crossing as Crossing
+from tallystick_ledger.proofs.cross_ledger import reference_of as reference_of
+from tallystick_ledger.proofs.cross_ledger import verify_crossing as verify_crossing
+from tallystick_ledger.proofs.notes import Note as Note
+from tallystick_ledger.proofs.receipts import SignedReceipt as SignedReceipt
 from tallystick_ledger.records import Approval as Approval
 from tallystick_ledger.records import Capture as Capture
 from tallystick_ledger.records import CaptureSource as CaptureSource
@@ -213,6 +212,7 @@ from tallystick_ledger.records import Scope as Scope
 from tallystick_ledger.records import ServedUsage as ServedUsage
 from tallystick_ledger.records import Transfer as Transfer
 from tallystick_ledger.results import Cause as Cause
+from tallystick_ledger.signing.keys import SigningKey as SigningKey
 from tallystick_ledger.state_rows import AccountFlags as AccountFlags
 from tallystick_ledger.state_rows import AccountRow as AccountRow
 from tallystick_ledger.state_rows import CardRow as CardRow

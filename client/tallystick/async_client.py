@@ -54,8 +54,8 @@ from tallystick.resources.zones import Zones
 from tallystick.results import Receipt
 from tallystick.transport.stream import SubmitStream
 from tallystick_ledger.ids import EnvelopeId, PrincipalId, SequenceNumber
-from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.records import Record
+from tallystick_ledger.signing.keys import SigningKey
 from tallystick_proto.v1 import ledger_pb2
 
 

@@ -34,10 +34,11 @@ from tallystick.keys.keyfile import KeyFile, Signer, existing_or_new, write_key_
 from tallystick.profile import KEYS_DIRECTORY
 from tallystick.texts.amounts import parse_amount
 from tallystick.texts.text_files import read_json, read_text, write_text
-from tallystick_ledger.envelope import Envelope
+from tallystick_ledger.config.documents import did_you_mean, parse_toml, toml_error
+from tallystick_ledger.config.settings import complaint
+from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.errors import LedgerError, SavedTextError
 from tallystick_ledger.ids import AccountId, Amount, PrincipalId, UnitId
-from tallystick_ledger.keys import prove_possession
 from tallystick_ledger.limits import MAX_UNIT_EXPONENT
 from tallystick_ledger.records import (
     Account,
@@ -55,8 +56,7 @@ from tallystick_ledger.records import (
     decode,
 )
 from tallystick_ledger.records.unit import encode_symbol
-from tallystick_ledger.saved_documents import did_you_mean, parse_toml, toml_error
-from tallystick_ledger.settings import complaint
+from tallystick_ledger.signing.keys import prove_possession
 
 if TYPE_CHECKING:
     from tallystick.client import Client

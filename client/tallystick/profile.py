@@ -36,14 +36,14 @@ from tallystick.errors import ConfigurationError
 from tallystick.keys.keyfile import Signer, is_key_file, read_key_file
 from tallystick.texts.hexadecimal import digits_of
 from tallystick.texts.text_files import read_text, write_text
+from tallystick_ledger.config.documents import parse_json, parse_toml
+from tallystick_ledger.config.settings import PREFIX, complaint, misspelt_variable
+from tallystick_ledger.config.text_files import decode_text, tidy_lines
 from tallystick_ledger.errors import LedgerError, SavedTextError
 from tallystick_ledger.genesis import Genesis
+from tallystick_ledger.governance.members_file import file_name
 from tallystick_ledger.ids import LedgerId, PrincipalId, operator_principal
-from tallystick_ledger.keys import SigningKey
-from tallystick_ledger.members_file import file_name
-from tallystick_ledger.saved_documents import parse_json, parse_toml
-from tallystick_ledger.saved_text import decode_text, tidy_lines
-from tallystick_ledger.settings import PREFIX, complaint, misspelt_variable
+from tallystick_ledger.signing.keys import SigningKey
 
 FILE_NAME: Final = "tallystick.toml"
 # What `tallystick cluster up` writes; its directory implies a profile.

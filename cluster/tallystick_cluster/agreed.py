@@ -16,7 +16,7 @@ from tallystick_cluster.errors import ClusterError
 from tallystick_cluster.statuses import POLL_S, all_statuses
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
-from tallystick_ledger.roster import Member, Roster
+from tallystick_ledger.governance.membership import Member, Roster
 from tallystick_proto.v1.ledger_pb2 import GetStatusResponse
 
 # Nodes that have just applied a change, and others that are about to.

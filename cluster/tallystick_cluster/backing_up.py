@@ -17,15 +17,15 @@ from typing import Final
 
 from tallystick import Client
 from tallystick.errors import AccessDenied, TallystickError
-from tallystick_ledger import checkpoints
-from tallystick_ledger.checkpoints import Checkpoint
 from tallystick_ledger.errors import ProofError
-from tallystick_ledger.members_file import file_name
-from tallystick_ledger.notes import Note
+from tallystick_ledger.governance.members_file import file_name
+from tallystick_ledger.proofs import checkpoints
+from tallystick_ledger.proofs.checkpoints import Checkpoint
+from tallystick_ledger.proofs.notes import Note
 from tallystick_node.backups.files import Backup, BackupError
 from tallystick_node.backups.writer import Writer
-from tallystick_node.directories import replace_file
-from tallystick_node.pace import Pace
+from tallystick_node.directory_sync import replace_file
+from tallystick_node.throttle import Pace
 
 MIB: Final = 1024 * 1024
 ANSWER_WITHIN_S: Final = 5.0

@@ -8,9 +8,9 @@ from tallystick_cluster.errors import NodeFailedError
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import log_tail, node_states, process_of, start_node
 from tallystick_cluster.statuses import POLL_S
-from tallystick_node.consensus.older_copy import votes_again
+from tallystick_node.consensus.stale_replica import votes_again
 from tallystick_node.peers.identity import DATABASE_DIRECTORY
-from tallystick_node.storage.room import RESERVE_FILE
+from tallystick_node.storage.disk_space import RESERVE_FILE
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,8 +1,8 @@
 """The certificates of a ledger's nodes, seen and renewed from elsewhere.
 
 Every node shows its certificate to whoever connects, and takes a newer one from anybody, if the
-right authority has signed it (tallystick_node/peers/offers.py). So whoever has the authority's key
-renews all nodes without a file for each.
+right authority has signed it (tallystick_node/peers/certificate_updates.py). So whoever has the
+authority's key renews all nodes without a file for each.
 """
 
 import ssl
@@ -20,9 +20,9 @@ from tallystick_cluster.agreed import agreed_roster
 from tallystick_cluster.errors import ClusterError
 from tallystick_cluster.statuses import DIRECT, POLL_S
 from tallystick_ledger.genesis import Genesis
-from tallystick_ledger.roster import Member
+from tallystick_ledger.governance.membership import Member
 from tallystick_node.peers.certificates import is_good_certificate
-from tallystick_proto import wire
+from tallystick_proto.transport import wire
 from tallystick_proto.v1 import ledger_pb2
 
 _OFFER: Final = f"/{wire.SERVICE}/OfferCertificates"

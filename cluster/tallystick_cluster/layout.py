@@ -30,8 +30,8 @@ from tallystick_cluster.errors import ClusterError, ClusterExistsError, NoCluste
 from tallystick_cluster.terms import DEFAULT_ORIGIN, Terms
 from tallystick_ledger.genesis import Genesis, GenesisNode
 from tallystick_ledger.ids import LedgerId, PublicKey
-from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.limits import SEED_BYTES
+from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.peers.identity import (
     CA_CERTIFICATE_FILE,
     GENESIS_FILE,

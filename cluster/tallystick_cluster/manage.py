@@ -28,8 +28,8 @@ from tallystick_cluster.errors import NodeFailedError, NodeStateError, NotReadyE
 from tallystick_cluster.layout import ClusterLayout, NodeAddress
 from tallystick_cluster.statuses import POLL_S, STATUS_METHOD, STATUS_TIMEOUT_S, ask_node
 from tallystick_ledger.ids import TimestampNs
-from tallystick_ledger.read_token import METADATA_KEY, sign
-from tallystick_node.directories import private
+from tallystick_ledger.signing.read_token import METADATA_KEY, sign
+from tallystick_node.directory_sync import private
 from tallystick_node.launch import launch_environment
 from tallystick_node.peers.identity import CERTIFICATE_FILE, IDENTITY_DIRECTORY
 from tallystick_proto.v1 import ledger_pb2
@@ -37,7 +37,7 @@ from tallystick_proto.v1 import ledger_pb2
 PID_FILE: Final = "node.pid"
 LOG_FILE: Final = "node.log"
 LOG_TAIL_BYTES: Final = 2_000
-# How a node's process ends with a reason (tallystick_node's __main__.py and failure.py).
+# How a node's process ends with a reason (tallystick_node's __main__.py and fatal_errors.py).
 _REASON: Final = re.compile(r"tallystick node(?: stops)?: (?P<why>.+)")
 # A node pauses between two digests of a large state.
 DIGEST_TIMEOUT_S: Final = 30.0

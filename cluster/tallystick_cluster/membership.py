@@ -1,7 +1,8 @@
 """Nodes join and leave a ledger that runs on this machine.
 
 The ledger itself knows who its nodes are. The cluster's operator orders a change here, the leader
-carries it out step by step (tallystick_node/writing/next_members.py), and this waits for that.
+carries it out step by step (tallystick_node/writing/membership_changes.py), and this waits for
+that.
 
 A change that was interrupted anywhere is finished by the same call. So each step first looks at
 what the ledger and the directories have already, and a new node's keys and settings are on the disk
@@ -44,11 +45,11 @@ from tallystick_cluster.manage import (
 )
 from tallystick_cluster.statuses import POLL_S
 from tallystick_ledger.genesis import Genesis
-from tallystick_ledger.keys import SigningKey
+from tallystick_ledger.governance.membership import Roster
 from tallystick_ledger.records import Node, NodeDetails, NodeOperation, NodeRole
-from tallystick_ledger.roster import Roster
+from tallystick_ledger.signing.keys import SigningKey
+from tallystick_node.admin.key_backup import keep, keep_of
 from tallystick_node.config import CONFIG_FILE, NodeConfig
-from tallystick_node.keep import keep, keep_of
 from tallystick_node.peers.identity import (
     CERTIFICATE_FILE,
     COSIGNER_SEED_FILE,

@@ -44,7 +44,7 @@ from cryptography.hazmat.primitives.serialization import (
 )
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from tallystick_node.directories import sync_directory
+from tallystick_node.directory_sync import sync_directory
 
 CA_CERTIFICATE_FILE: Final = "ca.pem"
 CA_KEY_FILE: Final = "ca-key.pem"

@@ -14,7 +14,7 @@ from typing import Final, Self
 from tallystick.building.draft import Draft
 from tallystick.environment import MACHINE
 from tallystick.keys.keyfile import Signer
-from tallystick_ledger.envelope import seal
+from tallystick_ledger.encoding.envelope import seal
 from tallystick_ledger.ids import (
     AccountId,
     Amount,
@@ -26,7 +26,6 @@ from tallystick_ledger.ids import (
     new_envelope_id,
     operator_principal,
 )
-from tallystick_ledger.keys import SigningKey, prove_possession
 from tallystick_ledger.limits import ID_BYTES, ID_RANDOM_BYTES, MAX_RECORDS
 from tallystick_ledger.records import (
     Account,
@@ -36,6 +35,7 @@ from tallystick_ledger.records import (
     PrincipalType,
     Unit,
 )
+from tallystick_ledger.signing.keys import SigningKey, prove_possession
 
 # Ten seconds below what a genesis allows by default.
 LIFETIME_NS: Final = 590_000_000_000

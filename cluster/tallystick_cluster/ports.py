@@ -9,8 +9,8 @@ from tallystick.profile import FILE_NAME
 from tallystick.texts.text_files import write_text
 from tallystick_cluster.layout import CLUSTER_FILE, ClusterLayout, free_addresses
 from tallystick_cluster.manage import process_of
+from tallystick_node.admin.key_backup import keep_of
 from tallystick_node.config import CONFIG_FILE
-from tallystick_node.keep import keep_of
 
 _ADDRESSES: Final = ("client", "peer", "metrics")
 

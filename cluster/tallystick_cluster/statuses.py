@@ -5,7 +5,7 @@ from typing import Final
 
 import grpc
 
-from tallystick_proto import wire
+from tallystick_proto.transport import wire
 from tallystick_proto.v1 import ledger_pb2
 
 # Between two questions, for whoever waits until a node has done something.

@@ -24,7 +24,7 @@ from tallystick_cluster.manage import node_states
 from tallystick_cluster.population import fresh_id, plan_population, sealed
 from tallystick_cluster.statuses import DIRECT
 from tallystick_ledger.codes import Code
-from tallystick_ledger.envelope import HEADER
+from tallystick_ledger.encoding.envelope import HEADER
 from tallystick_ledger.ids import (
     AccountId,
     Amount,
@@ -32,12 +32,12 @@ from tallystick_ledger.ids import (
     PrincipalId,
     UnitId,
 )
-from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.limits import NONCE_BYTES
 from tallystick_ledger.records import (
     Transfer,
 )
-from tallystick_proto import wire
+from tallystick_ledger.signing.keys import SigningKey
+from tallystick_proto.transport import wire
 
 PARTIES: Final = 8
 MAX_TRANSFER: Final = 1_000

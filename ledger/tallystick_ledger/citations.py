@@ -19,8 +19,9 @@ from dataclasses import dataclass
 from typing import Final, Self
 
 from tallystick_ledger import limits
-from tallystick_ledger.block import Block
 from tallystick_ledger.codes import Code
+from tallystick_ledger.encoding.block import Block
+from tallystick_ledger.encoding.layout import BytesLike
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.ids import (
     NO_ID,
@@ -31,7 +32,6 @@ from tallystick_ledger.ids import (
     SequenceNumber,
     TimestampNs,
 )
-from tallystick_ledger.layout import BytesLike
 from tallystick_ledger.records.kinds import Kind
 from tallystick_ledger.results import Cause
 

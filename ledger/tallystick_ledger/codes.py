@@ -7,7 +7,7 @@ results of ordered records. `make layouts` writes them to docs/format.md, sectio
 from enum import IntEnum
 from typing import Final
 
-from tallystick_ledger.code_texts import TEXTS
+from tallystick_ledger.code_messages import TEXTS
 
 FIRST_RESULT_CODE: Final = 64
 

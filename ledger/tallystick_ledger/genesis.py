@@ -10,9 +10,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Final, Self
 
-from tallystick_ledger import keys, limits, rules
+from tallystick_ledger import limits, rules
 from tallystick_ledger.errors import FieldError, GenesisError
 from tallystick_ledger.ids import LedgerId, PublicKey, require_length, require_uint
+from tallystick_ledger.signing import keys
 
 MAGIC: Final = b"TSG1"
 FORMAT_VERSION: Final = 1

@@ -22,8 +22,8 @@ from typing import Final, TypeVar
 import typer
 from rich.console import Console
 
-from tallystick_loadtests.beside.comparison import Comparisons, compare
-from tallystick_loadtests.beside.table import print_comparisons
+from tallystick_loadtests.baselines.comparison import Comparisons, compare
+from tallystick_loadtests.baselines.table import print_comparisons
 from tallystick_loadtests.errors import BenchError
 from tallystick_loadtests.options import (
     BesideOption,
@@ -38,13 +38,13 @@ from tallystick_loadtests.options import (
     SecondsOption,
     SweepOption,
 )
-from tallystick_loadtests.place import complaints, working_directory
 from tallystick_loadtests.profiles import Profile
+from tallystick_loadtests.progress import Screen
 from tallystick_loadtests.report import Report, print_report
 from tallystick_loadtests.run import better, run
-from tallystick_loadtests.screen import Screen
 from tallystick_loadtests.session import Settings
 from tallystick_loadtests.sweep import sweep, write_sweep
+from tallystick_loadtests.work_directory import complaints, working_directory
 
 app = typer.Typer(help="Measure a cluster on this machine.")
 

@@ -12,7 +12,7 @@ from typing import Final
 from tallystick_cluster.population import Offers, Party, Plan
 from tallystick_ledger.ids import CardId, NameId, TimestampNs
 from tallystick_ledger.limits import MIN_NOTICE_NS, PRICE_UNITS
-from tallystick_ledger.merkle import root_of_hashes
+from tallystick_ledger.proofs.merkle import root_of_hashes
 from tallystick_ledger.records import Card, CardPublish, Name, NameKind, Price
 
 # Steps for a token.

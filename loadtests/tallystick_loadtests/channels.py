@@ -9,9 +9,9 @@ from dataclasses import replace
 from typing import Final
 
 from tallystick_cluster.population import Payee, Plan
-from tallystick_ledger.keys import SigningKey, prove_possession
 from tallystick_ledger.limits import SEED_BYTES
 from tallystick_ledger.records import Channel, Key, KeyOperation, Scope
+from tallystick_ledger.signing.keys import SigningKey, prove_possession
 
 CHALLENGE_NS: Final = 3_600_000_000_000
 

@@ -33,8 +33,8 @@ from tallystick.holding.sizing import Sizing
 from tallystick_cluster.data import TRACE_ROWS, load_usage
 from tallystick_cluster.interrupts import run_interruptible
 from tallystick_ledger.ids import AccountId, UnitId
-from tallystick_loadtests.place import working_directory
 from tallystick_loadtests.session import running_cluster
+from tallystick_loadtests.work_directory import working_directory
 
 SLICE_TOKENS: Final = 64
 SEEDS: Final = 5

@@ -6,7 +6,7 @@ from typing import Final, TypeAlias
 import grpc
 from grpc import aio
 
-from tallystick_proto import wire
+from tallystick_proto.transport import wire
 
 CHANNEL_OPTIONS: Final = (
     ("grpc.max_receive_message_length", 4 << 20),

@@ -29,9 +29,9 @@ from tallystick_core import Kernel, cited_sequences
 from tallystick import Signer
 from tallystick.building.draft import Draft
 from tallystick.environment import Environment
-from tallystick_ledger import block
-from tallystick_ledger.bulk import captures, reserves, transfers, vouchers
 from tallystick_ledger.citations import Citation
+from tallystick_ledger.encoding import block
+from tallystick_ledger.encoding.bulk import captures, reserves, transfers, vouchers
 from tallystick_ledger.genesis import Genesis, GenesisNode
 from tallystick_ledger.ids import (
     AccountId,
@@ -43,7 +43,6 @@ from tallystick_ledger.ids import (
     UnitId,
     operator_principal,
 )
-from tallystick_ledger.keys import SigningKey, prove_possession
 from tallystick_ledger.limits import COMMITMENT_BYTES, CORRECTION_WINDOW_NS
 from tallystick_ledger.records import (
     Account,
@@ -64,8 +63,9 @@ from tallystick_ledger.records import (
     Scope,
     Unit,
 )
+from tallystick_ledger.signing.keys import SigningKey, prove_possession
+from tallystick_ledger.signing.vouchers import sign_voucher
 from tallystick_ledger.state_rows import Table, split_rows
-from tallystick_ledger.vouchers import sign_voucher
 from tallystick_loadtests.errors import BenchError
 from tallystick_loadtests.machine import git_commit
 

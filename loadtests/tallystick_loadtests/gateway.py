@@ -29,8 +29,8 @@ from tallystick.texts.address_book import UnitEntry, load_book
 from tallystick_cluster.interrupts import run_interruptible
 from tallystick_cluster.layout import free_addresses
 from tallystick_gateway import Route, demo_model, issue_api_key, open_gateway
-from tallystick_loadtests.place import working_directory
 from tallystick_loadtests.session import running_cluster
+from tallystick_loadtests.work_directory import working_directory
 
 CALLS: Final = 200
 _WARM_UP: Final = 20

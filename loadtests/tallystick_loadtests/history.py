@@ -31,16 +31,16 @@ from tallystick_cluster.interrupts import run_interruptible
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import kill_node, start_node
 from tallystick_cluster.population import Party, Population, fresh_id, sealed
-from tallystick_ledger.bulk import transfers
+from tallystick_ledger.encoding.bulk import transfers
 from tallystick_ledger.limits import MAX_RECORDS, NONCE_BYTES
 from tallystick_ledger.records import Kind
 from tallystick_loadtests.catch_up import wait_for_all
 from tallystick_loadtests.errors import BenchError
 from tallystick_loadtests.machine import git_commit
-from tallystick_loadtests.place import complaints, working_directory
-from tallystick_loadtests.screen import Screen
+from tallystick_loadtests.progress import Screen
 from tallystick_loadtests.session import running_cluster
 from tallystick_loadtests.setup import leader_first, populate, submit_messages
+from tallystick_loadtests.work_directory import complaints, working_directory
 from tallystick_node.peers.identity import DATABASE_DIRECTORY, NodeIdentity
 from tallystick_node.storage import Store
 

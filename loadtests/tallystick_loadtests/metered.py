@@ -20,9 +20,8 @@ from typing import Final
 
 from tallystick_cluster.data import TRACE_ROWS, load_usage
 from tallystick_cluster.population import Offers, Population, fresh_id, sealed
-from tallystick_ledger.bulk import captures, reserves, vouchers
+from tallystick_ledger.encoding.bulk import captures, reserves, vouchers
 from tallystick_ledger.ids import CardId, ChannelId, NameId
-from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.limits import (
     COMMITMENT_BYTES,
     ID_BYTES,
@@ -31,7 +30,8 @@ from tallystick_ledger.limits import (
     SEED_BYTES,
 )
 from tallystick_ledger.records import CaptureSource, Meter, ServedUsage
-from tallystick_ledger.vouchers import sign_voucher
+from tallystick_ledger.signing.keys import SigningKey
+from tallystick_ledger.signing.vouchers import sign_voucher
 from tallystick_loadtests.cards import INPUT_PRICE, OUTPUT_PRICE
 from tallystick_loadtests.profiles import HELD_RECORDS, METER_RECORDS, PAYEES
 

@@ -11,7 +11,7 @@ from typing import Final
 
 from tallystick_cluster.traffic import OUTCOME_BYTES, UNDECIDED
 from tallystick_ledger.codes import Code
-from tallystick_ledger.envelope import HEADER
+from tallystick_ledger.encoding.envelope import HEADER
 from tallystick_ledger.ids import EnvelopeId
 from tallystick_ledger.limits import (
     ENVELOPE_HEADER_BYTES,
@@ -19,7 +19,7 @@ from tallystick_ledger.limits import (
     RECORD_BYTES,
     RESULT_BYTES,
 )
-from tallystick_proto import wire
+from tallystick_proto.transport import wire
 
 _COUNT: Final = HEADER.slice_of("record_count")
 _ID: Final = HEADER.slice_of("envelope_id")

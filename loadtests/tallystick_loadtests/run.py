@@ -3,8 +3,8 @@
 from pathlib import Path
 
 from tallystick_loadtests.profiles import Profile
+from tallystick_loadtests.progress import Screen
 from tallystick_loadtests.report import Report, make_report
-from tallystick_loadtests.screen import Screen
 from tallystick_loadtests.session import Session, Settings
 
 

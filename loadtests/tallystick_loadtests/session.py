@@ -39,8 +39,8 @@ from tallystick_loadtests.machine import Machine, probe, require_disk
 from tallystick_loadtests.outcome import Outcome
 from tallystick_loadtests.pacing import Arrears, Pacer
 from tallystick_loadtests.profiles import PAYEES, SHAPES, Profile
+from tallystick_loadtests.progress import Screen
 from tallystick_loadtests.readback import Acknowledged, read_stored
-from tallystick_loadtests.screen import Screen
 from tallystick_loadtests.setup import apply_plan, submit_plan, target_of
 from tallystick_loadtests.signing import Signers
 from tallystick_loadtests.usage import Usage

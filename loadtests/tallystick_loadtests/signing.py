@@ -18,9 +18,9 @@ from typing import Final, Self
 
 from tallystick_cluster.interrupts import ENDING
 from tallystick_cluster.population import Population, fresh_id, sealed
-from tallystick_ledger.bulk import transfers
-from tallystick_ledger.keys import SigningKey
+from tallystick_ledger.encoding.bulk import transfers
 from tallystick_ledger.limits import ID_BYTES, MAX_RECORDS, NONCE_BYTES
+from tallystick_ledger.signing.keys import SigningKey
 from tallystick_loadtests.metered import hold_messages, usage_messages, voucher_messages
 from tallystick_loadtests.profiles import PACKED_PER_MESSAGE, Profile
 

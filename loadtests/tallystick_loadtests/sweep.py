@@ -12,8 +12,8 @@ from typing import Final
 from tallystick_cluster.traffic import quantiles
 from tallystick_loadtests.machine import Machine, git_commit
 from tallystick_loadtests.plot import plot_sweep
+from tallystick_loadtests.progress import Screen
 from tallystick_loadtests.report import require_valid
-from tallystick_loadtests.screen import Screen
 from tallystick_loadtests.session import Session, Settings, Step
 from tallystick_loadtests.usage import growth
 

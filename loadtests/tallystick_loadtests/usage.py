@@ -9,7 +9,7 @@ import psutil
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import node_states, process_of
 from tallystick_loadtests.errors import NodeSilentError
-from tallystick_node.storage.room import RESERVE_FILE
+from tallystick_node.storage.disk_space import RESERVE_FILE
 
 Count = TypeVar("Count", int, float)
 MIB: Final = 1 << 20

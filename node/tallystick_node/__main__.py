@@ -5,7 +5,7 @@ import sys
 from pathlib import Path
 
 from tallystick_node.errors import NodeError
-from tallystick_node.failure import ExitCode
+from tallystick_node.fatal_errors import ExitCode
 from tallystick_node.launch import restart_with_environment
 
 

@@ -17,25 +17,25 @@ from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 from tallystick_core import Applied, Kernel, KernelStatus
 
 from tallystick_ledger import rules
+from tallystick_ledger.governance.membership import Roster
+from tallystick_ledger.governance.restore import encode_all
 from tallystick_ledger.ids import LedgerId, PrincipalId, PublicKey, operator_principal
 from tallystick_ledger.limits import MAX_OPERATORS
 from tallystick_ledger.records.kinds import Scope
-from tallystick_ledger.restoration import encode_all
-from tallystick_ledger.roster import Roster
 from tallystick_ledger.state_rows import KeyRow, KeyStatus, Table
 from tallystick_node.applying.apply import Applier, apply_entry
 from tallystick_node.applying.history_index import History, covered_until
 from tallystick_node.clients.audited_calls import AuditedCalls
 from tallystick_node.clients.authentication import Authenticator
 from tallystick_node.clients.certificates_service import CertificatesService
+from tallystick_node.clients.direct_connections import ClientLinks
 from tallystick_node.clients.history_service import HistoryService
 from tallystick_node.clients.ledger_service import LedgerService
-from tallystick_node.clients.links import ClientLinks
 from tallystick_node.clients.log_service import LogService
 from tallystick_node.clients.lost_nodes import LostNodes
 from tallystick_node.clients.market_service import MarketService
-from tallystick_node.clients.members_service import MembersService
-from tallystick_node.clients.oversight_service import OversightService
+from tallystick_node.clients.membership_service import MembersService
+from tallystick_node.clients.operator_service import OversightService
 from tallystick_node.clients.port import client_server
 from tallystick_node.clients.proofs_service import ProofService
 from tallystick_node.clients.reflection import offer_reflection
@@ -43,9 +43,10 @@ from tallystick_node.clients.rows_service import RowService
 from tallystick_node.config import NodeConfig
 from tallystick_node.consensus.chain import newest_rules
 from tallystick_node.consensus.replica import ChainTip, Replica, Role
+from tallystick_node.environment import THIS_MACHINE, Machine
 from tallystick_node.errors import AddressTakenError
-from tallystick_node.failure import fatal
-from tallystick_node.fairness import ConnectionBook
+from tallystick_node.fair_queue import ConnectionBook
+from tallystick_node.fatal_errors import fatal
 from tallystick_node.launch import processor_count
 from tallystick_node.limits import (
     ENVELOPE_READERS,
@@ -53,6 +54,7 @@ from tallystick_node.limits import (
     STOP_GRACE_S,
 )
 from tallystick_node.metrics import NodeMetrics, serve_metrics
+from tallystick_node.peers.certificate_updates import Offers
 from tallystick_node.peers.certificates import (
     seconds_left,
     server_credentials,
@@ -61,29 +63,27 @@ from tallystick_node.peers.certificates import (
 )
 from tallystick_node.peers.connections import Connections
 from tallystick_node.peers.identity import DATABASE_DIRECTORY, NodeIdentity
-from tallystick_node.peers.lineages import check_decided, check_replaced
-from tallystick_node.peers.offers import Offers
-from tallystick_node.peers.recoveries import Operators
-from tallystick_node.reading.audit_trail import TRAIL_FILE, ReadTrail
+from tallystick_node.peers.node_recovery import Operators
+from tallystick_node.peers.restore_epochs import check_decided, check_replaced
+from tallystick_node.reading.audit_log import TRAIL_FILE, ReadTrail
 from tallystick_node.reading.history_pages import HistoryReads
+from tallystick_node.reading.membership_proofs import ProvedSteps
 from tallystick_node.reading.proofs import Proofs
-from tallystick_node.reading.proved_steps import ProvedSteps
 from tallystick_node.reading.reads import Reads
 from tallystick_node.reading.shared_threads import SharedThreads
 from tallystick_node.reading.state_digest import StateDigests, set_state
 from tallystick_node.storage import Store
 from tallystick_node.storage.database import Database
-from tallystick_node.storage.disk import DiskWatch
-from tallystick_node.storage.drafts import refuse_draft
-from tallystick_node.storage.room import Fill
-from tallystick_node.world import THIS_MACHINE, Machine
-from tallystick_node.writing.earlier_answers import EarlierAnswers
+from tallystick_node.storage.disk_monitor import DiskWatch
+from tallystick_node.storage.disk_space import Fill
+from tallystick_node.storage.draft_rules import refuse_draft
+from tallystick_node.writing.duplicate_lookup import EarlierAnswers
 from tallystick_node.writing.log_budget import LogBudget
-from tallystick_node.writing.next_members import NextMembers
+from tallystick_node.writing.membership_changes import NextMembers
 from tallystick_node.writing.pipeline import Pipeline
 from tallystick_node.writing.ticker import Ticker
 from tallystick_node.writing.verify import Verifier
-from tallystick_proto import wire
+from tallystick_proto.transport import wire
 from tallystick_proto.v1 import ledger_pb2 as pb
 
 log = structlog.get_logger(__name__)

@@ -26,12 +26,12 @@ from pydantic_settings import (
     SettingsError,
 )
 
+from tallystick_ledger.config.documents import parse_toml
+from tallystick_ledger.config.settings import PREFIX, complaint, misspelt_variable
+from tallystick_ledger.config.text_files import decode_text
 from tallystick_ledger.errors import SavedTextError
 from tallystick_ledger.genesis import Genesis
-from tallystick_ledger.roster import Member, Roster
-from tallystick_ledger.saved_documents import parse_toml
-from tallystick_ledger.saved_text import decode_text
-from tallystick_ledger.settings import PREFIX, complaint, misspelt_variable
+from tallystick_ledger.governance.membership import Member, Roster
 from tallystick_node.errors import ConfigError
 from tallystick_node.limits import (
     CHECKPOINT_EVERY_BYTES,

@@ -15,7 +15,7 @@ NodeError
 │   └── DamagedLogError        acknowledged data is missing or damaged (.index)
 ├── UnauthenticatedError       who asks is not known (clients/access.py)
 ├── DeniedError                who asks is known, and may not (clients/access.py)
-├── UntracedError              a read with an AUDIT key cannot be noted (reading/audit_trail.py)
+├── UntracedError              a read with an AUDIT key cannot be noted (reading/audit_log.py)
 └── ReplicaError               this attempt failed; another may succeed
     ├── NotLeaderError         (.leader_id, 0 when unknown)
     ├── ProposalRefusedError   too much is uncommitted

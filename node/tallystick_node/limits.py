@@ -88,7 +88,7 @@ TRANSFER_TIMEOUT_S: Final = 2.0
 # So many heartbeats a leader that is to stop waits for somebody who follows it.
 HEARTBEATS_TO_HAND_OVER: Final = 3
 
-# --- clocks and disks, compared (peers/clocks.py, consensus/fitness.py) ---------------------------
+# --- clocks and disks, compared (peers/health_probes.py, consensus/leader_eligibility.py) ---------
 
 # How often the others are asked, how long one may take to answer, and for how long that counts.
 VITALS_INTERVAL_S: Final = 1.0
@@ -189,10 +189,10 @@ SEGMENT_CHUNK_BYTES: Final = 256 * _KIB
 MAX_GROUP_BYTES: Final = 16 * _MIB
 # The sync mark is synced that long after it moved: a power cut leaves it so much behind.
 MARK_SYNC_S: Final = 1.0
-# How often a node that writes marks its directory anew (consensus/older_copy.py): a small synced
+# How often a node that writes marks its directory anew (consensus/stale_replica.py): a small synced
 # file beside hundreds of syncs of the log, whose rate and delays stay the same (measured).
 ORIGINAL_INTERVAL_S: Final = 1.0
-# What stays free of a disk: one part of so many, but never more than that (storage/room.py).
+# What stays free of a disk: one part of so many, but never more than that (storage/disk_space.py).
 MARGIN_SHARE: Final = 10
 MAX_MARGIN_BYTES: Final = 1024 * _MIB
 # The file that holds room for a start grows in such steps; the smallest suffices to open a store.

@@ -8,14 +8,14 @@ from pathlib import Path
 import structlog
 import uvloop
 
+from tallystick_node.admin.join import complete
+from tallystick_node.admin.key_rotation import Known, adopt, new_table, settle
 from tallystick_node.app import Node
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import RemovedError
-from tallystick_node.joining import complete
 from tallystick_node.launch import client_connections, start_again
 from tallystick_node.limits import FEW_CONNECTIONS, VITALS_INTERVAL_S
 from tallystick_node.logs import configure_logs
-from tallystick_node.new_keys import Known, adopt, new_table, settle
 from tallystick_node.peers.identity import NodeIdentity
 
 log = structlog.get_logger(__name__)

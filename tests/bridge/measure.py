@@ -23,7 +23,7 @@ from tests.bridge.world import Company, Party, Side, make_ledger, until
 
 from tallystick import AsyncClient, NoRoute, Scope, SigningKey
 from tallystick_cluster.layout import free_addresses
-from tallystick_ledger.block import Block
+from tallystick_ledger.encoding.block import Block
 
 CALLERS, ALONE, AMOUNT = 64, 100, 700
 Pay = Callable[[], Awaitable[object]]

@@ -23,8 +23,8 @@ from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.statuses import DIRECT
 from tallystick_cluster.traffic import UNDECIDED, Traffic, async_submitter
 from tallystick_ledger.codes import Code
-from tallystick_ledger.envelope import Envelope
-from tallystick_proto import wire
+from tallystick_ledger.encoding.envelope import Envelope
+from tallystick_proto.transport import wire
 
 ATTEMPT_TIMEOUT_S: Final = 5.0
 # Between two attempts of one worker: together they still ask hundreds of times a second.

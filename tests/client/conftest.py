@@ -9,7 +9,7 @@ from tests.client.fake_node import OPERATOR, FakeCluster
 from tallystick import AsyncClient, Signer
 from tallystick.environment import Environment
 from tallystick_ledger.ids import AccountId, UnitId
-from tallystick_ledger.keys import SigningKey
+from tallystick_ledger.signing.keys import SigningKey
 
 
 @dataclass

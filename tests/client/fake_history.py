@@ -8,13 +8,13 @@ import struct
 from collections.abc import AsyncIterator, Iterator
 from typing import TYPE_CHECKING, Any, Final
 
-from tallystick_ledger.envelope import Envelope
+from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.ids import PrincipalId, object_id
 from tallystick_ledger.limits import EFFECT_BYTES, ID_BYTES, RECORD_BYTES
 from tallystick_ledger.records import Kind
 from tallystick_node.clients import access
 from tallystick_node.clients.authentication import Authenticator, Caller
-from tallystick_proto import wire
+from tallystick_proto.transport import wire
 from tallystick_proto.v1 import ledger_pb2 as pb
 
 if TYPE_CHECKING:

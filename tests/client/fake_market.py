@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 from google.protobuf.message import Message
 
 from tallystick_ledger.codes import Code
-from tallystick_ledger.envelope import Envelope
+from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.ids import CardId
 from tallystick_ledger.records import Name, decode
 from tallystick_ledger.state_rows import NameRow, Table

@@ -23,11 +23,11 @@ from tests.client.fake_orders import FakeReads, name_lost, orders_of, upgrade_in
 from tests.spec_rows import SpecRows
 
 from tallystick.results import OUTCOME
-from tallystick_ledger import block
-from tallystick_ledger.checks import check_envelope
 from tallystick_ledger.citations import Postings
 from tallystick_ledger.codes import Code
-from tallystick_ledger.envelope import Envelope, split_envelopes
+from tallystick_ledger.encoding import block
+from tallystick_ledger.encoding.envelope import Envelope, split_envelopes
+from tallystick_ledger.encoding.validation import check_envelope
 from tallystick_ledger.errors import MalformedError, RefusedError
 from tallystick_ledger.genesis import Genesis, GenesisNode
 from tallystick_ledger.ids import (
@@ -37,8 +37,8 @@ from tallystick_ledger.ids import (
     TimestampNs,
     id_time_ns,
 )
-from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.rules import NEWEST
+from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.spec.apply import apply_block
 from tallystick_ledger.spec.digest import digest
 from tallystick_ledger.spec.digest import rows as all_rows
@@ -47,7 +47,7 @@ from tallystick_ledger.spec.state import State
 from tallystick_node.clients import access
 from tallystick_node.clients.authentication import Authenticator, Caller
 from tallystick_node.clients.rows_service import RowService
-from tallystick_proto import wire
+from tallystick_proto.transport import wire
 from tallystick_proto.v1 import ledger_pb2 as pb
 
 Context: TypeAlias = "grpc.aio.ServicerContext[Any, Any]"

@@ -4,10 +4,10 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import TYPE_CHECKING, TypeVar
 
-from tallystick_ledger.envelope import Envelope
+from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.records import Upgrade, decode
-from tallystick_ledger.spec.orders import operators, quorum_of
+from tallystick_ledger.spec.proposals import operators, quorum_of
 from tallystick_proto.v1 import ledger_pb2 as pb
 
 if TYPE_CHECKING:

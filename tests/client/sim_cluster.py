@@ -37,10 +37,10 @@ from tests.client.fake_node import (
 from tallystick.results import OUTCOME
 from tallystick.transport.nodes import Node, NodePool, NotConnected
 from tallystick_ledger.codes import Code
-from tallystick_ledger.envelope import Envelope
+from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.genesis import Genesis
-from tallystick_ledger.read_token import METADATA_KEY
-from tallystick_proto import wire
+from tallystick_ledger.signing.read_token import METADATA_KEY
+from tallystick_proto.transport import wire
 
 RETRY_AFTER_MS: Final = 20
 
@@ -162,7 +162,7 @@ class SimNode:
         self.log_time_ns = state.min_timestamp_ns
 
     def may_be_under_way(self, envelope: bytes) -> bool:
-        """Whether an earlier copy may still be ordered in time (writing/earlier_answers.py)."""
+        """Whether an earlier copy may still be ordered in time (writing/duplicate_lookup.py)."""
         return Envelope.parse(envelope).header.valid_until_ns >= self.log_time_ns
 
     def give_up(self) -> None:

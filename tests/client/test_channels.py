@@ -10,9 +10,9 @@ from tests.client.conftest import Market
 from tallystick import Channel, SigningKey, Voucher, errors
 from tallystick.off_ledger.vouchers import NO_COMMITMENT, commitment_to
 from tallystick.resources.channels import id_in
-from tallystick_ledger import ed25519_zip215
 from tallystick_ledger.ids import ChannelId, LedgerId, Signature, TimestampNs
 from tallystick_ledger.records import Scope
+from tallystick_ledger.signing import ed25519_zip215
 
 KEY = SigningKey(b"\x41" * 32)
 LEDGER, CHANNEL = LedgerId(b"\x07" * 32), ChannelId(b"\x09" * 16)

@@ -17,10 +17,10 @@ from tallystick import AsyncClient, errors, limits
 from tallystick.transport.grpc_channels import is_this_machine, proxy_advice, proxy_variable
 from tallystick.transport.nodes import GET_ENVELOPE, GET_STATUS, Node, NodePool
 from tallystick_ledger.ids import AccountId
-from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.records import Transfer
+from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.limits import CLIENT_PING_INTERVAL_MS
-from tallystick_proto import wire
+from tallystick_proto.transport import wire
 from tallystick_proto.v1 import ledger_pb2
 
 PROXIES = ("grpc_proxy", "https_proxy", "http_proxy", "no_grpc_proxy", "no_proxy")

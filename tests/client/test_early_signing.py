@@ -12,7 +12,7 @@ from tallystick.building.envelopes import EarlySigning
 from tallystick.building.transfer_fast_path import plain_transfer
 from tallystick.errors import InsufficientFunds
 from tallystick_ledger import native
-from tallystick_ledger.envelope import seal
+from tallystick_ledger.encoding.envelope import seal
 
 SIGNER, LEDGER = Signer(SigningKey(bytes(32)), b"p" * 16), b"l" * 32
 RECORD = plain_transfer(b"a" * 16, b"b" * 16, 1, 0, False)

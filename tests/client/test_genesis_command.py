@@ -13,7 +13,7 @@ from tallystick_cluster.layout import create_cluster
 from tallystick_cluster.terms import DAY_NS, Terms
 from tallystick_ledger.codes import Code
 from tallystick_ledger.genesis import Genesis
-from tallystick_ledger.keys import SigningKey
+from tallystick_ledger.signing.keys import SigningKey
 
 __all__ = ["run"]
 

@@ -15,7 +15,7 @@ from tallystick.cross_ledger.address_book import Known, known_histories
 from tallystick.cross_ledger.introductions import make_introduction
 from tallystick.profile import write_profile
 from tallystick.texts.address_book import FILE_NAME, AccountEntry, Book, UnitEntry
-from tallystick_ledger.members_file import MembersFile
+from tallystick_ledger.governance.members_file import MembersFile
 
 __all__ = ["story"]
 KEY = SigningKey(b"k" * 32)

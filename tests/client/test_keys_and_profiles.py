@@ -27,8 +27,8 @@ from tallystick.profile import (
     write_profile,
 )
 from tallystick_cluster import pki
+from tallystick_ledger.config.settings import CLIENT_VARIABLES
 from tallystick_ledger.ids import PrincipalId, operator_principal
-from tallystick_ledger.settings import CLIENT_VARIABLES
 
 SEED = b"\x11" * 32
 PRINCIPAL = PrincipalId(b"\x22" * 16)

@@ -17,7 +17,7 @@ from tallystick.transport.submitter import Submitter
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import CardId
 from tallystick_ledger.records import NameKind, Price, Transfer
-from tallystick_proto.wire import SubmitResponse
+from tallystick_proto.transport.wire import SubmitResponse
 
 HOUR_NS = 3_600_000_000_000
 

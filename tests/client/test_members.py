@@ -21,9 +21,9 @@ from tallystick.texts.members_files import authorities
 from tallystick.transport.nodes import NodePool
 from tallystick_cluster import pki
 from tallystick_ledger.genesis import Genesis
-from tallystick_ledger.members_file import MembersFile, file_name
-from tallystick_ledger.receipts import SignedReceipt
-from tallystick_proto import wire
+from tallystick_ledger.governance.members_file import MembersFile, file_name
+from tallystick_ledger.proofs.receipts import SignedReceipt
+from tallystick_proto.transport import wire
 from tallystick_proto.v1 import ledger_pb2 as pb
 
 __all__ = ["story"]

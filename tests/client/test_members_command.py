@@ -8,7 +8,7 @@ from tests.differential.raw_orders import LEARNER
 from tests.ledger.test_members_file import Ledger, Story, genesis_of, story
 
 from tallystick.profile import write_profile
-from tallystick_ledger.members_file import MembersFile, file_name
+from tallystick_ledger.governance.members_file import MembersFile, file_name
 
 __all__ = ["story"]
 

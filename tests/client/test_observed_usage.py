@@ -14,7 +14,7 @@ from tallystick.holding.sizing import PastCaptures, RollingP95
 from tallystick.prices import Unpriced
 from tallystick.reading.market import ListedCard
 from tallystick.transport.background_tasks import Finisher
-from tallystick_ledger.envelope import Envelope
+from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.ids import NO_ID, NameId
 from tallystick_ledger.records import (
     Capture,

@@ -18,12 +18,12 @@ from tests.client.fake_node import Context, FakeCluster, FakeNode, _split
 from tallystick import OutcomeUnknown, Presence, TallystickError, errors
 from tallystick.results import OUTCOME
 from tallystick_ledger.codes import Code
-from tallystick_ledger.envelope import Envelope
+from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.ids import TimestampNs, id_time_ns
 from tallystick_ledger.records import Transfer
 from tallystick_ledger.results import Result
 from tallystick_node.errors import DeniedError
-from tallystick_proto import wire
+from tallystick_proto.transport import wire
 from tallystick_proto.v1 import ledger_pb2 as pb
 
 YEAR_NS = 399 * 86_400 * 10**9

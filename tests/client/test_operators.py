@@ -18,7 +18,6 @@ from tallystick import Client, errors
 from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import Signer, new_key_file, read_key_file, write_key_file
 from tallystick_ledger.ids import operator_principal
-from tallystick_ledger.keys import SigningKey, prove_possession
 from tallystick_ledger.records import (
     Authority,
     AuthorityOperation,
@@ -30,6 +29,7 @@ from tallystick_ledger.records import (
     NodeRole,
     Scope,
 )
+from tallystick_ledger.signing.keys import SigningKey, prove_possession
 from tallystick_ledger.zones import zone_id
 from tallystick_proto.v1 import ledger_pb2 as pb
 

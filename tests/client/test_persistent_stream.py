@@ -9,7 +9,7 @@ from tests.client.test_connections import Server
 
 from tallystick import limits
 from tallystick.transport.nodes import Node
-from tallystick_proto import wire
+from tallystick_proto.transport import wire
 
 
 async def _pay(market: Market) -> None:

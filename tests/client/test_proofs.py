@@ -11,12 +11,13 @@ from grpc import aio
 from tests.ledger.receipt_samples import GENESIS, MINE, PAYER, TIME_NS, note, receipt
 
 from tallystick import AsyncClient, Signer, errors
-from tallystick_ledger import merkle, restoration
-from tallystick_ledger.checkpoints import Checkpoint, check, origin_of
+from tallystick_ledger.governance import restore
 from tallystick_ledger.ids import PrincipalId
-from tallystick_ledger.keys import SigningKey
-from tallystick_ledger.notes import Note, NoteSignature
-from tallystick_proto import wire
+from tallystick_ledger.proofs import merkle
+from tallystick_ledger.proofs.checkpoints import Checkpoint, check, origin_of
+from tallystick_ledger.proofs.notes import Note, NoteSignature
+from tallystick_ledger.signing.keys import SigningKey
+from tallystick_proto.transport import wire
 from tallystick_proto.v1 import ledger_pb2 as pb
 
 RECEIPT: Final = receipt()
@@ -93,7 +94,7 @@ class Restored(Teller):
     def __init__(self, leaves: list[bytes], *restorations: Note) -> None:
         super().__init__(None)
         self.leaves = leaves
-        self.restorations = restoration.encode_all(restorations).encode()
+        self.restorations = restore.encode_all(restorations).encode()
 
     async def get_checkpoint(
         self, request: pb.GetCheckpointRequest, context: "aio.ServicerContext[bytes, bytes]"
@@ -121,8 +122,8 @@ def leaves_of(text: str) -> list[bytes]:
 def cut(text: str, *, at_ns: int = TIME_NS) -> Note:
     """The operators' decision to go on from a log of these leaves."""
     tree = tree_of(leaves_of(text))
-    decision = restoration.Restoration(origin_of(GENESIS), *tree, len(text), at_ns)
-    return restoration.sign(decision.encode(), GENESIS, SigningKey(b"\x20" * 32))
+    decision = restore.Restoration(origin_of(GENESIS), *tree, len(text), at_ns)
+    return restore.sign(decision.encode(), GENESIS, SigningKey(b"\x20" * 32))
 
 
 def alone(raft_id: int, tree: tuple[int, bytes] = OWN) -> Note:

@@ -12,7 +12,7 @@ from tallystick.results import OUTCOME
 from tallystick.transport.stream import MessageOutcome, codes_of
 from tallystick_ledger.codes import Code
 from tallystick_ledger.records import Transfer
-from tallystick_proto.wire import SubmitResponse
+from tallystick_proto.transport.wire import SubmitResponse
 
 
 def message(market: Market, *amounts: int, valid_for_s: float = 60) -> bytes:

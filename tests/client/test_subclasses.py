@@ -9,7 +9,7 @@ from tallystick import AsyncClient, Signer
 from tallystick.building.draft import Draft
 from tallystick.results import Created, Receipt
 from tallystick_ledger.ids import AccountId
-from tallystick_ledger.keys import SigningKey
+from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.state_rows import AccountRow
 
 

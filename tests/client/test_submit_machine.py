@@ -37,8 +37,8 @@ from tallystick.transport.outcomes import Step, Verdict, Waiting
 from tallystick.transport.stream import SubmitStream
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import AccountId, PrincipalId
-from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.records import Transfer
+from tallystick_ledger.signing.keys import SigningKey
 
 pytestmark = pytest.mark.thorough
 

@@ -12,8 +12,8 @@ from tallystick.cli.support.period import period_of
 from tallystick.errors import ConnectionFailed
 from tallystick.reading.audit_log import AuditRead, ReadsPage
 from tallystick.texts.address_book import AccountEntry, Book
+from tallystick_ledger.governance.members_file import History
 from tallystick_ledger.ids import AccountId, PrincipalId, PublicKey, TimestampNs
-from tallystick_ledger.members_file import History
 
 TILL, ALICE = AccountId(b"T" * 16), PrincipalId(b"A" * 16)
 SECOND_NS = 1_000_000_000

@@ -20,7 +20,7 @@ from tests.cluster.nodes import Nodes, until
 from tallystick_cluster.demo.witness import Witness
 from tallystick_cluster.traffic import UNDECIDED, Traffic, setup_traffic
 from tallystick_ledger.codes import Code
-from tallystick_node.failure import ExitCode
+from tallystick_node.fatal_errors import ExitCode
 
 WORKERS = 16
 BEFORE = 500

@@ -21,7 +21,7 @@ from tallystick.texts.address_book import load_book
 from tallystick_cluster.layout import ClusterLayout, create_cluster
 from tallystick_cluster.manage import stop_nodes
 from tallystick_cluster.terms import Terms
-from tallystick_ledger.crossings import reference_of
+from tallystick_ledger.proofs.cross_ledger import reference_of
 from tallystick_ledger.records import Capture, CaptureSource, Kind, Release, Reserve
 
 MARGIN_S = 2 * 86_400

@@ -24,7 +24,7 @@ from tallystick_cluster.manage import LOG_FILE, ask_status, start_node, stop_nod
 from tallystick_cluster.traffic import Traffic, submitter
 from tallystick_ledger.codes import Code
 from tallystick_ledger.genesis import Genesis
-from tallystick_ledger.keys import SigningKey
+from tallystick_ledger.signing.keys import SigningKey
 from tallystick_loadtests.machine import require_disk
 from tallystick_node.peers.identity import (
     DATABASE_DIRECTORY,
@@ -32,7 +32,7 @@ from tallystick_node.peers.identity import (
     INCARNATION_FILE,
     initialise,
 )
-from tallystick_proto import wire
+from tallystick_proto.transport import wire
 from tallystick_proto.v1 import ledger_pb2
 
 if TYPE_CHECKING:

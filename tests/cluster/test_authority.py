@@ -17,11 +17,11 @@ from tallystick.cli import app
 from tallystick.errors import ConnectionFailed
 from tallystick.profile import write_profile
 from tallystick_cluster import pki
-from tallystick_ledger.members_file import file_name
+from tallystick_ledger.governance.members_file import file_name
+from tallystick_node.admin.node_recovery import SilentError, ask_by_tls
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import RecoveryRefusedError
 from tallystick_node.peers.identity import CERTIFICATE_FILE
-from tallystick_node.recovery import SilentError, ask_by_tls
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 

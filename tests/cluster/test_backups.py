@@ -16,15 +16,15 @@ from tests.node.test_backups import decided
 from tallystick import Client, Signer, SigningKey, cli
 from tallystick.keys.keyfile import new_key_file, write_key_file
 from tallystick.profile import KEYS_DIRECTORY
-from tallystick_ledger import restoration
 from tallystick_ledger.genesis import Genesis
+from tallystick_ledger.governance import restore
+from tallystick_ledger.governance.restore import Restoration
 from tallystick_ledger.ids import AccountId, operator_principal
 from tallystick_ledger.records import Scope
-from tallystick_ledger.restoration import Restoration
+from tallystick_node.admin.key_backup import keep
 from tallystick_node.backups.files import Backup
-from tallystick_node.failure import ExitCode
-from tallystick_node.keep import keep
-from tallystick_node.peers.lineages import REPLACED_FILE
+from tallystick_node.fatal_errors import ExitCode
+from tallystick_node.peers.restore_epochs import REPLACED_FILE
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
@@ -202,7 +202,7 @@ def test_a_back_up_is_tried_out_beside_an_idle_ledger(
     burn(nodes, 3)
     backup, operator = Backup(directory), nodes.layout.operator_key
     now = replace(Restoration.parse(decided(operator, backup).text), time_ns=time.time_ns())
-    backup.write_restorations([restoration.sign(now.encode(), backup.genesis, operator)])
+    backup.write_restorations([restore.sign(now.encode(), backup.genesis, operator)])
     assert run("restore", directory, nodes.directory(3)).exit_code == 0
     nodes.start(3)
     until(lambda: nodes.must_say(nodes.leader(1, 2)).next_sequence > last + 1, "log time moves on")

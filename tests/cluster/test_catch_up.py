@@ -19,7 +19,7 @@ from tests.cluster.nodes import Nodes
 from tallystick_cluster.demo.witness import Witness
 from tallystick_cluster.population import fresh_id, sealed
 from tallystick_cluster.traffic import MAX_TRANSFER, Traffic, setup_traffic
-from tallystick_ledger.bulk import transfers
+from tallystick_ledger.encoding.bulk import transfers
 from tallystick_ledger.limits import MAX_RECORDS, NONCE_BYTES
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.timeout(1800)]

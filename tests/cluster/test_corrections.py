@@ -11,7 +11,7 @@ from tests.cluster.nodes import Nodes, nodes_in, renew
 
 from tallystick import Client, Scope, Signer, SigningKey, errors
 from tallystick_ledger.genesis import Genesis
-from tallystick_node.audit import NodeBlocks, audit
+from tallystick_node.admin.audit import NodeBlocks, audit
 from tallystick_node.peers.identity import DATABASE_DIRECTORY, NodeIdentity
 from tallystick_node.storage import Store
 

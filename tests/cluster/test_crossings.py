@@ -16,7 +16,7 @@ from tallystick.cross_ledger.introductions import make_introduction
 from tallystick.texts.address_book import FILE_NAME, AccountEntry, Book
 from tallystick_cluster.commands.audit import Given, audit_both
 from tallystick_cluster.crossings.judge import Fault, Verdict
-from tallystick_ledger.members_file import MembersFile
+from tallystick_ledger.governance.members_file import MembersFile
 from tallystick_ledger.records import Destination
 
 __all__ = ["run"]  # a fixture

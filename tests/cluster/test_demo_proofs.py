@@ -15,7 +15,6 @@ from tallystick_cluster.demo.population import Party, Population
 from tallystick_cluster.demo.proofs import Evidence, Told, prove, usd
 from tallystick_cluster.demo.replay import NodeReplay
 from tallystick_cluster.demo.witness import Told as Stored
-from tallystick_ledger.checkpoints import Checkpoint
 from tallystick_ledger.ids import (
     AccountId,
     Amount,
@@ -26,8 +25,9 @@ from tallystick_ledger.ids import (
     TimestampNs,
     UnitId,
 )
-from tallystick_ledger.keys import SigningKey
+from tallystick_ledger.proofs.checkpoints import Checkpoint
 from tallystick_ledger.records import Reserve
+from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.state_rows import AccountRow
 
 USAGE = (Usage(1, 374, 44), Usage(2, 396, 109), Usage(3, 879, 55))

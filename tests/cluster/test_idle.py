@@ -16,7 +16,7 @@ from tests.cluster.nodes import Nodes, nodes_in, until
 
 from tallystick.reading.reads import Presence
 from tallystick_ledger.codes import Code
-from tallystick_ledger.envelope import Envelope, seal
+from tallystick_ledger.encoding.envelope import Envelope, seal
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.ids import (
     EnvelopeId,
@@ -26,9 +26,9 @@ from tallystick_ledger.ids import (
     object_id,
     operator_principal,
 )
-from tallystick_ledger.keys import SigningKey, prove_possession
 from tallystick_ledger.limits import MAX_ID_AHEAD_NS
 from tallystick_ledger.records import Principal, PrincipalType
+from tallystick_ledger.signing.keys import SigningKey, prove_possession
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 

@@ -20,9 +20,9 @@ from tallystick_cluster import pki
 from tallystick_cluster.agreed import who_runs
 from tallystick_cluster.layout import free_addresses
 from tallystick_ledger.genesis import Genesis
-from tallystick_ledger.roster import Roster
-from tallystick_node.failure import ExitCode
-from tallystick_node.joining import JOINING_FILE, Joining
+from tallystick_ledger.governance.membership import Roster
+from tallystick_node.admin.join import JOINING_FILE, Joining
+from tallystick_node.fatal_errors import ExitCode
 from tallystick_node.launch import launch_environment
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]

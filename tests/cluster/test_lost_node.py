@@ -11,7 +11,7 @@ from tallystick.errors import ConnectionFailed
 from tallystick.resources.rules import Lost
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.ids import operator_principal
-from tallystick_ledger.keys import SigningKey
+from tallystick_ledger.signing.keys import SigningKey
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 

@@ -24,8 +24,8 @@ from tallystick_cluster.manage import log_tail, stop_nodes, wait_ready
 from tallystick_cluster.membership import add_node, remove_node
 from tallystick_cluster.traffic import setup_traffic
 from tallystick_ledger.genesis import Genesis
-from tallystick_ledger.roster import Roster
-from tallystick_node.failure import ExitCode
+from tallystick_ledger.governance.membership import Roster
+from tallystick_node.fatal_errors import ExitCode
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 

@@ -21,7 +21,7 @@ from tallystick_cluster.traffic import Party, Traffic, setup_traffic
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import Amount
 from tallystick_ledger.records import Transfer
-from tallystick_proto import wire
+from tallystick_proto.transport import wire
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 

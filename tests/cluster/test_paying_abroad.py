@@ -37,7 +37,7 @@ from tallystick.base import blocking_calls
 from tallystick.cross_ledger.address_book import Known, known_histories
 from tallystick.cross_ledger.introductions import make_introduction
 from tallystick.cross_ledger.offers import sign_offers
-from tallystick_ledger.crossings import verify_crossing
+from tallystick_ledger.proofs.cross_ledger import verify_crossing
 from tallystick_ledger.records import Reserve, ReturnReason
 
 pytestmark = pytest.mark.cluster

@@ -11,7 +11,7 @@ from tests.cluster.nodes import Nodes, until
 from tallystick_cluster.demo.witness import Witness
 from tallystick_cluster.traffic import setup_traffic
 from tallystick_node.consensus.actions import AlarmKind
-from tallystick_node.consensus.older_copy import ORIGINAL_FILE
+from tallystick_node.consensus.stale_replica import ORIGINAL_FILE
 from tallystick_node.peers.identity import DATABASE_DIRECTORY
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]

@@ -15,9 +15,9 @@ from tallystick_cluster.demo.witness import Witness
 from tallystick_cluster.layout import CLUSTER_FILE, ClusterLayout
 from tallystick_cluster.manage import kill_node, stop_nodes, wait_ready
 from tallystick_cluster.traffic import setup_traffic
-from tallystick_node.consensus.older_copy import votes_again
-from tallystick_node.failure import ExitCode
-from tallystick_node.keep import keep, keep_of
+from tallystick_node.admin.key_backup import keep, keep_of
+from tallystick_node.consensus.stale_replica import votes_again
+from tallystick_node.fatal_errors import ExitCode
 from tallystick_node.peers.identity import IDENTITY_DIRECTORY
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]

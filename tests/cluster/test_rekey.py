@@ -11,13 +11,13 @@ from typer.testing import CliRunner
 from tallystick.cli import app
 from tallystick.cli.support.options import Options
 from tallystick_cluster.commands import rekey as rekeying
+from tallystick_node.admin.join import JOINING_FILE
+from tallystick_node.admin.key_rotation import NEXT_DIRECTORY
+from tallystick_node.admin.node_recovery import ask_by_tls
+from tallystick_node.admin.previous_keys import FORMER_FILE
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import RecoveryRefusedError
-from tallystick_node.former_keys import FORMER_FILE
-from tallystick_node.joining import JOINING_FILE
-from tallystick_node.new_keys import NEXT_DIRECTORY
 from tallystick_node.peers.identity import NodeIdentity
-from tallystick_node.recovery import ask_by_tls
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 

@@ -18,13 +18,13 @@ from tallystick.errors import ConnectionFailed
 from tallystick_cluster.demo.stores import open_store
 from tallystick_cluster.demo.witness import Witness
 from tallystick_cluster.traffic import Party, Traffic, setup_traffic
-from tallystick_ledger.block import Block
+from tallystick_ledger.encoding.block import Block
 from tallystick_ledger.ids import EnvelopeId
-from tallystick_node.failure import ExitCode
+from tallystick_node.fatal_errors import ExitCode
 from tallystick_node.peers.identity import DATABASE_DIRECTORY, initialise
 from tallystick_node.storage.database import Database
-from tallystick_node.storage.mark import MARK_FILE
 from tallystick_node.storage.rows import index_key
+from tallystick_node.storage.sync_mark import MARK_FILE
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 

@@ -17,7 +17,7 @@ from tallystick_cluster.manage import NodeState, process_of
 from tallystick_cluster.rolling import restart_nodes
 from tallystick_ledger.codes import Code
 from tallystick_node.peers.identity import INCARNATION_FILE
-from tallystick_proto import wire
+from tallystick_proto.transport import wire
 from tallystick_proto.v1 import ledger_pb2 as pb
 
 NO_ENVELOPE = b"?"

@@ -9,7 +9,7 @@ from typer.testing import CliRunner
 
 from tallystick.cli import app
 from tallystick_cluster.layout import create_cluster
-from tallystick_node.failure import ExitCode
+from tallystick_node.fatal_errors import ExitCode
 
 
 @pytest.fixture

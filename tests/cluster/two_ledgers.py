@@ -12,11 +12,11 @@ from tallystick import AsyncClient, Signer, SigningKey
 from tallystick.texts.text_files import write_text
 from tallystick_cluster.layout import ClusterLayout, create_cluster
 from tallystick_cluster.terms import Terms
-from tallystick_ledger.crossings import reference_of
 from tallystick_ledger.genesis import Genesis
+from tallystick_ledger.proofs.cross_ledger import reference_of
 from tallystick_ledger.records import Destination
+from tallystick_node.admin.audit import NodeBlocks, write_log
 from tallystick_node.app import Node
-from tallystick_node.audit import NodeBlocks, write_log
 
 PRICE, AMOUNT = 1_100, 1_000
 

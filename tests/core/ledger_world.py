@@ -3,11 +3,12 @@
 import hashlib
 from typing import Final
 
-from tallystick_ledger import block, envelope, ids
+from tallystick_ledger import ids
+from tallystick_ledger.encoding import block, envelope
 from tallystick_ledger.genesis import Caps, Genesis, GenesisNode
 from tallystick_ledger.ids import EnvelopeId, PrincipalId, PublicKey, SequenceNumber, TimestampNs
-from tallystick_ledger.keys import SigningKey, prove_possession
 from tallystick_ledger.records import Principal, PrincipalType, Tick
+from tallystick_ledger.signing.keys import SigningKey, prove_possession
 
 NOW_NS: Final = 1_767_225_600_000_000_000
 SECOND_NS: Final = 1_000_000_000

@@ -9,9 +9,9 @@ from tests.core import ledger_world as world
 
 from tallystick_ledger import ids
 from tallystick_ledger.codes import Code
-from tallystick_ledger.envelope import seal
-from tallystick_ledger.keys import SigningKey, prove_possession
+from tallystick_ledger.encoding.envelope import seal
 from tallystick_ledger.records import DisputeAnswer, Key, KeyOperation, Scope, WindowClose
+from tallystick_ledger.signing.keys import SigningKey, prove_possession
 from tallystick_ledger.state_rows import Table
 
 OK: Final = Code.OK

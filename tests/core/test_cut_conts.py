@@ -12,8 +12,8 @@ from tests.differential.engines import SpecEngine
 from tests.differential.generator import random_block
 from tests.differential.population import World, first_block, random_genesis
 
-from tallystick_ledger.block import Block
 from tallystick_ledger.citations import Postings
+from tallystick_ledger.encoding.block import Block
 from tallystick_ledger.spec import apply_block
 
 RECORD_BYTES: Final = 128

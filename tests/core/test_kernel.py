@@ -18,9 +18,10 @@ from tallystick_core import (
 )
 from tests.core import ledger_world as world
 
-from tallystick_ledger import ids, merkle
+from tallystick_ledger import ids
 from tallystick_ledger.codes import Code
-from tallystick_ledger.keys import SigningKey
+from tallystick_ledger.proofs import merkle
+from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.spec import State, apply_block, digest
 from tallystick_ledger.state_rows import Table
 

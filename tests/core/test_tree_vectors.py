@@ -12,7 +12,7 @@ from tallystick_core import (
     tree_verify_inclusion,
 )
 
-from tallystick_ledger import merkle
+from tallystick_ledger.proofs import merkle
 
 # The eight leaves of the Certificate Transparency reference tree.
 REFERENCE_LEAVES: Final = (

@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 from tallystick_core import BlockCheck, block_header, build_block, check_block
 from tests.core import ledger_world as world
 
-from tallystick_ledger import checks
 from tallystick_ledger.codes import Code
+from tallystick_ledger.encoding import validation
 from tallystick_ledger.errors import RefusedError
 from tallystick_ledger.ids import SequenceNumber, TimestampNs
 
@@ -40,7 +40,7 @@ def check(
 def python_code(data: bytes) -> Code:
     """What the plain Python check says of the same block."""
     try:
-        checks.check_block(
+        validation.check_block(
             data,
             ledger_id=world.LEDGER_ID,
             max_lifetime_ns=world.GENESIS.max_lifetime_ns,

@@ -14,9 +14,9 @@ import pytest
 from nacl.signing import SigningKey
 from tallystick_core import key_is_acceptable, verify_ed25519
 
-from tallystick_ledger import ed25519_zip215 as curve
-from tallystick_ledger import keys
-from tallystick_ledger.ed25519_zip215 import BASE, L, P, add, compress, decompress, multiply
+from tallystick_ledger.signing import ed25519_zip215 as curve
+from tallystick_ledger.signing import keys
+from tallystick_ledger.signing.ed25519_zip215 import BASE, L, P, add, compress, decompress, multiply
 
 MESSAGE: Final = b"edge case"
 SECRET: Final = 2**251 + 12_345

@@ -19,9 +19,9 @@ from tests.differential.raw_orders import VOTER, NewNode, authority, members
 
 from tallystick_ledger.codes import Code
 from tallystick_ledger.genesis import Caps
-from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.records import Scope
 from tallystick_ledger.rules import NEWEST
+from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.state_rows import AuthorityRow, NodeRow, RecoveryRow, Table
 
 if TYPE_CHECKING:

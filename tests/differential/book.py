@@ -29,11 +29,11 @@ from tallystick_ledger.ids import (
     object_id,
     operator_principal,
 )
-from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.netting import net_positions, positions_hash
 from tallystick_ledger.results import Effect, Result, decode_effects
+from tallystick_ledger.signing.keys import SigningKey
+from tallystick_ledger.signing.vouchers import sign_voucher
 from tallystick_ledger.state_rows import AccountRow, ChannelRow, HoldRow
-from tallystick_ledger.vouchers import sign_voucher
 
 SECOND_NS: Final = 1_000_000_000
 START_NS: Final = 1_790_000_000 * SECOND_NS

@@ -23,12 +23,12 @@ from tests.differential.invariants import InvariantBrokenError, Invariants
 from tests.differential.population import World, first_block, random_genesis
 from tests.differential.raw_orders import upgrade
 
-from tallystick_ledger.block import Block
 from tallystick_ledger.codes import Code
+from tallystick_ledger.encoding.block import Block
 from tallystick_ledger.genesis import Genesis
-from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.records import Approval
 from tallystick_ledger.rules import FIRST
+from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.spec.digest import rows
 from tallystick_ledger.state_rows import Row, framed
 

@@ -29,8 +29,8 @@ from tests.differential.cases_money import NOT_A_MEMBER, outsiders
 
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import ChannelId
-from tallystick_ledger.keys import SigningKey
-from tallystick_ledger.vouchers import sign_voucher
+from tallystick_ledger.signing.keys import SigningKey
+from tallystick_ledger.signing.vouchers import sign_voucher
 
 PINNED: Final = 100  # by the hold or channel that a case is about
 ZERO_AMOUNT: Final = planned("zero amount", Code.ZERO_AMOUNT, "amount", amount=0)

@@ -28,8 +28,8 @@ from tests.differential.cases_limits import LIMITS, bound
 from tests.differential.cases_money import ZERO_AMOUNT
 
 from tallystick_ledger.codes import Code
-from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.limits import MAX_EXCHANGE_NS, MAX_EXCHANGES
+from tallystick_ledger.signing.keys import SigningKey
 
 _LIFE_NS: Final = 900 * SECOND_NS
 _RATIO: Final = (3, 2)

@@ -9,7 +9,7 @@ from dataclasses import replace
 import pytest
 
 from tallystick_ledger.ids import PublicKey
-from tallystick_ledger.spec import channels, debts, forgetting, metering, quotes, shares, spending
+from tallystick_ledger.spec import channels, debts, key_eviction, metering, quotes, shares, spending
 from tallystick_ledger.spec.signer import Place
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import HoldRow, KeyRow, TermsRow
@@ -53,7 +53,7 @@ def quotes_outlive_their_keys(patch: pytest.MonkeyPatch) -> None:
 
 
 def keys_are_remembered_for_ever(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(forgetting, "_spare", lambda *_: [])
+    patch.setattr(key_eviction, "_spare", lambda *_: [])
 
 
 def forgotten_keys_come_back(patch: pytest.MonkeyPatch) -> None:
@@ -64,7 +64,7 @@ def forgotten_keys_come_back(patch: pytest.MonkeyPatch) -> None:
 
 
 def one_line_takes_all_room(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(forgetting, "keys_of", lambda *_: [])
+    patch.setattr(key_eviction, "keys_of", lambda *_: [])
 
 
 def late_captures_are_for_debts_alone(patch: pytest.MonkeyPatch) -> None:

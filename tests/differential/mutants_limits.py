@@ -9,8 +9,8 @@ from tallystick_ledger import zones
 from tallystick_ledger.ids import Amount, PublicKey
 from tallystick_ledger.spec import (
     delegation,
+    key_chains,
     limits,
-    lines,
     metering,
     registry,
     signer,
@@ -26,7 +26,7 @@ def a_rotation_gives_a_second_budget(patch: pytest.MonkeyPatch) -> None:
 
 def keys_above_do_not_count(patch: pytest.MonkeyPatch) -> None:
     def chain_of(state: State, key: PublicKey) -> list[PublicKey]:
-        return [lines.line_of(state, key)]
+        return [key_chains.line_of(state, key)]
 
     patch.setattr(spending, "chain_of", chain_of)
 

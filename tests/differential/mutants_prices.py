@@ -9,7 +9,7 @@ from tests.differential import schedules
 from tallystick_ledger import pricing
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import Amount, NameId
-from tallystick_ledger.spec import cards, mandates, metering, priced, quotes
+from tallystick_ledger.spec import card_pricing, cards, mandates, metering, quotes
 from tallystick_ledger.spec.refusal import require
 from tallystick_ledger.state_rows import CardRow, HoldRow, MandateRow, PriceLineRow, TermsRow
 
@@ -35,7 +35,7 @@ def a_cap_rejects(patch: pytest.MonkeyPatch) -> None:
     def billed(_: HoldRow, __: TermsRow, amount: int) -> Amount:
         return Amount(amount)
 
-    patch.setattr(priced, "billed", billed)
+    patch.setattr(card_pricing, "billed", billed)
 
 
 def any_tier_may_be_served(patch: pytest.MonkeyPatch) -> None:
@@ -47,7 +47,7 @@ def lines_may_overlap(patch: pytest.MonkeyPatch) -> None:
 
 
 def effects_cite_no_card(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(priced, "card_of", lambda _: pricing.ANY)
+    patch.setattr(card_pricing, "card_of", lambda _: pricing.ANY)
 
 
 def a_card_prices_before_its_time(patch: pytest.MonkeyPatch) -> None:
@@ -59,11 +59,11 @@ def whoever_is_paid_may_be_priced_by_any_card(patch: pytest.MonkeyPatch) -> None
         if code is not Code.NOT_PROVIDER:
             require(condition, code)
 
-    patch.setattr(priced, "require", check)
+    patch.setattr(card_pricing, "require", check)
 
 
 def usage_is_not_priced(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(priced, "check_amount", lambda *_: None)
+    patch.setattr(card_pricing, "check_amount", lambda *_: None)
 
 
 def mandates_never_end(patch: pytest.MonkeyPatch) -> None:

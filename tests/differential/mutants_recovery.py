@@ -8,7 +8,7 @@ from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import SequenceNumber, TimestampNs
 from tallystick_ledger.records import Veto
 from tallystick_ledger.results import Effect
-from tallystick_ledger.spec import recovery
+from tallystick_ledger.spec import key_recovery
 from tallystick_ledger.spec.refusal import found
 from tallystick_ledger.spec.signer import Place
 from tallystick_ledger.spec.state import State
@@ -16,16 +16,16 @@ from tallystick_ledger.state_rows import KeyRow, RecoveryRow
 
 
 def it_takes_effect_a_nanosecond_late(patch: pytest.MonkeyPatch) -> None:
-    original = recovery.sweep
+    original = key_recovery.sweep
 
     def sweep(state: State, timestamp_ns: TimestampNs, number: SequenceNumber, limit: int) -> int:
         return original(state, TimestampNs(timestamp_ns - 1), number, limit)
 
-    patch.setattr(recovery, "sweep", sweep)
+    patch.setattr(key_recovery, "sweep", sweep)
 
 
 def other_owner_keys_stay(patch: pytest.MonkeyPatch) -> None:
-    original = recovery._take_effect
+    original = key_recovery._take_effect
 
     def take_effect(
         state: State, row: RecoveryRow, number: SequenceNumber, now_ns: TimestampNs
@@ -35,7 +35,7 @@ def other_owner_keys_stay(patch: pytest.MonkeyPatch) -> None:
         for key in before:
             state.keys.put(key.key, key)
 
-    patch.setattr(recovery, "_take_effect", take_effect)
+    patch.setattr(key_recovery, "_take_effect", take_effect)
 
 
 def a_vetoed_key_may_begin_again(patch: pytest.MonkeyPatch) -> None:
@@ -46,8 +46,8 @@ def a_vetoed_key_may_begin_again(patch: pytest.MonkeyPatch) -> None:
         state.keys.put(kept.key, kept)
         return effects
 
-    original = recovery.veto
-    patch.setattr(recovery, "veto", veto)
+    original = key_recovery.veto
+    patch.setattr(key_recovery, "veto", veto)
 
 
 RECOVERY_MUTANTS: tuple[Callable[[pytest.MonkeyPatch], None], ...] = (

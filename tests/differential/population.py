@@ -22,7 +22,7 @@ from tallystick_ledger.ids import (
     object_id,
     operator_principal,
 )
-from tallystick_ledger.keys import SigningKey
+from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.spec import State
 from tallystick_ledger.state_rows import AccountFlags, AccountRow, ChannelRow, HoldRow, KeyRow
 

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from tallystick_ledger.merkle import root_of, root_of_hashes
+from tallystick_ledger.proofs.merkle import root_of, root_of_hashes
 
 RECORD_BYTES: Final = 128
 NONCE: Final = b"nonce of a test."

@@ -6,7 +6,7 @@ from typing import Final
 from tests.differential.raw import head, u16, u64, with_conts
 
 from tallystick_ledger.ids import LedgerId, node_principal
-from tallystick_ledger.keys import SigningKey, prove_possession
+from tallystick_ledger.signing.keys import SigningKey, prove_possession
 
 UPGRADE: Final = 0x0C01
 SUSPEND_KIND: Final = 0x0C02

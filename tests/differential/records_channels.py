@@ -15,8 +15,8 @@ from tests.differential.population import MAX_U128, SECOND_NS, World
 
 from tallystick_ledger.ids import ChannelId, LedgerId
 from tallystick_ledger.records import Scope
+from tallystick_ledger.signing.vouchers import sign_voucher
 from tallystick_ledger.state_rows import AccountRow, ChannelRow, HoldRow, KeyRow, KeyStatus
-from tallystick_ledger.vouchers import sign_voucher
 
 MAX_U64: Final = (1 << 64) - 1
 GROUP_ORDER: Final = (1 << 252) + 27742317777372353535851937790883648493

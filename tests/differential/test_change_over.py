@@ -7,8 +7,8 @@ from tests.differential.engines import KernelEngine, SpecEngine
 from tests.differential.raw_orders import reference_window, upgrade
 
 from tallystick_ledger.codes import Code
-from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.records.upgrade import Approval
+from tallystick_ledger.signing.keys import SigningKey
 
 
 @pytest.fixture

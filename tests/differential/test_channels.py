@@ -14,11 +14,11 @@ from tests.differential.test_holds import columns
 
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import Amount, ChannelId
-from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.records import Scope
 from tallystick_ledger.results import Cause, Effect
+from tallystick_ledger.signing.keys import SigningKey
+from tallystick_ledger.signing.vouchers import commitment_to, sign_voucher
 from tallystick_ledger.state_rows import ChannelStatus, KeyStatus
-from tallystick_ledger.vouchers import commitment_to, sign_voucher
 
 CHALLENGE_NS = 10 * SECOND_NS
 IDENTITY = b"\x01" + bytes(31)  # the point of order 1

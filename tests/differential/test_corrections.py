@@ -8,10 +8,10 @@ from tests.differential import raw
 from tests.differential.book import SECOND_NS, Book, MakeEngine
 from tests.differential.engines import KernelEngine, SpecEngine
 
-from tallystick_ledger.block import Block
 from tallystick_ledger.citations import Citation, CitationError
 from tallystick_ledger.citations import cited_sequences as cited_by_the_page
 from tallystick_ledger.codes import Code
+from tallystick_ledger.encoding.block import Block
 from tallystick_ledger.ids import Amount, SequenceNumber
 from tallystick_ledger.limits import CORRECTION_WINDOW_NS, MAX_CITED_RECORDS
 from tallystick_ledger.spec import apply_block

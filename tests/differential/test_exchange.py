@@ -12,9 +12,9 @@ from tests.differential.engines import KernelEngine, SpecEngine
 
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import AccountId, PublicKey, TimestampNs
-from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.records import SignedExchange
 from tallystick_ledger.results import Cause
+from tallystick_ledger.signing.keys import SigningKey
 
 MAX_U128 = (1 << 128) - 1
 LIFE_NS = 60 * SECOND_NS

@@ -29,7 +29,7 @@ from tests.differential.shrink import shrink
 
 from tallystick_ledger.citations import Citation
 from tallystick_ledger.codes import Code
-from tallystick_ledger.envelope import Envelope
+from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.ids import AccountId, Amount, PrincipalId, SequenceNumber, TimestampNs
 from tallystick_ledger.records import Key
 from tallystick_ledger.results import Effect, Result

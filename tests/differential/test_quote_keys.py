@@ -10,8 +10,8 @@ from tests.differential.engines import KernelEngine, SpecEngine
 from tests.differential.raw_orders import upgrade
 
 from tallystick_ledger.codes import Code
-from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.records import Approval
+from tallystick_ledger.signing.keys import SigningKey
 
 DAY_NS = 86_400 * SECOND_NS
 

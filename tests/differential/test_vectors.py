@@ -19,8 +19,8 @@ from tests.differential.raw_orders import (
 )
 from tests.vectors import execution_cases, execution_story
 
-from tallystick_ledger import checks
 from tallystick_ledger.codes import Code
+from tallystick_ledger.encoding import validation
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.ids import SequenceNumber, TimestampNs
 
@@ -123,7 +123,7 @@ def test_every_block_of_a_story_could_be_ordered(name: str) -> None:
             **rules,
         )
         assert fast.code == 0, (block["note"], fast.detail)
-        checked = checks.check_block(
+        checked = validation.check_block(
             data,
             ledger_id=genesis.ledger_id,
             max_lifetime_ns=genesis.max_lifetime_ns,

@@ -9,8 +9,8 @@ import pytest
 from tallystick_core import tree_verify_inclusion
 from tests.external import data
 
-from tallystick_ledger import merkle
 from tallystick_ledger.errors import ProofError
+from tallystick_ledger.proofs import merkle
 
 ARCHIVE: Final = data.path("vectors/merkle-rfc6962/testdata.tar.gz")
 

@@ -18,7 +18,7 @@ from tests.node.replica_tools import Cluster, Node
 from tests.node.test_node_process import write_settings
 
 from tallystick_node.config import RaftSettings
-from tallystick_node.failure import ExitCode
+from tallystick_node.fatal_errors import ExitCode
 from tallystick_node.launch import launch_environment
 
 pytestmark = pytest.mark.faults

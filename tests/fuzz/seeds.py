@@ -18,8 +18,8 @@ from tests.fuzz.targets import proofs
 from tests.ledger.receipt_samples import GENESIS
 
 from tallystick.keys.keyfile import FORMAT
-from tallystick_ledger.checkpoints import cosigner_key
-from tallystick_ledger.envelope import split_envelopes
+from tallystick_ledger.encoding.envelope import split_envelopes
+from tallystick_ledger.proofs.checkpoints import cosigner_key
 from tallystick_ledger.state_rows import ROW_TYPES, Table, split_rows
 
 VECTORS: Final = Path(__file__).parents[1] / "vectors"

@@ -22,7 +22,7 @@ from tallystick.keys.keyfile import KeyFile, write_key_file
 from tallystick.profile import write_profile
 from tallystick.texts.address_book import UnitEntry, load_book
 from tallystick_gateway import ApiKeys, Gateway, Payer, Settings
-from tallystick_ledger.envelope import Envelope
+from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.records import Capture, Record, decode, head_fields
 
 _R = TypeVar("_R", bound=Record)

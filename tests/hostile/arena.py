@@ -26,7 +26,7 @@ from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import Amount, EnvelopeId
 from tallystick_ledger.limits import NONCE_BYTES
 from tallystick_ledger.records import Transfer
-from tallystick_proto import wire
+from tallystick_proto.transport import wire
 
 MIB: Final = 1 << 20
 ANSWER_TIMEOUT_S: Final = 30.0

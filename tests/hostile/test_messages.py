@@ -12,10 +12,10 @@ from tests.hostile.forgery import flipped, forged_message, spoilt
 from tallystick_cluster.population import fresh_id, sealed
 from tallystick_cluster.traffic import submitter
 from tallystick_ledger.codes import Code
-from tallystick_ledger.envelope import seal
+from tallystick_ledger.encoding.envelope import seal
 from tallystick_ledger.ids import LedgerId, TimestampNs, new_envelope_id
-from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.records import Tick
+from tallystick_ledger.signing.keys import SigningKey
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 

@@ -28,7 +28,7 @@ from tests.hostile.http2 import (
 )
 
 from tallystick_node import limits
-from tallystick_proto import wire
+from tallystick_proto.transport import wire
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 

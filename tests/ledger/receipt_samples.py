@@ -2,8 +2,9 @@
 
 from typing import Final
 
-from tallystick_ledger import checkpoints, cont, ids, merkle
-from tallystick_ledger.envelope import Envelope, seal
+from tallystick_ledger import ids
+from tallystick_ledger.encoding import cont
+from tallystick_ledger.encoding.envelope import Envelope, seal
 from tallystick_ledger.genesis import Genesis, GenesisNode
 from tallystick_ledger.ids import (
     AccountId,
@@ -12,13 +13,14 @@ from tallystick_ledger.ids import (
     SequenceNumber,
     TimestampNs,
 )
-from tallystick_ledger.keys import SigningKey
-from tallystick_ledger.leaf import Leaf
-from tallystick_ledger.notes import Note
-from tallystick_ledger.receipts import ProvedEffect, SignedReceipt
+from tallystick_ledger.proofs import checkpoints, merkle
+from tallystick_ledger.proofs.leaf import Leaf
+from tallystick_ledger.proofs.notes import Note
+from tallystick_ledger.proofs.receipts import ProvedEffect, SignedReceipt
 from tallystick_ledger.records import Transfer
 from tallystick_ledger.records.base import CONT_HASH_RANGE
 from tallystick_ledger.results import OK_RESULT, Cause, Effect
+from tallystick_ledger.signing.keys import SigningKey
 
 TIME_NS: Final = 1_767_225_600_000_000_000
 PAYER: Final = SigningKey(b"\x21" * 32)

@@ -7,8 +7,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tallystick_ledger import bulk, limits, records
+from tallystick_ledger import limits, records
 from tallystick_ledger.codes import Code
+from tallystick_ledger.encoding import bulk
 from tallystick_ledger.errors import FieldError, RecordError
 from tallystick_ledger.ids import AccountId, ChannelId, HoldId, Signature, TimestampNs
 from tallystick_ledger.records import CaptureSource

@@ -7,8 +7,13 @@ import pytest
 from tests.ledger.receipt_samples import GENESIS, MINE, THEIRS, receipt
 
 from tallystick_ledger.codes import Code
-from tallystick_ledger.crossings import check_crossing, misfit, reference_of, verify_crossing
 from tallystick_ledger.errors import ProofError
+from tallystick_ledger.proofs.cross_ledger import (
+    check_crossing,
+    misfit,
+    reference_of,
+    verify_crossing,
+)
 from tallystick_ledger.records import Capture, CaptureSource, Destination, Release, Transfer
 from tallystick_ledger.results import Result
 

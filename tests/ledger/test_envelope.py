@@ -7,7 +7,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tallystick_ledger import block, checks, envelope, limits, merkle, records
+from tallystick_ledger import limits, records
+from tallystick_ledger.encoding import block, envelope, validation
 from tallystick_ledger.errors import FieldError, MalformedError, RefusedError
 from tallystick_ledger.ids import (
     AccountId,
@@ -17,7 +18,8 @@ from tallystick_ledger.ids import (
     TimestampNs,
     new_envelope_id,
 )
-from tallystick_ledger.keys import SigningKey, is_valid_signature
+from tallystick_ledger.proofs import merkle
+from tallystick_ledger.signing.keys import SigningKey, is_valid_signature
 
 KEY: Final = SigningKey(b"k" * 32)
 LEDGER: Final = LedgerId(b"l" * 32)
@@ -35,7 +37,7 @@ def sealed(content: bytes = TRANSFER, *, atomic: bool = False) -> bytes:
 @pytest.mark.parametrize("atomic", [False, True])
 def test_what_is_sealed_is_read_again(atomic: bool) -> None:
     data = sealed(TRANSFER + NAME, atomic=atomic)
-    parsed = checks.check_envelope(data, ledger_id=LEDGER, max_lifetime_ns=LIFETIME_NS)
+    parsed = validation.check_envelope(data, ledger_id=LEDGER, max_lifetime_ns=LIFETIME_NS)
     assert parsed.header == envelope.Header(
         LEDGER, KEY.public_key, ID, UNTIL, 4, merkle.root_of(TRANSFER + NAME, 128), atomic=atomic
     )
@@ -90,9 +92,9 @@ def test_a_torn_message_is_refused(length: int) -> None:
 def test_noise_is_refused(data: bytes) -> None:
     """Whatever comes in, what comes out is a refusal."""
     with pytest.raises(RefusedError):
-        checks.check_envelope(data, ledger_id=LEDGER, max_lifetime_ns=LIFETIME_NS)
+        validation.check_envelope(data, ledger_id=LEDGER, max_lifetime_ns=LIFETIME_NS)
     with pytest.raises(RefusedError):
-        checks.check_block(
+        validation.check_block(
             data,
             ledger_id=LEDGER,
             max_lifetime_ns=LIFETIME_NS,
@@ -107,7 +109,7 @@ def test_every_byte_is_covered(place: int, difference: int) -> None:
     data = bytearray(sealed(TRANSFER + NAME))
     data[place] ^= difference
     with pytest.raises(RefusedError):
-        checks.check_envelope(bytes(data), ledger_id=LEDGER, max_lifetime_ns=LIFETIME_NS)
+        validation.check_envelope(bytes(data), ledger_id=LEDGER, max_lifetime_ns=LIFETIME_NS)
 
 
 @pytest.mark.parametrize("content", [b"", TRANSFER[:-1], TRANSFER * 8191])
@@ -141,7 +143,7 @@ def test_envelope_ids_of_wrong_parts(time_ms: int, random: bytes) -> None:
 def test_blocks() -> None:
     parts = [sealed(), sealed(NAME)]
     data = block.build(parts, TimestampNs(1_000_000_000), SequenceNumber(10))
-    checked = checks.check_block(
+    checked = validation.check_block(
         data,
         ledger_id=LEDGER,
         max_lifetime_ns=LIFETIME_NS,

@@ -7,27 +7,15 @@ from typing import Final
 import pytest
 from tests.vectors import worked_example
 
-from tallystick_ledger import (
-    block,
-    cont,
-    envelope,
-    genesis,
-    ids,
-    keys,
-    leaf,
-    limits,
-    netting,
-    read_token,
-    receipts,
-    recovery,
-    results,
-    state_rows,
-    vouchers,
-)
+from tallystick_ledger import genesis, ids, limits, netting, results, state_rows
 from tallystick_ledger.codes import Code
+from tallystick_ledger.encoding import block, cont, envelope
+from tallystick_ledger.governance import node_recovery
+from tallystick_ledger.proofs import leaf, receipts
 from tallystick_ledger.records import exchange, quote, upgrade
 from tallystick_ledger.records.kinds import Overrun
-from tallystick_ledger.spec import orders
+from tallystick_ledger.signing import keys, read_token, vouchers
+from tallystick_ledger.spec import proposals
 
 PAGE: Final = (Path(__file__).resolve().parents[2] / "docs" / "format.md").read_text("utf-8")
 
@@ -117,11 +105,11 @@ def test_domains() -> None:
         netting.POSITIONS_DOMAIN,
         state_rows.STATE_DOMAIN,
         read_token.READ_DOMAIN,
-        orders.ORDER_DOMAIN,
+        proposals.ORDER_DOMAIN,
         upgrade.UPGRADE_DOMAIN,
         upgrade.LOST_DOMAIN,
-        recovery.RECOVERY_DOMAIN,
-        recovery.INCARNATION_DOMAIN,
+        node_recovery.RECOVERY_DOMAIN,
+        node_recovery.INCARNATION_DOMAIN,
     ]
     written = re.findall(r"^\| `(tallystick/[a-z]+/v1)\\0` \|", section(1), re.MULTILINE)
     assert [f"{name}\0".encode() for name in written] == domains

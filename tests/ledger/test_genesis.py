@@ -16,8 +16,8 @@ from tallystick_ledger.ids import (
     node_principal,
     operator_principal,
 )
-from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.records import PrincipalType, Scope
+from tallystick_ledger.signing.keys import SigningKey
 
 OPERATORS: Final = [SigningKey(bytes([byte]) * 32).public_key for byte in (1, 2, 3)]
 NODES: Final = [

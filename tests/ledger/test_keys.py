@@ -10,10 +10,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 from nacl import bindings
 
-from tallystick_ledger import ed25519_zip215 as curve
-from tallystick_ledger import keys, native
+from tallystick_ledger import native
 from tallystick_ledger.errors import FieldError
 from tallystick_ledger.ids import LedgerId, PrincipalId
+from tallystick_ledger.signing import ed25519_zip215 as curve
+from tallystick_ledger.signing import keys
 
 VECTORS: Final = Path(__file__).resolve().parents[1] / "vectors"
 # RFC 8032 section 7.1, TEST 3.

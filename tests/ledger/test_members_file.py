@@ -18,20 +18,21 @@ from tests.differential.raw_orders import (
     node,
 )
 
-from tallystick_ledger import block, checkpoints, merkle
 from tallystick_ledger.codes import Code
-from tallystick_ledger.envelope import seal
+from tallystick_ledger.encoding import block
+from tallystick_ledger.encoding.envelope import seal
 from tallystick_ledger.errors import ProofError, UnknownNodesError
 from tallystick_ledger.genesis import Genesis, GenesisNode
+from tallystick_ledger.governance.members_file import History, MembersFile
+from tallystick_ledger.governance.membership import Roster
 from tallystick_ledger.ids import TimestampNs, new_envelope_id
-from tallystick_ledger.keys import SigningKey
-from tallystick_ledger.members_file import History, MembersFile
-from tallystick_ledger.receipts import SignedReceipt
-from tallystick_ledger.roster import Roster
+from tallystick_ledger.proofs import checkpoints, merkle
+from tallystick_ledger.proofs.receipts import SignedReceipt
+from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.spec import State, apply_block
 
 if TYPE_CHECKING:
-    from tallystick_ledger.leaf import Leaf
+    from tallystick_ledger.proofs.leaf import Leaf
 
 START_MS: Final = 1_790_000_000_000
 OPERATORS: Final = tuple(SigningKey(bytes([number]) * 32) for number in (1, 2))

@@ -8,8 +8,8 @@ import tallystick_core
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tallystick_ledger import merkle
 from tallystick_ledger.errors import FieldError, ProofError
+from tallystick_ledger.proofs import merkle
 
 MAX_SIZE: Final = 33
 

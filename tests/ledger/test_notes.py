@@ -8,9 +8,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tallystick_ledger.errors import FieldError, ProofError
-from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.limits import MAX_NOTE_CHARACTERS
-from tallystick_ledger.notes import KeyType, Note, NoteKey, NoteSignature
+from tallystick_ledger.proofs.notes import KeyType, Note, NoteKey, NoteSignature
+from tallystick_ledger.signing.keys import SigningKey
 
 TEXT: Final = "example.org/log\n1\nnothing\n"
 SIGNING_KEY: Final = SigningKey(b"\x01" * 32)

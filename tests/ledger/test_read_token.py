@@ -7,11 +7,12 @@ from typing import Any, Final
 import pytest
 import tallystick_core
 
-from tallystick_ledger import ed25519_zip215, limits, read_token
+from tallystick_ledger import limits
 from tallystick_ledger.errors import FieldError, TokenError
 from tallystick_ledger.ids import LedgerId, PublicKey, Signature, TimestampNs
-from tallystick_ledger.keys import SigningKey
-from tallystick_ledger.read_token import ReadToken
+from tallystick_ledger.signing import ed25519_zip215, read_token
+from tallystick_ledger.signing.keys import SigningKey
+from tallystick_ledger.signing.read_token import ReadToken
 
 Json = dict[str, Any]
 

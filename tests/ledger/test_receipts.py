@@ -19,11 +19,11 @@ from tests.ledger.receipt_samples import (
     record,
 )
 
-from tallystick_ledger import merkle
 from tallystick_ledger.codes import Code
 from tallystick_ledger.errors import ProofError
 from tallystick_ledger.limits import RECORD_BYTES
-from tallystick_ledger.receipts import FIRST_LINE, SignedReceipt
+from tallystick_ledger.proofs import merkle
+from tallystick_ledger.proofs.receipts import FIRST_LINE, SignedReceipt
 from tallystick_ledger.records import decode
 
 RECEIPT: Final = receipt()

@@ -9,8 +9,9 @@ from hypothesis import strategies as st
 from tests.ledger import correction_samples, debt_samples, exchange_samples, limit_samples
 from tests.ledger.exchange_samples import TAKEN
 
-from tallystick_ledger import cont, limits, records
+from tallystick_ledger import limits, records
 from tallystick_ledger.codes import Code
+from tallystick_ledger.encoding import cont
 from tallystick_ledger.errors import FieldError, MalformedError, RecordError
 from tallystick_ledger.ids import (
     AccountId,

@@ -5,9 +5,9 @@ from dataclasses import replace
 import pytest
 
 from tallystick_ledger.errors import SavedTextError
+from tallystick_ledger.governance.node_recovery import Recovery, SignedRecovery, fingerprint
 from tallystick_ledger.ids import LedgerId, TimestampNs
-from tallystick_ledger.keys import SigningKey
-from tallystick_ledger.recovery import Recovery, SignedRecovery, fingerprint
+from tallystick_ledger.signing.keys import SigningKey
 
 FIRST, SECOND = (SigningKey(bytes([seed]) * 32) for seed in (1, 2))
 RECOVERY = Recovery(

@@ -6,11 +6,12 @@ from typing import Final
 import pytest
 from tests.ledger.receipt_samples import GENESIS, NODE_KEYS, TIME_NS, note
 
-from tallystick_ledger import checkpoints, restoration
 from tallystick_ledger.errors import FieldError, ProofError
-from tallystick_ledger.keys import SigningKey
-from tallystick_ledger.notes import Note
-from tallystick_ledger.restoration import Restoration
+from tallystick_ledger.governance import restore
+from tallystick_ledger.governance.restore import Restoration
+from tallystick_ledger.proofs import checkpoints
+from tallystick_ledger.proofs.notes import Note
+from tallystick_ledger.signing.keys import SigningKey
 
 ROOT: Final = b"\x07" * 32
 OPERATORS: Final = [SigningKey(bytes([number]) * 32) for number in (0x20, 0x30, 0x31)]
@@ -22,85 +23,83 @@ FIRST: Final = Restoration(ORIGIN, 5, ROOT, 8, TIME_NS)
 
 
 def signed(text: str, *operators: SigningKey) -> Note:
-    notes = [restoration.sign(text, TWO_OF_THREE, key) for key in operators]
+    notes = [restore.sign(text, TWO_OF_THREE, key) for key in operators]
     return notes[0].with_signatures([line for each in notes for line in each.signatures])
 
 
 def ended(text: str, *raft_ids: int) -> Note:
-    notes = [
-        restoration.sign_end(text, TWO_OF_THREE, each, NODE_KEYS[each][0]) for each in raft_ids
-    ]
+    notes = [restore.sign_end(text, TWO_OF_THREE, each, NODE_KEYS[each][0]) for each in raft_ids]
     return notes[0].with_signatures([line for each in notes for line in each.signatures])
 
 
 def test_a_quorum_of_the_operators_decides() -> None:
     one = signed(FIRST.encode(), OPERATORS[0])
-    assert restoration.check(one, TWO_OF_THREE).missing == 1
+    assert restore.check(one, TWO_OF_THREE).missing == 1
     with pytest.raises(ProofError, match="lacks signatures of operators: 1"):
-        restoration.check_all([one], TWO_OF_THREE)
+        restore.check_all([one], TWO_OF_THREE)
     two = Note.parse(signed(FIRST.encode(), *OPERATORS[:2]).encode())
-    assert restoration.check(two, TWO_OF_THREE).missing == 0
-    assert restoration.check_all([two], TWO_OF_THREE) == (FIRST,)
+    assert restore.check(two, TWO_OF_THREE).missing == 0
+    assert restore.check_all([two], TWO_OF_THREE) == (FIRST,)
 
 
 def test_the_thief_of_one_operators_key_cannot_sign_for_two() -> None:
     text = FIRST.encode()
     again = signed(text, OPERATORS[0], OPERATORS[0])
-    assert restoration.check(again, TWO_OF_THREE).missing == 1
+    assert restore.check(again, TWO_OF_THREE).missing == 1
     renamed = replace(
         signed(text, OPERATORS[0]).signatures[0],
         key_id=signed(text, OPERATORS[1]).signatures[0].key_id,
     )
     with pytest.raises(ProofError, match="is not good"):
-        restoration.check(again.with_signatures([renamed]), TWO_OF_THREE)
+        restore.check(again.with_signatures([renamed]), TWO_OF_THREE)
     with pytest.raises(ProofError, match="only the operators that the genesis names"):
-        restoration.sign(text, TWO_OF_THREE, SigningKey(b"\x77" * 32))
+        restore.sign(text, TWO_OF_THREE, SigningKey(b"\x77" * 32))
 
 
 def test_all_nodes_can_say_that_nothing_came_after_and_fewer_cannot() -> None:
     text = FIRST.encode()
-    assert restoration.check(ended(text, 1, 2, 3), TWO_OF_THREE).missing == 0
+    assert restore.check(ended(text, 1, 2, 3), TWO_OF_THREE).missing == 0
     for raft_ids in ((1,), (1, 2), (2, 2, 3)):
-        assert restoration.check(ended(text, *raft_ids), TWO_OF_THREE).missing == 2
+        assert restore.check(ended(text, *raft_ids), TWO_OF_THREE).missing == 2
 
 
 def test_a_signature_is_good_for_one_text_and_one_ledger() -> None:
     whole = signed(FIRST.encode(), *OPERATORS)
     other = Note(replace(FIRST, size=4).encode(), whole.signatures)
     with pytest.raises(ProofError, match="is not good"):
-        restoration.check(other, TWO_OF_THREE)
+        restore.check(other, TWO_OF_THREE)
     with pytest.raises(ProofError, match="the restoration is of"):
-        restoration.check(whole, replace(TWO_OF_THREE, random_bytes=b"\x09" * 32))
+        restore.check(whole, replace(TWO_OF_THREE, random_bytes=b"\x09" * 32))
 
 
 def test_restorations_follow_each_other() -> None:
     first = signed(FIRST.encode(), *OPERATORS)
-    second = replace(FIRST, size=9, time_ns=TIME_NS + 1, before=restoration.hash_of(first))
+    second = replace(FIRST, size=9, time_ns=TIME_NS + 1, before=restore.hash_of(first))
     notes = (first, signed(second.encode(), *OPERATORS))
-    assert restoration.parse_all(restoration.encode_all(notes)) == notes
-    assert restoration.check_all(notes, TWO_OF_THREE) == (FIRST, second)
+    assert restore.parse_all(restore.encode_all(notes)) == notes
+    assert restore.check_all(notes, TWO_OF_THREE) == (FIRST, second)
     for wrong in (notes[1:], notes[::-1], (first, first)):
         with pytest.raises(ProofError, match="does not follow"):
-            restoration.check_all(wrong, TWO_OF_THREE)
-    assert restoration.parse_all("") == ()
+            restore.check_all(wrong, TWO_OF_THREE)
+    assert restore.parse_all("") == ()
 
 
 def test_each_restoration_begins_another_lineage() -> None:
     notes = [signed(replace(FIRST, time_ns=at).encode(), *OPERATORS) for at in (1, 2)]
-    found = {restoration.lineage(GENESIS.ledger_id, each) for each in ([], notes[:1], notes[1:])}
+    found = {restore.lineage(GENESIS.ledger_id, each) for each in ([], notes[:1], notes[1:])}
     assert len(found) == 3
-    assert restoration.lineage(GENESIS.ledger_id, []) == GENESIS.ledger_id
+    assert restore.lineage(GENESIS.ledger_id, []) == GENESIS.ledger_id
     # Who signed is no part of it: nodes may have different signatures of one decision.
     fewer = signed(notes[0].text, *OPERATORS[1:])
-    assert restoration.lineage(b"", [fewer]) == restoration.lineage(b"", notes[:1])
+    assert restore.lineage(b"", [fewer]) == restore.lineage(b"", notes[:1])
 
 
 def test_what_was_signed_after_a_restoration_is_not_explained_by_it() -> None:
     at_s = TIME_NS // 10**9
     assert checkpoints.signed_at_s(note((9, ROOT)), GENESIS) == at_s
-    assert restoration.explains([FIRST], 9, at_s) == FIRST
-    assert restoration.explains([FIRST], 9, at_s + 1) is None
-    assert restoration.explains([FIRST], 5, at_s) is None
+    assert restore.explains([FIRST], 9, at_s) == FIRST
+    assert restore.explains([FIRST], 9, at_s + 1) is None
+    assert restore.explains([FIRST], 5, at_s) is None
 
 
 @pytest.mark.parametrize(

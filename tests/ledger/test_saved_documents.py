@@ -6,14 +6,14 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tallystick_ledger.errors import SavedTextError
-from tallystick_ledger.saved_documents import (
+from tallystick_ledger.config.documents import (
     did_you_mean,
     json_error,
     parse_json,
     parse_toml,
     toml_error,
 )
+from tallystick_ledger.errors import SavedTextError
 
 
 @pytest.mark.parametrize(

@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from tallystick_ledger.config.text_files import decode_text, tidy_lines
 from tallystick_ledger.errors import SavedTextError
-from tallystick_ledger.saved_text import decode_text, tidy_lines
 
 TEXT = 'ca = "zoë"\n\n# 李雷\nend\n'
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tallystick_ledger.settings import misspelt_variable
+from tallystick_ledger.config.settings import misspelt_variable
 
 
 @pytest.mark.parametrize(

@@ -7,8 +7,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tallystick_ledger import merkle, tiles
 from tallystick_ledger.errors import FieldError, ProofError
+from tallystick_ledger.proofs import merkle, tiles
 
 COUNT: Final = 70_000  # three levels
 HASHES: Final = [hashlib.sha256(b"%d" % index).digest() for index in range(COUNT)]

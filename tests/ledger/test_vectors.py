@@ -12,22 +12,15 @@ import pytest
 import tallystick_core
 from tests.vectors import fixed, generate
 
-from tallystick_ledger import (
-    block,
-    checks,
-    ed25519_zip215,
-    envelope,
-    ids,
-    keys,
-    limits,
-    merkle,
-    records,
-)
+from tallystick_ledger import ids, limits, records
 from tallystick_ledger.codes import Code
+from tallystick_ledger.encoding import block, envelope, validation
 from tallystick_ledger.errors import GenesisError, RefusedError, RowError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.ids import EnvelopeId, LedgerId, PrincipalId, SequenceNumber, TimestampNs
-from tallystick_ledger.leaf import Leaf
+from tallystick_ledger.proofs import merkle
+from tallystick_ledger.proofs.leaf import Leaf
+from tallystick_ledger.signing import ed25519_zip215, keys
 
 Json = dict[str, Any]
 
@@ -92,7 +85,7 @@ def test_envelope(case: Json) -> None:
     ledger_id = LedgerId(bytes.fromhex(ENVELOPES["ledger_id"]))
 
     def check() -> None:
-        checks.check_envelope(
+        validation.check_envelope(
             data, ledger_id=ledger_id, max_lifetime_ns=ENVELOPES["max_lifetime_ns"]
         )
 
@@ -104,7 +97,7 @@ def test_block(case: Json) -> None:
     data = data_of(case)
 
     def check() -> None:
-        checks.check_block(
+        validation.check_block(
             data,
             ledger_id=LedgerId(bytes.fromhex(BLOCKS["ledger_id"])),
             max_lifetime_ns=BLOCKS["max_lifetime_ns"],

@@ -11,12 +11,12 @@ import pytest
 from rich.console import Console
 from typer.testing import CliRunner
 
+from tallystick_loadtests.baselines import etcd, postgres
+from tallystick_loadtests.baselines.comparison import Comparison, Comparisons, Pair
+from tallystick_loadtests.baselines.peer import Figures
+from tallystick_loadtests.baselines.programs import Programs, environment_without, wait_until
+from tallystick_loadtests.baselines.table import print_comparisons
 from tallystick_loadtests.bench import app
-from tallystick_loadtests.beside import etcd, postgres
-from tallystick_loadtests.beside.comparison import Comparison, Comparisons, Pair
-from tallystick_loadtests.beside.peer import Figures
-from tallystick_loadtests.beside.programs import Programs, environment_without, wait_until
-from tallystick_loadtests.beside.table import print_comparisons
 from tallystick_loadtests.errors import PeerFailedError, PeerMissingError
 from tallystick_loadtests.machine import Machine
 from tallystick_loadtests.profiles import Profile

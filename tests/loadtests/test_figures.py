@@ -19,8 +19,8 @@ from tallystick_loadtests.swarm.directory import LoadDirectory
 from tallystick_loadtests.swarm.figures import requests_of
 from tallystick_loadtests.swarm.pool import Pool
 from tallystick_loadtests.usage import directory_bytes
-from tallystick_node.storage.room import RESERVE_FILE
-from tallystick_proto import wire
+from tallystick_node.storage.disk_space import RESERVE_FILE
+from tallystick_proto.transport import wire
 
 ENVELOPE_BYTES = 256 + 128
 OK_RESULT = bytes(16)

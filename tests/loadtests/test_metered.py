@@ -5,12 +5,12 @@ from collections.abc import Iterator
 import pytest
 
 from tallystick_cluster.population import Population, plan_population
-from tallystick_ledger.envelope import split_envelopes
+from tallystick_ledger.encoding.envelope import split_envelopes
 from tallystick_ledger.ids import LedgerId, object_id
-from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.limits import ID_BYTES, MAX_ENVELOPE_BYTES, MAX_RECORDS, RECORD_BYTES
 from tallystick_ledger.records import Capture, Meter, Reserve, Voucher
-from tallystick_ledger.vouchers import is_valid_voucher
+from tallystick_ledger.signing.keys import SigningKey
+from tallystick_ledger.signing.vouchers import is_valid_voucher
 from tallystick_loadtests.cards import INPUT_PRICE, OUTPUT_PRICE, with_cards
 from tallystick_loadtests.channels import with_channels
 from tallystick_loadtests.metered import hold_messages, usage_messages, voucher_messages

@@ -13,12 +13,12 @@ from grpc import aio
 from tallystick import AsyncClient, Signer, SigningKey
 from tallystick_cluster.layout import ClusterLayout, create_cluster
 from tallystick_ledger.ids import AccountId, HoldId, LedgerId, PrincipalId, TimestampNs
-from tallystick_ledger.read_token import METADATA_KEY, sign
 from tallystick_ledger.records import Scope
+from tallystick_ledger.signing.read_token import METADATA_KEY, sign
 from tallystick_node.app import Node
 from tallystick_node.config import NodeConfig
 from tallystick_node.peers.identity import NodeIdentity
-from tallystick_proto import wire
+from tallystick_proto.transport import wire
 from tallystick_proto.v1 import ledger_pb2 as pb
 
 PATH: Final = f"/{wire.SERVICE}/"

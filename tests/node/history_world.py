@@ -23,9 +23,9 @@ from tests.node.history_tools import (
 from tallystick import AsyncClient, HistoryRecord, SigningKey, errors
 from tallystick_cluster.layout import ClusterLayout, create_cluster
 from tallystick_ledger.ids import AccountId, TimestampNs
-from tallystick_ledger.read_token import METADATA_KEY, sign
+from tallystick_ledger.signing.read_token import METADATA_KEY, sign
 from tallystick_node.app import Node
-from tallystick_proto import wire
+from tallystick_proto.transport import wire
 from tallystick_proto.v1 import ledger_pb2 as pb
 
 PATH: Final = f"/{wire.SERVICE}/"

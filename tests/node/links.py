@@ -7,8 +7,8 @@ from pathlib import Path
 from types import SimpleNamespace
 
 from tallystick_cluster import pki
-from tallystick_node.peers.link_proofs import LinkProofs
-from tallystick_node.peers.links import DialledLink, dial
+from tallystick_node.peers.direct_connections import DialledLink, dial
+from tallystick_node.peers.handshake import LinkProofs
 from tallystick_node.peers.wire import Hello, PeerRefusalError
 
 

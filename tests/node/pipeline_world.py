@@ -12,7 +12,6 @@ from tallystick_cluster.traffic import PARTIES, Party, Traffic
 from tallystick_ledger.genesis import Genesis, GenesisNode
 from tallystick_ledger.ids import AccountId, Amount, PrincipalId, UnitId, object_id
 from tallystick_ledger.ids import operator_principal as operator_id_of
-from tallystick_ledger.keys import SigningKey, prove_possession
 from tallystick_ledger.records import (
     Account,
     AccountOperation,
@@ -22,6 +21,7 @@ from tallystick_ledger.records import (
     Record,
     Unit,
 )
+from tallystick_ledger.signing.keys import SigningKey, prove_possession
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,19 +13,19 @@ from pathlib import Path
 
 from tallystick_cluster import pki
 from tallystick_cluster.layout import free_addresses
-from tallystick_ledger.block import build
-from tallystick_ledger.envelope import seal
+from tallystick_ledger.encoding.block import build
+from tallystick_ledger.encoding.envelope import seal
 from tallystick_ledger.genesis import Genesis, GenesisNode
 from tallystick_ledger.ids import PublicKey, SequenceNumber, TimestampNs, new_envelope_id
-from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.records.system import Tick
+from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.config import NodeConfig, PeerAddress, RaftSettings
 from tallystick_node.consensus.chain import block_place
 from tallystick_node.consensus.replica import ChainTip, CommittedEntry, Replica, Role
+from tallystick_node.environment import Machine
 from tallystick_node.metrics import NodeMetrics
 from tallystick_node.peers.identity import NodeIdentity, create_seeds, initialise
 from tallystick_node.storage import Store
-from tallystick_node.world import Machine
 
 NODES = (1, 2, 3)
 OPERATOR = SigningKey(b"o" * 32)

@@ -23,9 +23,9 @@ from tests.differential.engines import KernelEngine
 
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import LedgerId, PublicKey, TimestampNs, new_envelope_id
-from tallystick_ledger.keys import SigningKey
-from tallystick_ledger.read_token import METADATA_KEY, ReadToken, sign
 from tallystick_ledger.records import Scope
+from tallystick_ledger.signing.keys import SigningKey
+from tallystick_ledger.signing.read_token import METADATA_KEY, ReadToken, sign
 from tallystick_ledger.state_rows import AccountRow, Table
 from tallystick_node.clients import access
 from tallystick_node.clients import authentication as gates
@@ -37,7 +37,7 @@ from tallystick_node.reading.history_pages import HistoryReads, Page
 from tallystick_node.reading.reads import FoundEnvelope, Reads
 from tallystick_node.reading.shared_threads import SharedThreads
 from tallystick_node.reading.state_digest import StateDigests
-from tallystick_proto import wire
+from tallystick_proto.transport import wire
 from tallystick_proto.v1 import ledger_pb2 as pb
 
 pytestmark = pytest.mark.thorough

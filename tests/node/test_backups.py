@@ -30,23 +30,22 @@ from tallystick_cluster.backing_up import back_up
 from tallystick_cluster.commands.backup import backup as add
 from tallystick_cluster.commands.restore import restore
 from tallystick_cluster.layout import OPERATOR_KEY_FILE, create_cluster, free_addresses
-from tallystick_ledger import restoration
-from tallystick_ledger.checkpoints import origin_of
 from tallystick_ledger.genesis import Genesis
+from tallystick_ledger.governance import restore as restoration
+from tallystick_ledger.governance.restore import Restoration
 from tallystick_ledger.ids import NO_ID, PrincipalId, operator_principal
-from tallystick_ledger.merkle import Frontier
-from tallystick_ledger.notes import Note
+from tallystick_ledger.proofs.checkpoints import origin_of
+from tallystick_ledger.proofs.merkle import Frontier
+from tallystick_ledger.proofs.notes import Note
 from tallystick_ledger.records import Scope
-from tallystick_ledger.restoration import Restoration
+from tallystick_node.admin.audit import AuditError, FileBlocks, audit
 from tallystick_node.app import Node
 from tallystick_node.applying.sealer import Cutter
-from tallystick_node.audit import AuditError, FileBlocks, audit
 from tallystick_node.backups.files import CONTENTS_FILE, Backup, BackupError, Part
-from tallystick_node.backups.nodes import check_directory, make_node
+from tallystick_node.backups.restore import check_directory, make_node
 from tallystick_node.backups.writer import Writer
 from tallystick_node.config import CONFIG_FILE, NodeConfig
 from tallystick_node.errors import AlreadyInitialisedError, NotInitialisedError
-from tallystick_node.pace import Pace
 from tallystick_node.peers.identity import (
     DATABASE_DIRECTORY,
     IDENTITY_DIRECTORY,
@@ -54,6 +53,7 @@ from tallystick_node.peers.identity import (
     RESTORED_FILE,
     NodeIdentity,
 )
+from tallystick_node.throttle import Pace
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

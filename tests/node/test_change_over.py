@@ -10,11 +10,12 @@ from tests.node.pipeline_world import World, make_world
 from tests.node.test_pipeline import Rig, codes, rig
 
 from tallystick_cluster.population import fresh_id, sealed
-from tallystick_ledger import ed25519_zip215, rules
+from tallystick_ledger import rules
 from tallystick_ledger.codes import Code
-from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.records import Upgrade
 from tallystick_ledger.records.upgrade import Approval
+from tallystick_ledger.signing import ed25519_zip215
+from tallystick_ledger.signing.keys import SigningKey
 
 __all__ = ["rig"]  # a fixture
 STRANGER = SigningKey(b"\x05" * 32)

@@ -12,11 +12,11 @@ from tests.node.test_client_links import connect, envelope_of, ledger, make_prin
 
 from tallystick_ledger.codes import Code
 from tallystick_node import listener
-from tallystick_node.clients import links
+from tallystick_node.clients import direct_connections
 from tallystick_node.limits import STREAM_WINDOW
-from tallystick_node.peers.links import Link
+from tallystick_node.peers.direct_connections import Link
 from tallystick_node.writing.submission import Submission
-from tallystick_proto.wire import MAX_LINK_MESSAGE_BYTES
+from tallystick_proto.transport.wire import MAX_LINK_MESSAGE_BYTES
 
 JUNK = (1).to_bytes(4, "little") + b"x"
 EMPTY = bytes(4)
@@ -93,8 +93,8 @@ async def test_sizes_of_messages(tmp_path: Path) -> None:
 async def test_a_busy_link_ends_with_its_age(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(links, "REQUEST_TIMEOUT_S", 0.05)
-    monkeypatch.setattr(links, "MAX_CONNECTION_AGE_MS", 500)
+    monkeypatch.setattr(direct_connections, "REQUEST_TIMEOUT_S", 0.05)
+    monkeypatch.setattr(direct_connections, "MAX_CONNECTION_AGE_MS", 500)
     async with ledger(tmp_path) as (node, layout, client):
         message = await envelope_of(client)
         link = await connect(node, layout)

@@ -26,11 +26,11 @@ from tallystick.transport.submitter import Submitter
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.pki import make_ca
 from tallystick_ledger.codes import Code
-from tallystick_ledger.envelope import HEADER
+from tallystick_ledger.encoding.envelope import HEADER
 from tallystick_node.app import Node
-from tallystick_node.clients import links
+from tallystick_node.clients import direct_connections
 from tallystick_node.limits import MAX_STRIKES
-from tallystick_proto import wire
+from tallystick_proto.transport import wire
 
 KEYS = (SigningKey(number.to_bytes(32, "little")) for number in range(1, 1 << 20))
 
@@ -147,7 +147,9 @@ async def test_a_link_that_breaks_loses_nothing_and_doubles_nothing(
 ) -> None:
     async with ledger(tmp_path) as (node, _, client):
         link = await until_linked(client)
-        monkeypatch.setattr(links, "encode_submit_response", lambda _: link.end() or b"")
+        monkeypatch.setattr(
+            direct_connections, "encode_submit_response", lambda _: link.end() or b""
+        )
         before = node.reads.next_sequence
         await make_principals(client)  # sent again over gRPC, and answered with its first outcome
         monkeypatch.undo()
@@ -306,7 +308,7 @@ def half_a_message() -> Iterator[bytes]:
 async def test_a_link_ends_that_sends_no_whole_message(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, say: "object"
 ) -> None:
-    monkeypatch.setattr(links, "REQUEST_TIMEOUT_S", 0.1)
+    monkeypatch.setattr(direct_connections, "REQUEST_TIMEOUT_S", 0.1)
     async with ledger(tmp_path) as (node, layout, client):
         link = await connect(node, layout)
         await asyncio.sleep(0.3)
@@ -351,7 +353,7 @@ async def envelope_of(client: AsyncClient) -> bytes:
 async def test_a_host_gets_half_of_the_links_that_are_free(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(links, "client_links", lambda: 8)
+    monkeypatch.setattr(direct_connections, "client_links", lambda: 8)
     async with ledger(tmp_path) as (node, layout, client):
         open_links = [await connect(node, layout) for _ in range(4)]
         with pytest.raises(ConnectionError):

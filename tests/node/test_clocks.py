@@ -8,10 +8,10 @@ import pytest
 
 from tallystick_node.consensus.actions import Alarm, AlarmKind, Role
 from tallystick_node.consensus.chain import ChainTip
-from tallystick_node.consensus.fitness import Fitness
-from tallystick_node.consensus.older_copy import Doubt, is_copy
+from tallystick_node.consensus.leader_eligibility import Fitness
+from tallystick_node.consensus.stale_replica import Doubt, is_copy
 from tallystick_node.limits import CLOCK_LEAP_NS, MAX_UNDECIDED_NS, SLOW_SYNC_NS
-from tallystick_node.peers.clocks import Clocks, Moment, Vitals
+from tallystick_node.peers.health_probes import Clocks, Moment, Vitals
 
 SECOND_NS = 1_000_000_000
 DAY_NS = 86_400 * SECOND_NS

@@ -10,12 +10,12 @@ import pytest
 from grpc import aio
 from tests.client.fake_node import make_genesis
 
-from tallystick_ledger.settings import CLIENT_VARIABLES, NODE_VARIABLES, PREFIX
+from tallystick_ledger.config.settings import CLIENT_VARIABLES, NODE_VARIABLES, PREFIX
 from tallystick_node import launch, metrics
 from tallystick_node.clients.port import client_server
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import ConfigError, StartRefusedError
-from tallystick_node.fairness import ConnectionBook
+from tallystick_node.fair_queue import ConnectionBook
 from tallystick_node.launch import (
     LAUNCH_ENV,
     client_connections,

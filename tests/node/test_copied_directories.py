@@ -11,11 +11,16 @@ from pathlib import Path
 import pytest
 from tests.node.store_tools import OWNER, append, entry, new_store
 
-from tallystick_node.consensus import older_copy
-from tallystick_node.consensus.older_copy import ORIGINAL_FILE, is_copy, keep_noting, note_original
+from tallystick_node.consensus import stale_replica
+from tallystick_node.consensus.stale_replica import (
+    ORIGINAL_FILE,
+    is_copy,
+    keep_noting,
+    note_original,
+)
 from tallystick_node.errors import NodeError
 from tallystick_node.storage import Store
-from tallystick_node.storage.mark import SyncMark
+from tallystick_node.storage.sync_mark import SyncMark
 
 
 @pytest.fixture
@@ -86,7 +91,7 @@ def test_no_crash_makes_a_copy_of_an_original_or_the_reverse(
     shutil.copytree(home, backup)
     for directory, expected in ((home, False), (backup, True)):
         with monkeypatch.context() as patch:
-            patch.setattr(f"tallystick_node.consensus.older_copy.{step}", end)
+            patch.setattr(f"tallystick_node.consensus.stale_replica.{step}", end)
             with pytest.raises(PowerCutError):
                 note_original(directory)
         for content in (None, b""):
@@ -102,7 +107,7 @@ def test_a_full_disk_leaves_the_mark_as_it_is(home: Path, monkeypatch: pytest.Mo
     def full(_descriptor: int) -> None:
         raise OSError(28, "No space left on device")
 
-    monkeypatch.setattr("tallystick_node.consensus.older_copy.os.fsync", full)
+    monkeypatch.setattr("tallystick_node.consensus.stale_replica.os.fsync", full)
     assert not note_original(home)
     assert not is_copy(home)
     assert inode_and_content(home) == before
@@ -206,11 +211,11 @@ def test_without_birth_times_the_inode_has_to_do(
     backup = home.with_name("backup")
     shutil.copytree(home, backup)
     with monkeypatch.context() as patch:  # a new kernel may know more than the one that wrote
-        patch.setattr(older_copy, "_made_ns", lambda _path: 0)
+        patch.setattr(stale_replica, "_made_ns", lambda _path: 0)
         assert is_copy(backup)
         assert not is_copy(home)
     assert not is_copy(home)
-    monkeypatch.setattr(older_copy, "_made_ns", lambda _path: 0)
+    monkeypatch.setattr(stale_replica, "_made_ns", lambda _path: 0)
     assert not is_copy(home)
 
 
@@ -234,7 +239,7 @@ def test_a_back_up_of_hard_links_does_not_start_once_it_lacks_something(tmp_path
 async def test_a_running_node_makes_a_new_mark_after_it_wrote(
     home: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(older_copy, "ORIGINAL_INTERVAL_S", 0)
+    monkeypatch.setattr(stale_replica, "ORIGINAL_INTERVAL_S", 0)
     marks, asked = [inode_and_content(home)], asyncio.Event()
     # How often it has synced, and whether it is the original, each time that it looks.
     looks = itertools.chain([(1, False), (1, True), (1, True), (2, True)], itertools.repeat(None))

@@ -11,11 +11,11 @@ from tests.node.store_tools import OWNER, append, entry, new_store
 
 from tallystick_node.consensus.actions import Persist
 from tallystick_node.consensus.persist import Persister
+from tallystick_node.environment import THIS_MACHINE
 from tallystick_node.metrics import NodeMetrics
-from tallystick_node.storage import HardState, Store, room
-from tallystick_node.storage.disk import DiskWatch
-from tallystick_node.storage.room import RESERVE_FILE, Fill
-from tallystick_node.world import THIS_MACHINE
+from tallystick_node.storage import HardState, Store, disk_space
+from tallystick_node.storage.disk_monitor import DiskWatch
+from tallystick_node.storage.disk_space import RESERVE_FILE, Fill
 
 GIB = 1 << 30
 SIZE = 500 * GIB
@@ -36,7 +36,7 @@ class Disk:
 @pytest.fixture
 def disk(monkeypatch: pytest.MonkeyPatch) -> Disk:
     disk = Disk()
-    monkeypatch.setattr(room, "os", SimpleNamespace(**vars(os) | {"statvfs": disk.statvfs}))
+    monkeypatch.setattr(disk_space, "os", SimpleNamespace(**vars(os) | {"statvfs": disk.statvfs}))
     return disk
 
 

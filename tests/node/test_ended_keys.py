@@ -11,14 +11,14 @@ from tests.node.replica_tools import Cluster
 from tests.node.test_peer_links import a_caller
 
 from tallystick_cluster import pki
-from tallystick_ledger.keys import SigningKey
+from tallystick_ledger.governance.membership import Roster
 from tallystick_ledger.records import NodeKeys, NodeRole
-from tallystick_ledger.roster import Roster
+from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.state_rows import NodeRow
 from tallystick_node.peers import connections
-from tallystick_node.peers.clocks import Vitals
+from tallystick_node.peers.handshake import LinkProofs
+from tallystick_node.peers.health_probes import Vitals
 from tallystick_node.peers.identity import IDENTITY_DIRECTORY, NODES_FILE, create_seeds
-from tallystick_node.peers.link_proofs import LinkProofs
 from tallystick_node.peers.wire import Hello
 
 

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tallystick_node.fairness import ConnectionBook, FairQueue, Standing, host_of
+from tallystick_node.fair_queue import ConnectionBook, FairQueue, Standing, host_of
 from tallystick_node.limits import (
     MAX_BAD_SIGNATURES,
     MAX_CONNECTION_BYTES,

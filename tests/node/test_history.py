@@ -23,7 +23,6 @@ from tallystick import HistoryFilter, HistoryRecord, Outcome, SigningKey, errors
 from tallystick.keys.keyfile import new_key_file, write_key_file
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import AccountId, CardId, NameId, TimestampNs
-from tallystick_ledger.read_token import METADATA_KEY, sign
 from tallystick_ledger.records import (
     CardTerms,
     Kind,
@@ -35,6 +34,7 @@ from tallystick_ledger.records import (
     Transfer,
 )
 from tallystick_ledger.results import Cause
+from tallystick_ledger.signing.read_token import METADATA_KEY, sign
 from tallystick_node.clients import history_service as service
 from tallystick_node.clients.access import Reader
 from tallystick_node.reading import history_pages as history_reads

@@ -11,7 +11,7 @@ import pytest
 from tallystick_cluster import pki
 from tallystick_ledger.genesis import Genesis, GenesisNode
 from tallystick_ledger.ids import PublicKey
-from tallystick_ledger.keys import SigningKey
+from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.errors import AlreadyInitialisedError, NotInitialisedError, WrongStoreError
 from tallystick_node.peers.identity import NodeIdentity, create_seeds, initialise
 from tallystick_node.storage import Store

@@ -17,12 +17,12 @@ from tallystick_cluster.commands.join import _certify, _check, _make, make_keys
 from tallystick_cluster.commands.places import Place
 from tallystick_cluster.errors import ClusterError
 from tallystick_ledger.genesis import GenesisNode
-from tallystick_ledger.keys import SigningKey
+from tallystick_ledger.governance.membership import Roster
 from tallystick_ledger.records import Node, NodeOperation, Quorum
-from tallystick_ledger.roster import Roster
+from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.state_rows import NodeRow
+from tallystick_node.admin.join import JOINING_FILE, VALID_NS, Joining, complete
 from tallystick_node.errors import JoiningError
-from tallystick_node.joining import JOINING_FILE, VALID_NS, Joining, complete
 from tallystick_node.peers.certificates import is_good_certificate
 from tallystick_node.peers.identity import CERTIFICATE_FILE, IDENTITY_DIRECTORY, NodeIdentity
 from tallystick_proto.v1.ledger_pb2 import GetStatusResponse

@@ -19,7 +19,11 @@ from tests.node.test_client_links import connect, envelope_of, ledger, make_prin
 from tallystick.limits import MESSAGES_IN_FLIGHT
 from tallystick.transport.direct_connection import open_link
 from tallystick_ledger.records import Transfer
-from tallystick_proto.tls import MAX_RECORDS_WITHOUT_DATA, RECORDS_AT_ONCE, SecureTransport
+from tallystick_proto.transport.tls import (
+    MAX_RECORDS_WITHOUT_DATA,
+    RECORDS_AT_ONCE,
+    SecureTransport,
+)
 
 # The last byte of a record's plain text is its kind (RFC 8446, section 5.2).
 DATA, HANDSHAKE = b"\x17", b"\x16"

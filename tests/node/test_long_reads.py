@@ -13,7 +13,7 @@ from tallystick_ledger.state_rows import Table
 from tallystick_node import app
 from tallystick_node.clients.access import RULES, Token
 from tallystick_node.limits import MAX_QUICK_ROWS
-from tallystick_proto import wire
+from tallystick_proto.transport import wire
 from tallystick_proto.v1 import ledger_pb2 as pb
 
 if TYPE_CHECKING:

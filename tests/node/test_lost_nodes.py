@@ -7,13 +7,13 @@ import pytest
 from tallystick_core import Kernel
 from tests.client.fake_node import make_genesis
 
+from tallystick_ledger.governance.membership import Roster
 from tallystick_ledger.ids import LedgerId
-from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.records.upgrade import Approval
-from tallystick_ledger.roster import Roster
+from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.clients.lost_nodes import LostNodes
 from tallystick_node.limits import LISTEN_NS, VITALS_VALID_NS
-from tallystick_node.peers.clocks import Clocks, Moment, Vitals
+from tallystick_node.peers.health_probes import Clocks, Moment, Vitals
 
 FIRST, SECOND, STRANGER = (SigningKey(bytes([seed]) * 32) for seed in (1, 2, 3))
 GENESIS = replace(

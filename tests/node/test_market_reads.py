@@ -17,7 +17,7 @@ from tests.node.store_tools import entry as entry_at
 from tallystick import AsyncClient, SigningKey
 from tallystick_cluster.layout import create_cluster
 from tallystick_ledger.ids import CardId, NameId, UnitId
-from tallystick_ledger.merkle import root_of_hashes
+from tallystick_ledger.proofs.merkle import root_of_hashes
 from tallystick_ledger.records import Card, NameKind, Price, Scope
 from tallystick_ledger.state_rows import AccountRow, CardRow, TermsRow
 from tallystick_node.peers.identity import DATABASE_DIRECTORY

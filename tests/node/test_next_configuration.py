@@ -8,8 +8,8 @@ from tests.node.pipeline_world import World
 from tests.node.test_pipeline import Rig, codes, rig
 
 from tallystick_cluster.population import fresh_id, sealed
-from tallystick_ledger.block import Block
 from tallystick_ledger.codes import Code
+from tallystick_ledger.encoding.block import Block
 from tallystick_ledger.records import Kind, Members, NodeKeys, NodeRole
 
 __all__ = ["rig"]  # a fixture

@@ -13,7 +13,7 @@ import pytest_asyncio
 from tests.node.replica_tools import Cluster, Node
 
 from tallystick_cluster.layout import free_addresses
-from tallystick_node.failure import ExitCode
+from tallystick_node.fatal_errors import ExitCode
 from tallystick_node.launch import launch_environment
 from tallystick_node.peers.identity import initialise
 

@@ -18,9 +18,9 @@ from tests.node.links import Caller
 from tests.node.replica_tools import Cluster
 
 from tallystick_cluster import pki
-from tallystick_ledger.link_proof import PREFACE
+from tallystick_ledger.governance.membership import Roster
 from tallystick_ledger.records import NodeKeys, NodeRole
-from tallystick_ledger.roster import Roster
+from tallystick_ledger.signing.peer_handshake import PREFACE
 from tallystick_ledger.state_rows import NodeRow
 from tallystick_node.config import PeerAddress
 from tallystick_node.limits import (
@@ -31,15 +31,15 @@ from tallystick_node.limits import (
     STREAM_OPEN_TIMEOUT_S,
 )
 from tallystick_node.listener import listen
-from tallystick_node.peers import link_proofs, transport
-from tallystick_node.peers import links as peer_links
-from tallystick_node.peers.clocks import Vitals
+from tallystick_node.peers import direct_connections as peer_links
+from tallystick_node.peers import handshake, transport
+from tallystick_node.peers.direct_connections import DialledLink, Link, NoLinksError
+from tallystick_node.peers.handshake import LinkProofs
+from tallystick_node.peers.health_probes import Vitals
 from tallystick_node.peers.identity import NodeIdentity
-from tallystick_node.peers.link_proofs import LinkProofs
-from tallystick_node.peers.links import DialledLink, Link, NoLinksError
 from tallystick_node.peers.port import PeerPort
 from tallystick_node.peers.wire import Hello, PeerRefusalError
-from tallystick_proto import tls as secure_transport
+from tallystick_proto.transport import tls as secure_transport
 
 
 class Wire:
@@ -317,7 +317,7 @@ async def test_a_proof_is_good_once_and_for_one_node(cluster):
 
 async def test_no_node_has_the_proofs_of_another_forgotten(cluster, monkeypatch):
     """Else whoever listens on the way could use up the other's links by sending them again."""
-    monkeypatch.setattr(link_proofs, "MAX_SEEN_PROOFS", 3)
+    monkeypatch.setattr(handshake, "MAX_SEEN_PROOFS", 3)
     roster = Roster.from_genesis(cluster.genesis)
     proofs = {each: LinkProofs(node.identity, roster) for each, node in cluster.nodes.items()}
     overheard = proofs[1].make(2)

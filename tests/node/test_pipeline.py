@@ -22,9 +22,8 @@ from tallystick.results import Receipt, outcome_of
 from tallystick_cluster.population import fresh_id, sealed
 from tallystick_cluster.traffic import Party, Traffic
 from tallystick_ledger.codes import Code
-from tallystick_ledger.envelope import Envelope, seal
+from tallystick_ledger.encoding.envelope import Envelope, seal
 from tallystick_ledger.ids import Amount, SequenceNumber, TimestampNs, new_envelope_id
-from tallystick_ledger.keys import SigningKey, prove_possession
 from tallystick_ledger.limits import MAX_CITED_RECORDS
 from tallystick_ledger.records import (
     CorrectionReason,
@@ -34,6 +33,7 @@ from tallystick_ledger.records import (
     Scope,
     Transfer,
 )
+from tallystick_ledger.signing.keys import SigningKey, prove_possession
 from tallystick_ledger.state_rows import KeyRow, Table
 from tallystick_node.consensus.replica import ChainTip, CommittedEntry
 from tallystick_node.errors import NotLeaderError, ProposalRefusedError
@@ -45,11 +45,11 @@ from tallystick_node.limits import (
 )
 from tallystick_node.metrics import WritePathMetrics
 from tallystick_node.writing import group_commit as company_module
-from tallystick_node.writing.answers import OUTCOME, Original
 from tallystick_node.writing.log_budget import LogBudget
 from tallystick_node.writing.pipeline import Pipeline
+from tallystick_node.writing.responses import OUTCOME, Original
 from tallystick_node.writing.verify import Verifier
-from tallystick_proto.wire import LeaderHint, SubmitResponse
+from tallystick_proto.transport.wire import LeaderHint, SubmitResponse
 
 HINT = LeaderHint(2, "127.0.0.1:1")
 DAILY_BYTES = 64 << 20

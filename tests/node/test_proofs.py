@@ -26,13 +26,13 @@ from tests.node.store_tools import append, entry, new_store, reopen
 
 from tallystick import AsyncClient, Receipt, errors
 from tallystick_cluster.layout import ClusterLayout, create_cluster
-from tallystick_ledger import checkpoints, merkle, tiles
-from tallystick_ledger.checkpoints import Checkpoint
 from tallystick_ledger.codes import Code
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.ids import AccountId, Amount, HoldId, SequenceNumber
 from tallystick_ledger.limits import MAX_PROVED_EFFECTS
-from tallystick_ledger.notes import Note
+from tallystick_ledger.proofs import checkpoints, merkle, tiles
+from tallystick_ledger.proofs.checkpoints import Checkpoint
+from tallystick_ledger.proofs.notes import Note
 from tallystick_ledger.records import Transfer
 from tallystick_ledger.results import Cause, Effect
 from tallystick_node.app import Node
@@ -42,7 +42,7 @@ from tallystick_node.peers.identity import DATABASE_DIRECTORY
 from tallystick_node.reading import proofs
 from tallystick_node.storage import Store
 from tallystick_node.storage.tree import Leaves
-from tallystick_proto import wire
+from tallystick_proto.transport import wire
 from tallystick_proto.v1 import ledger_pb2 as pb
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")

@@ -22,7 +22,7 @@ from tallystick_ledger.state_rows import (
     RecoveryRow,
     Table,
 )
-from tallystick_proto import wire
+from tallystick_proto.transport import wire
 from tallystick_proto.v1 import ledger_pb2 as pb
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")

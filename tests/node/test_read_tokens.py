@@ -11,10 +11,10 @@ import pytest_asyncio
 from tests.node.access_tools import NOBODY, PATH, Refused, World, world_in
 
 from tallystick import SigningKey
-from tallystick_ledger import ed25519_zip215 as curve
 from tallystick_ledger import limits
 from tallystick_ledger.ids import LedgerId, PublicKey, Signature, TimestampNs
-from tallystick_ledger.read_token import ReadToken, signed_bytes
+from tallystick_ledger.signing import ed25519_zip215 as curve
+from tallystick_ledger.signing.read_token import ReadToken, signed_bytes
 from tallystick_node.limits import MAX_READ_IDS, MAX_READ_REQUEST_BYTES
 from tallystick_proto.v1 import ledger_pb2 as pb
 

@@ -16,22 +16,18 @@ from tests.client.fake_node import make_genesis
 from tests.node.store_tools import OWNER
 
 from tallystick_ledger.genesis import Genesis, GenesisNode
+from tallystick_ledger.governance.membership import Member, Roster
+from tallystick_ledger.governance.node_recovery import (
+    LOST,
+    VALID_NS,
+    Recovery,
+    SignedRecovery,
+    fingerprint,
+)
 from tallystick_ledger.ids import LedgerId, PublicKey, TimestampNs
-from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.records import Members, NodeKeys, NodeRole
-from tallystick_ledger.recovery import LOST, VALID_NS, Recovery, SignedRecovery, fingerprint
-from tallystick_ledger.roster import Member, Roster
-from tallystick_node.consensus.older_copy import is_copy, votes_again
-from tallystick_node.errors import RecoveryRefusedError
-from tallystick_node.limits import LISTEN_NS
-from tallystick_node.peers import recoveries as module
-from tallystick_node.peers.clocks import Moment
-from tallystick_node.peers.identity import DATABASE_DIRECTORY, INCARNATION_FILE, RESTORED_FILE
-from tallystick_node.peers.open_lanes import OpenLanes
-from tallystick_node.peers.pins import Pins, lost_peers
-from tallystick_node.peers.recoveries import Operators, Recoveries, Standing
-from tallystick_node.peers.wire import Hello, PeerRefusalError
-from tallystick_node.recovery import (
+from tallystick_ledger.signing.keys import SigningKey
+from tallystick_node.admin.node_recovery import (
     NEW_INCARNATION_FILE,
     SilentError,
     announce,
@@ -39,6 +35,16 @@ from tallystick_node.recovery import (
     find_nodes,
     finish,
 )
+from tallystick_node.consensus.stale_replica import is_copy, votes_again
+from tallystick_node.errors import RecoveryRefusedError
+from tallystick_node.limits import LISTEN_NS
+from tallystick_node.peers import node_recovery as module
+from tallystick_node.peers.health_probes import Moment
+from tallystick_node.peers.identity import DATABASE_DIRECTORY, INCARNATION_FILE, RESTORED_FILE
+from tallystick_node.peers.inbound_streams import OpenLanes
+from tallystick_node.peers.incarnations import Pins, lost_peers
+from tallystick_node.peers.node_recovery import Operators, Recoveries, Standing
+from tallystick_node.peers.wire import Hello, PeerRefusalError
 from tallystick_node.storage import HardState, Store
 
 FIRST, SECOND, STRANGER = (SigningKey(bytes([seed]) * 32) for seed in (1, 2, 3))

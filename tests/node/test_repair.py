@@ -18,11 +18,11 @@ from tests.node.store_tools import (
     new_store,
 )
 
+from tallystick_node.admin.repair import NoAnswerError, put_back_damaged, repair
 from tallystick_node.applying.sealer import Cutter
 from tallystick_node.errors import DamagedLogError, StartRefusedError
-from tallystick_node.peers.old_streams import channel_to
+from tallystick_node.peers.grpc_streams import channel_to
 from tallystick_node.peers.wire import ENTRY, REFUSAL_KEY, SERVICE, Hello
-from tallystick_node.repair import NoAnswerError, put_back_damaged, repair
 from tallystick_node.storage import Store
 from tallystick_node.storage.rows import index_key
 

@@ -13,8 +13,8 @@ from tests.node.replica_tools import NODES, WAIT_S, Cluster
 from tallystick_node.consensus import read_index
 from tallystick_node.consensus.replica import Role
 from tallystick_node.errors import NoQuorumError, NotLeaderError, ProposalRefusedError
-from tallystick_node.storage import room
-from tallystick_node.storage.room import Fill
+from tallystick_node.storage import disk_space
+from tallystick_node.storage.disk_space import Fill
 
 
 @pytest_asyncio.fixture
@@ -231,7 +231,9 @@ async def test_a_follower_without_room_goes_on_voting(cluster):
 async def test_small_disks_take_blocks_until_they_are_full(cluster, monkeypatch):
     """A node stores what its leader still orders, or nothing commits and nobody says why."""
     small = SimpleNamespace(f_blocks=300 << 8, f_frsize=4096, f_bavail=31 << 8)
-    monkeypatch.setattr(room, "os", SimpleNamespace(**vars(os) | {"statvfs": lambda _: small}))
+    monkeypatch.setattr(
+        disk_space, "os", SimpleNamespace(**vars(os) | {"statvfs": lambda _: small})
+    )
     await cluster.start()
     assert {node.store.room.measure() for node in cluster.up} == {Fill.LOW}
     await cluster.until_all_have(await cluster.commit(3))

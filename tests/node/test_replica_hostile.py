@@ -18,7 +18,7 @@ from tallystick_cluster import pki
 from tallystick_node.consensus import replica as replica_module
 from tallystick_node.consensus.replica import Role
 from tallystick_node.errors import NotInitialisedError, RefusedByPeerError, WrongStoreError
-from tallystick_node.failure import ExitCode
+from tallystick_node.fatal_errors import ExitCode
 from tallystick_node.peers.identity import NodeIdentity, initialise
 from tallystick_node.peers.wire import BULK, CONTROL, REFUSAL_KEY, SERVICE, Hello
 

@@ -21,16 +21,16 @@ from tallystick_cluster.commands import restore as module
 from tallystick_cluster.commands.backup import backup as add
 from tallystick_cluster.commands.restore import restore
 from tallystick_cluster.layout import OPERATOR_KEY_FILE, ClusterLayout, create_cluster
-from tallystick_ledger.keys import SigningKey
-from tallystick_ledger.notes import KeyType, Note, NoteKey
-from tallystick_ledger.recovery import VALID_NS
-from tallystick_node.audit import Audited, audit
-from tallystick_node.backups import ended
+from tallystick_ledger.governance.node_recovery import VALID_NS
+from tallystick_ledger.proofs.notes import KeyType, Note, NoteKey
+from tallystick_ledger.signing.keys import SigningKey
+from tallystick_node.admin.audit import Audited, audit
+from tallystick_node.backups import final_backup
 from tallystick_node.backups.files import Backup, BackupError
 from tallystick_node.config import CONFIG_FILE
 from tallystick_node.errors import ReplacedError, StartRefusedError
 from tallystick_node.peers.identity import IDENTITY_DIRECTORY, INCARNATION_FILE, NodeIdentity
-from tallystick_node.peers.lineages import REPLACED_FILE
+from tallystick_node.peers.restore_epochs import REPLACED_FILE
 
 pytestmark = pytest.mark.thorough
 
@@ -49,14 +49,14 @@ async def test_nodes_that_start_again_have_not_ended(
         market = await new_market(client)
     add(Options(), directory, node=home)
     backup = Backup(directory)
-    ends = ended.add_all(backup, {1: home}, threads=1)
+    ends = final_backup.add_all(backup, {1: home}, threads=1)
     text = decided(layout.operator_key, backup).text
     async with node_at(home), client_of(layout) as client:
         with pytest.raises(StartRefusedError):
-            ended.sign_for_all(text, backup, {1: home}, ends)
+            final_backup.sign_for_all(text, backup, {1: home}, ends)
         await history_tools.pay(client, market, 1)
     with pytest.raises(BackupError, match="has run meanwhile"):
-        ended.sign_for_all(text, backup, {1: home}, ends)
+        final_backup.sign_for_all(text, backup, {1: home}, ends)
     assert not (home / REPLACED_FILE).exists()
 
     # A crash before the decision is written: the node stays down, and the command is repeated.
@@ -82,9 +82,9 @@ async def test_nodes_that_the_back_up_does_not_know_yet_may_have_more(
     def add_log(_store: object, _identity: object, to: Backup, *_: object, **__: object) -> None:
         to.contents = replace(to.contents, members=("4 joins",))
 
-    monkeypatch.setattr(ended, "add_log_of", add_log)
+    monkeypatch.setattr(final_backup, "add_log_of", add_log)
     with pytest.raises(BackupError, match="joined or left"):
-        ended.add_all(backup, {1: home}, threads=1)
+        final_backup.add_all(backup, {1: home}, threads=1)
 
 
 def after_an_order(*args: Any, **more: Any) -> Audited:

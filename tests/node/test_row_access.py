@@ -35,7 +35,7 @@ from tallystick_node.clients.access import Reader, Sight
 from tallystick_node.clients.audited_calls import AuditedCalls
 from tallystick_node.clients.rows_service import RowService
 from tallystick_node.errors import DeniedError, UnauthenticatedError
-from tallystick_node.storage.trail import AuditRead
+from tallystick_node.storage.audit_log import AuditRead
 from tallystick_proto.v1 import ledger_pb2 as pb
 
 ALICE: Final = PrincipalId(b"\x01" * 16)

@@ -9,9 +9,9 @@ from tests.node.store_tools import append, break_payload, entry, new_store
 
 from tallystick_node.applying import sealer
 from tallystick_node.applying.sealer import Cutter, Sealer
+from tallystick_node.environment import THIS_MACHINE
 from tallystick_node.limits import BUSY_SEALING_SHARE, SEALING_SHARE
 from tallystick_node.storage import Store
-from tallystick_node.world import THIS_MACHINE
 
 
 @pytest.fixture

@@ -13,7 +13,7 @@ from tallystick_core import Kernel, is_light
 from tests.core import ledger_world as world
 from tests.node.store_tools import entry, new_store
 
-from tallystick_ledger import envelope
+from tallystick_ledger.encoding import envelope
 from tallystick_ledger.ids import TimestampNs
 from tallystick_ledger.records import Kind
 from tallystick_node.applying import apply
@@ -22,6 +22,7 @@ from tallystick_node.applying.history_index import History
 from tallystick_node.consensus import persist
 from tallystick_node.consensus.actions import CommittedEntry, Persist
 from tallystick_node.consensus.persist import Persister
+from tallystick_node.environment import THIS_MACHINE, Worker
 from tallystick_node.limits import (
     CACHED_WAL_BYTES,
     GATHERED_BLOCKS,
@@ -31,7 +32,6 @@ from tallystick_node.limits import (
 )
 from tallystick_node.metrics import NodeMetrics
 from tallystick_node.storage import Store
-from tallystick_node.world import THIS_MACHINE, Worker
 from tallystick_node.writing.verify import Verifier
 
 

@@ -10,9 +10,9 @@ from rocksdict import Options, Rdict
 from tests.node.store_tools import OWNER, append, entry, flip, new_store, reopen
 
 from tallystick_node.storage import Store
-from tallystick_node.storage.checkpoints import Checkpoints
 from tallystick_node.storage.database import FAMILIES
 from tallystick_node.storage.indexes import Cursor
+from tallystick_node.storage.snapshots import Checkpoints
 
 ALICE, BOB = b"A" * 16, b"B" * 16
 
@@ -217,7 +217,7 @@ def test_a_kill_while_a_checkpoint_is_written_leaves_the_older(tmp_path: Path) -
     code = """
 import os, signal, sys
 from pathlib import Path
-import tallystick_node.storage.checkpoints as module
+import tallystick_node.storage.snapshots as module
 checkpoints = module.Checkpoints(Path(sys.argv[1]))
 checkpoints.write(3, b"older state" * 100)
 real = os.write

@@ -25,7 +25,7 @@ from tallystick_node.errors import (
     StartRefusedError,
     WrongStoreError,
 )
-from tallystick_node.failure import ExitCode
+from tallystick_node.fatal_errors import ExitCode
 from tallystick_node.storage import HardState, Store, database
 
 

@@ -9,14 +9,14 @@ import pytest_asyncio
 from grpc import aio
 
 from tallystick_ledger.codes import Code
-from tallystick_ledger.envelope import seal
+from tallystick_ledger.encoding.envelope import seal
 from tallystick_ledger.ids import LedgerId, TimestampNs, new_envelope_id
-from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.records.system import Tick
+from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.clients import port as client_port
-from tallystick_node.fairness import ConnectionBook
+from tallystick_node.fair_queue import ConnectionBook
 from tallystick_node.limits import MAX_TURNED_AWAY, RETRY_AFTER_MS
-from tallystick_proto import wire
+from tallystick_proto.transport import wire
 
 ENVELOPES: Final = 3
 OUTCOME_BYTES: Final = 32

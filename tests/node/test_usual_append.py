@@ -8,7 +8,7 @@ from tests.node.consensus_tools import BAD, NODES, Net, Shell, accept, block
 from tests.node.test_consensus import _frame
 
 from tallystick_node.consensus.actions import BlockJob, Check
-from tallystick_node.consensus.older_copy import Doubt
+from tallystick_node.consensus.stale_replica import Doubt
 
 
 @dataclass

@@ -11,8 +11,8 @@ from tests.node.test_small_work import noting
 from tallystick_cluster.population import fresh_id, sealed
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import TimestampNs
-from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.records import Key, KeyOperation, Scope
+from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.limits import SMALL_VERIFY_BYTES, USUAL_VERIFY_BYTES
 
 __all__ = ["rig"]

@@ -10,10 +10,10 @@ from tests.core import ledger_world as world
 from tests.node.store_tools import Owner, entry
 
 from tallystick_node.applying.apply import apply_entry
-from tallystick_node.applying.checkpoint_writer import CheckpointWriter
 from tallystick_node.applying.history_index import History
+from tallystick_node.applying.snapshot_writer import CheckpointWriter
+from tallystick_node.environment import Machine
 from tallystick_node.storage import Store, database
-from tallystick_node.world import Machine
 
 NODES = (1, 2, 3)
 GENESIS = world.GENESIS.encode()

@@ -32,7 +32,8 @@ INTERNAL: Final = """
     tallystick.texts.escaping
     tallystick_ledger.spec* tallystick_ledger.*.base tallystick_ledger.layout
     tallystick_ledger.link_proof tallystick_ledger.native tallystick_ledger.saved_*
-    tallystick_ledger.settings
+    tallystick_ledger.settings tallystick_ledger.config* tallystick_ledger.encoding.layout
+    tallystick_ledger.signing.peer_handshake
 """
 # Public names in modules that are otherwise internal.
 PUBLIC_NAMES: Final = """

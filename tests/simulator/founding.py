@@ -8,7 +8,7 @@ from tests.simulator.ledger import FUNDS, PARTIES, Founded, Party, _seed, make_l
 from tests.simulator.simulation import Simulation
 
 from tallystick import Signer
-from tallystick_ledger.keys import SigningKey
+from tallystick_ledger.signing.keys import SigningKey
 
 
 @cache

@@ -17,9 +17,9 @@ from tests.simulator.disk import Image
 
 from tallystick import Signer
 from tallystick_ledger.genesis import Genesis, GenesisNode
+from tallystick_ledger.governance.membership import Roster
 from tallystick_ledger.ids import AccountId, UnitId
-from tallystick_ledger.keys import SigningKey
-from tallystick_ledger.roster import Roster
+from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.peers.identity import NodeIdentity
 
 PARTIES: Final = 4

@@ -8,12 +8,12 @@ from tests.simulator.network import Network
 from tests.simulator.trace import Trace
 from tests.simulator.virtual_loop import Process
 
-from tallystick_ledger.roster import Roster
-from tallystick_node.peers.clocks import Vitals
+from tallystick_ledger.governance.membership import Roster
+from tallystick_node.peers.health_probes import Vitals
 from tallystick_node.peers.identity import NodeIdentity
-from tallystick_node.peers.open_lanes import Inlet
-from tallystick_node.peers.pins import Pins
-from tallystick_node.peers.recoveries import Operators, Recoveries, Witness
+from tallystick_node.peers.inbound_streams import Inlet
+from tallystick_node.peers.incarnations import Pins
+from tallystick_node.peers.node_recovery import Operators, Recoveries, Witness
 from tallystick_node.peers.transport import LinkEvents
 from tallystick_node.storage import Store
 

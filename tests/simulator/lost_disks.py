@@ -10,10 +10,8 @@ from tests.simulator.disk import Image
 from tests.simulator.machine import NS_PER_S, START_NS
 from tests.simulator.node import SimNode, database_on
 
-from tallystick_ledger.recovery import SignedRecovery
-from tallystick_node.errors import RecoveryRefusedError
-from tallystick_node.peers.identity import INCARNATION_BYTES
-from tallystick_node.recovery import (
+from tallystick_ledger.governance.node_recovery import SignedRecovery
+from tallystick_node.admin.node_recovery import (
     ANSWER_TIMEOUT_S,
     NEW_INCARNATION_FILE,
     SilentError,
@@ -21,6 +19,8 @@ from tallystick_node.recovery import (
     draw_up,
     finish,
 )
+from tallystick_node.errors import RecoveryRefusedError
+from tallystick_node.peers.identity import INCARNATION_BYTES
 
 
 def lose_disk(node: SimNode) -> Callable[[], None]:

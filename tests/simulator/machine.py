@@ -1,4 +1,4 @@
-"""What a simulated node takes from outside, as `tallystick_node.world` has it.
+"""What a simulated node takes from outside, as `tallystick_node.environment` has it.
 
 Theory of operation
 -------------------
@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from tests.simulator.virtual_loop import VirtualLoop
 
-from tallystick_node.failure import fatal
+from tallystick_node.fatal_errors import fatal
 from tallystick_node.limits import SHORT_SYNC_S
 
 if TYPE_CHECKING:

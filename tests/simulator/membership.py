@@ -12,8 +12,8 @@ node whose log is another one has other members.
 from dataclasses import replace
 from typing import Final
 
+from tallystick_ledger.governance.membership import Member, Roster
 from tallystick_ledger.records import Members, NodeKeys, NodeRole
-from tallystick_ledger.roster import Member, Roster
 from tallystick_node.consensus.chain import changes_members
 
 _RECORD: Final = slice(320, 448)

@@ -17,7 +17,7 @@ from tests.simulator.machine import SimMachine
 from tests.simulator.membership import Membership
 from tests.simulator.virtual_loop import Process
 
-from tallystick_ledger.roster import Roster
+from tallystick_ledger.governance.membership import Roster
 from tallystick_node.app import Node
 from tallystick_node.config import NodeConfig, PeerAddress, RaftSettings, WorkSettings
 from tallystick_node.errors import NodeError
@@ -25,9 +25,9 @@ from tallystick_node.peers.identity import DATABASE_DIRECTORY, NodeIdentity
 from tallystick_node.storage import Store
 from tallystick_node.storage.database import Database
 from tallystick_node.storage.log import STATE_KEY
-from tallystick_node.storage.mark import MARK_FILE
-from tallystick_node.storage.mark import _encode as encode_mark
 from tallystick_node.storage.rows import StateRow, index_key
+from tallystick_node.storage.sync_mark import MARK_FILE
+from tallystick_node.storage.sync_mark import _encode as encode_mark
 
 if TYPE_CHECKING:
     from tests.simulator.simulation import Simulation

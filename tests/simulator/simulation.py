@@ -43,10 +43,10 @@ from tallystick import AsyncClient, Signer
 from tallystick.environment import Environment
 from tallystick.transport import nodes as sdk_nodes
 from tallystick.transport.direct_connection import Link
-from tallystick_ledger.keys import SigningKey
-from tallystick_node import app, failure
-from tallystick_node.clients import links
-from tallystick_node.storage import room
+from tallystick_ledger.signing.keys import SigningKey
+from tallystick_node import app, fatal_errors
+from tallystick_node.clients import direct_connections
+from tallystick_node.storage import disk_space
 
 Scene = Callable[["Simulation"], Awaitable[None]]
 RECOVERY_S: Final = 60.0
@@ -273,16 +273,20 @@ class Simulation:
         statvfs = SimpleNamespace(**vars(os) | {"statvfs": self._statvfs})
         with ExitStack() as stack:
             for where, name, what in (
-                (failure, "os", system),
-                (failure, "sys", stderr),
-                (room, "os", statvfs),
+                (fatal_errors, "os", system),
+                (fatal_errors, "sys", stderr),
+                (disk_space, "os", statvfs),
                 (grpc.aio, "server", self._serve),
                 (sdk_nodes, "dial", self._dial),
                 (sdk_nodes, "open_link", self._open_link),
-                (links, "Listener", Listener),
-                (links, "LinkCertificates", lambda _: SimpleNamespace(serving=lambda: None)),
-                (links, "keep_alive", lambda _: None),
-                (links, "secure", secure),
+                (direct_connections, "Listener", Listener),
+                (
+                    direct_connections,
+                    "LinkCertificates",
+                    lambda _: SimpleNamespace(serving=lambda: None),
+                ),
+                (direct_connections, "keep_alive", lambda _: None),
+                (direct_connections, "secure", secure),
                 (app, "server_credentials", lambda *_, **__: None),
                 (app, "watch_certificate", lambda _: asyncio.Event().wait()),
             ):

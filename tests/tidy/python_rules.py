@@ -123,7 +123,7 @@ MACHINE_CALLS: Final = frozenset(
 READS_FIRST_NODES: Final = (
     "cluster/tallystick_cluster/commands/genesis.py",
     "ledger/tallystick_ledger/genesis.py",
-    "ledger/tallystick_ledger/roster.py",
+    "ledger/tallystick_ledger/governance/membership.py",
     "ledger/tallystick_ledger/spec/state.py",
 )
 

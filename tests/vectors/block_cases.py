@@ -6,8 +6,8 @@ from tests.vectors import fixed
 from tests.vectors.envelope_cases import NAME, envelope_at
 from tests.vectors.fixed import TRANSFER, Json, Mutation, Sealing, patched, put, unchanged
 
-from tallystick_ledger.block import BlockHeader
 from tallystick_ledger.codes import Code
+from tallystick_ledger.encoding.block import BlockHeader
 from tallystick_ledger.ids import LedgerId, SequenceNumber, TimestampNs
 from tallystick_ledger.limits import MAX_BLOCK_BODY_BYTES
 

@@ -7,10 +7,9 @@ from typing import Final
 from tests.vectors import fixed
 from tests.vectors.fixed import RECORD, TRANSFER, Json, OddSigner, Sealing, case, patched, put
 
-from tallystick_ledger import cont, merkle
-from tallystick_ledger import ed25519_zip215 as curve
 from tallystick_ledger.codes import Code
-from tallystick_ledger.envelope import SIGNATURE_DOMAIN
+from tallystick_ledger.encoding import cont
+from tallystick_ledger.encoding.envelope import SIGNATURE_DOMAIN
 from tallystick_ledger.ids import (
     EnvelopeId,
     LedgerId,
@@ -19,8 +18,10 @@ from tallystick_ledger.ids import (
     TimestampNs,
     new_envelope_id,
 )
-from tallystick_ledger.keys import prove_possession
+from tallystick_ledger.proofs import merkle
 from tallystick_ledger.records import Key, KeyOperation, Kind, Name, NameKind, Recover, Scope
+from tallystick_ledger.signing import ed25519_zip215 as curve
+from tallystick_ledger.signing.keys import prove_possession
 
 NAME: Final = Name(NameKind.MODEL, "example/" + "m" * 150).encode(
     b"".join(fixed.nonce(f"name {index}") for index in range(2))

@@ -7,10 +7,10 @@ from tests.differential import raw
 from tests.vectors import fixed
 from tests.vectors.fixed import OddSigner, key
 
-from tallystick_ledger import ed25519_zip215 as curve
 from tallystick_ledger.ids import ChannelId, PrincipalId, PublicKey
-from tallystick_ledger.keys import possession_bytes
-from tallystick_ledger.vouchers import sign_voucher, voucher_bytes
+from tallystick_ledger.signing import ed25519_zip215 as curve
+from tallystick_ledger.signing.keys import possession_bytes
+from tallystick_ledger.signing.vouchers import sign_voucher, voucher_bytes
 
 if TYPE_CHECKING:
     from collections.abc import Callable

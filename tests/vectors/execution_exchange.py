@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final
 from tests.differential import raw, raw_exchange
 from tests.vectors.fixed import key
 
-from tallystick_ledger.keys import SigningKey
+from tallystick_ledger.signing.keys import SigningKey
 
 if TYPE_CHECKING:
     from tests.vectors.execution_story import Cast, Story

@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from tests.differential import raw
 from tests.vectors.fixed import key
 
-from tallystick_ledger.keys import SigningKey
+from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.zones import zone_id
 
 if TYPE_CHECKING:

@@ -11,7 +11,7 @@ from tests.differential import raw, raw_grants
 from tests.vectors.execution_exchange import Counter
 from tests.vectors.fixed import key
 
-from tallystick_ledger.keys import SigningKey
+from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.zones import zone_id
 
 if TYPE_CHECKING:

@@ -28,7 +28,7 @@ from tests.vectors.fixed import key
 from tallystick_ledger.ids import Amount, ChannelId
 from tallystick_ledger.limits import MAX_NETTED
 from tallystick_ledger.records.upgrade import Approval
-from tallystick_ledger.vouchers import sign_voucher
+from tallystick_ledger.signing.vouchers import sign_voucher
 
 if TYPE_CHECKING:
     from tests.vectors.execution_story import Cast, Story

@@ -6,8 +6,8 @@ from tests.differential import raw, raw_recovery
 from tests.vectors.fixed import key
 
 from tallystick_ledger.ids import PrincipalId
-from tallystick_ledger.keys import SigningKey, prove_possession
 from tallystick_ledger.limits import MAX_RECOVERY_NS, MIN_RECOVERY_NS
+from tallystick_ledger.signing.keys import SigningKey, prove_possession
 
 if TYPE_CHECKING:
     from tests.vectors.execution_story import Cast, Story

@@ -24,10 +24,10 @@ from tests.vectors import (
 )
 from tests.vectors.fixed import Json, digest, key
 
-from tallystick_ledger import block
 from tallystick_ledger.citations import Postings
 from tallystick_ledger.codes import Code
-from tallystick_ledger.envelope import seal
+from tallystick_ledger.encoding import block
+from tallystick_ledger.encoding.envelope import seal
 from tallystick_ledger.genesis import Caps, Genesis, GenesisNode
 from tallystick_ledger.ids import (
     EnvelopeId,
@@ -39,7 +39,7 @@ from tallystick_ledger.ids import (
     new_envelope_id,
     object_id,
 )
-from tallystick_ledger.keys import SigningKey, prove_possession
+from tallystick_ledger.signing.keys import SigningKey, prove_possession
 from tallystick_ledger.spec import AppliedBlock, State, apply_block
 from tallystick_ledger.spec import digest as state_digest
 

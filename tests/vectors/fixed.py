@@ -8,10 +8,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Final
 
-from tallystick_ledger import ed25519_zip215 as curve
-from tallystick_ledger import merkle
 from tallystick_ledger.codes import Code
-from tallystick_ledger.envelope import SIGNATURE_DOMAIN, Header
+from tallystick_ledger.encoding.envelope import SIGNATURE_DOMAIN, Header
 from tallystick_ledger.genesis import Genesis, GenesisNode
 from tallystick_ledger.ids import (
     AccountId,
@@ -25,8 +23,10 @@ from tallystick_ledger.ids import (
     object_id,
     operator_principal,
 )
-from tallystick_ledger.keys import SigningKey, possession_bytes, prove_possession
+from tallystick_ledger.proofs import merkle
 from tallystick_ledger.records import Principal, PrincipalType, Transfer
+from tallystick_ledger.signing import ed25519_zip215 as curve
+from tallystick_ledger.signing.keys import SigningKey, possession_bytes, prove_possession
 
 Json = dict[str, Any]
 

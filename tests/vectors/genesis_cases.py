@@ -6,9 +6,9 @@ from typing import Final
 from tests.vectors import fixed
 from tests.vectors.fixed import GENESIS, Json, patched
 
-from tallystick_ledger import ed25519_zip215 as curve
 from tallystick_ledger.genesis import Caps, Genesis, GenesisNode, Predecessor
 from tallystick_ledger.ids import LedgerId
+from tallystick_ledger.signing import ed25519_zip215 as curve
 
 BYTES: Final = GENESIS.encode()
 SECOND_NS: Final = 1_000_000_000

@@ -6,10 +6,11 @@ from typing import Final
 from tests.vectors import fixed
 from tests.vectors.fixed import LEDGER_ID, Json, patched
 
-from tallystick_ledger import ed25519_zip215 as curve
-from tallystick_ledger import limits, read_token
+from tallystick_ledger import limits
 from tallystick_ledger.ids import LedgerId, PublicKey, Signature, TimestampNs
-from tallystick_ledger.keys import SigningKey
+from tallystick_ledger.signing import ed25519_zip215 as curve
+from tallystick_ledger.signing import read_token
+from tallystick_ledger.signing.keys import SigningKey
 
 METHOD: Final = "/tallystick.v1.Ledger/GetAccounts"
 REQUEST: Final = b"\x0a\x10" + fixed.digest("account")[:16]

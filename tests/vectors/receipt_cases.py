@@ -14,9 +14,9 @@ from tests.ledger.receipt_samples import (
 from tests.vectors.fixed import Json
 
 from tallystick_ledger.codes import Code
-from tallystick_ledger.leaf import Leaf
 from tallystick_ledger.limits import RECORD_BYTES
-from tallystick_ledger.receipts import ProvedEffect, SignedReceipt
+from tallystick_ledger.proofs.leaf import Leaf
+from tallystick_ledger.proofs.receipts import ProvedEffect, SignedReceipt
 from tallystick_ledger.results import Result
 
 GOOD: Final = receipt()

@@ -5,8 +5,7 @@ from dataclasses import replace
 from tests.vectors import fixed
 from tests.vectors.fixed import LEDGER_ID, Json, OddSigner, Sealing, patched
 
-from tallystick_ledger import ed25519_zip215 as curve
-from tallystick_ledger import ids, merkle
+from tallystick_ledger import ids
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import (
     AccountId,
@@ -17,9 +16,11 @@ from tallystick_ledger.ids import (
     Signature,
     TimestampNs,
 )
-from tallystick_ledger.keys import possession_bytes, prove_possession
-from tallystick_ledger.leaf import Leaf
+from tallystick_ledger.proofs import merkle
+from tallystick_ledger.proofs.leaf import Leaf
 from tallystick_ledger.results import Cause, Effect, Result
+from tallystick_ledger.signing import ed25519_zip215 as curve
+from tallystick_ledger.signing.keys import possession_bytes, prove_possession
 
 
 def id_cases() -> Json:

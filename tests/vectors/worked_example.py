@@ -7,15 +7,18 @@ import hashlib
 from pathlib import Path
 from typing import Final
 
-from tallystick_ledger import block, checkpoints, ids, merkle, read_token
-from tallystick_ledger.envelope import SIGNATURE_DOMAIN, Envelope, seal
+from tallystick_ledger import ids
+from tallystick_ledger.encoding import block
+from tallystick_ledger.encoding.envelope import SIGNATURE_DOMAIN, Envelope, seal
 from tallystick_ledger.genesis import Genesis, GenesisNode
 from tallystick_ledger.ids import AccountId, LedgerId, PrincipalId, SequenceNumber, TimestampNs
-from tallystick_ledger.keys import SigningKey, prove_possession
-from tallystick_ledger.leaf import Leaf
-from tallystick_ledger.receipts import SignedReceipt
+from tallystick_ledger.proofs import checkpoints, merkle
+from tallystick_ledger.proofs.leaf import Leaf
+from tallystick_ledger.proofs.receipts import SignedReceipt
 from tallystick_ledger.records import Transfer
 from tallystick_ledger.results import OK_RESULT
+from tallystick_ledger.signing import read_token
+from tallystick_ledger.signing.keys import SigningKey, prove_possession
 
 HEADING: Final = "## 20. Worked example\n"
 PAGE: Final = Path(__file__).resolve().parents[2] / "docs" / "format.md"

@@ -13,9 +13,9 @@ from tallystick.reading.reads import all_rows, decode_rows, id_parts
 from tallystick.resources.names import Names
 from tallystick.transport.nodes import GET_CARDS, GET_HOLDS, LIST_PRICES
 from tallystick_ledger.ids import NO_ID, CardId, HoldId, NameId, PrincipalId, TimestampNs
-from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.limits import HASH_BYTES, MAX_CARD_LINES
 from tallystick_ledger.records import NameKind, SignedQuote
+from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.state_rows import CardRow, CardStatus, HoldRow, PriceLineRow, TermsRow
 from tallystick_proto.v1 import ledger_pb2
 

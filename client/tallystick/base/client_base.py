@@ -16,10 +16,10 @@ from tallystick.texts.named_ids import NamedIds
 from tallystick.transport.nodes import NodePool
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
+from tallystick_ledger.governance.members_file import History
 from tallystick_ledger.ids import LedgerId, PrincipalId, UnitId
-from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.limits import HASH_BYTES
-from tallystick_ledger.members_file import History
+from tallystick_ledger.signing.keys import SigningKey
 
 _NS_PER_S = 1_000_000_000
 

@@ -30,12 +30,12 @@ from tallystick.transport.nodes import Answer, NodePool, ReadMethod
 from tallystick.transport.retry import TimeLeft
 from tallystick.transport.stream import SubmitStream
 from tallystick.transport.submitter import Submitter
-from tallystick_ledger.envelope import HEADER
+from tallystick_ledger.encoding.envelope import HEADER
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.ids import LedgerId, PrincipalId, TimestampNs
-from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.limits import MAX_RECORDS
 from tallystick_ledger.records import Record
+from tallystick_ledger.signing.keys import SigningKey
 from tallystick_proto.v1 import ledger_pb2
 
 _NS_PER_S = 1_000_000_000

@@ -12,7 +12,7 @@ from typing import Final
 from tallystick import limits as sdk_limits
 from tallystick.errors import InvalidArgument
 from tallystick_ledger import limits, native
-from tallystick_ledger.envelope import HEADER, Wanted, seal_all, with_sealers
+from tallystick_ledger.encoding.envelope import HEADER, Wanted, seal_all, with_sealers
 from tallystick_ledger.errors import FieldError, RefusedError
 from tallystick_ledger.ids import NO_ID, EnvelopeId, LedgerId, PrincipalId, PublicKey, TimestampNs
 
@@ -176,7 +176,7 @@ class EarlySigning:
 def is_broken(envelope: bytes) -> bool:
     """Whether the bytes are invalid for every node, independent of time and state."""
     # Loads all kinds of records, which only refusals need.
-    from tallystick_ledger.checks import check_envelope  # noqa: PLC0415
+    from tallystick_ledger.encoding.validation import check_envelope  # noqa: PLC0415
 
     if len(envelope) > sdk_limits.MAX_MESSAGE_BYTES:
         return True

@@ -20,9 +20,9 @@ from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.texts.address_book import Book, require_name
 from tallystick.texts.members_files import keep, read_kept
 from tallystick.texts.text_files import locked, read_text, write_text
+from tallystick_ledger.config.documents import did_you_mean
+from tallystick_ledger.governance.members_file import History, MembersFile, file_name
 from tallystick_ledger.ids import LedgerId
-from tallystick_ledger.members_file import History, MembersFile, file_name
-from tallystick_ledger.saved_documents import did_you_mean
 
 DIRECTORY: Final = "introductions"
 _SUFFIX: Final = ".json"

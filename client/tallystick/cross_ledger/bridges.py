@@ -39,8 +39,8 @@ from tallystick.resources.proofs import Proofs
 from tallystick.resources.units import Units
 from tallystick.transport.retry import TimeLeft
 from tallystick_ledger.ids import AccountId, Amount, HoldId, UnitId
-from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.records import Destination, Reserve
+from tallystick_ledger.signing.keys import SigningKey
 
 _NS_PER_S: Final = 1_000_000_000
 

@@ -17,7 +17,7 @@ from tallystick.resources.confirmed import agreed
 from tallystick.transport.nodes import LIST_RECORDS
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.ids import AccountId
-from tallystick_ledger.keys import SigningKey
+from tallystick_ledger.signing.keys import SigningKey
 from tallystick_proto.v1.ledger_pb2 import ListRecordsRequest, ListRecordsResponse
 
 

@@ -23,8 +23,8 @@ from tallystick.errors import ConnectionFailed, TallystickError
 from tallystick.keys.keyfile import Signer
 from tallystick.reading.history import HistoryFilter, HistoryRecord, Outcome
 from tallystick.resources.history import History
-from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.results import Cause
+from tallystick_ledger.signing.keys import SigningKey
 
 _ENDS: Final = frozenset({Cause.CAPTURE, Cause.RELEASE, Cause.EXPIRY})
 

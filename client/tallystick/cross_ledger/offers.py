@@ -14,8 +14,8 @@ from tallystick.cross_ledger import signed_json
 from tallystick.errors import InvalidArgument
 from tallystick_ledger.errors import FieldError, LedgerError
 from tallystick_ledger.ids import AccountId, LedgerId, UnitId, require_length, require_uint
-from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.limits import HASH_BYTES, ID_BYTES, MAX_AMOUNT, MAX_U32, MAX_U64
+from tallystick_ledger.signing.keys import SigningKey
 
 FORMAT: Final = "tallystick/route-offers/v1"
 MAX_DELIVERED: Final = (1 << 96) - 1  # what a destination has room for

@@ -30,12 +30,12 @@ from tallystick.keys.keyfile import Signer
 from tallystick.reading.history import HistoryRecord
 from tallystick.resources.proofs import Proofs
 from tallystick.texts.timestamps import format_instant
-from tallystick_ledger.crossings import check_crossing
 from tallystick_ledger.errors import LedgerError, ProofError
-from tallystick_ledger.keys import SigningKey
-from tallystick_ledger.receipts import SignedReceipt
+from tallystick_ledger.proofs.cross_ledger import check_crossing
+from tallystick_ledger.proofs.receipts import SignedReceipt
 from tallystick_ledger.records import Capture, Raw, Record, Release, ReturnReason
 from tallystick_ledger.results import Cause
+from tallystick_ledger.signing.keys import SigningKey
 
 
 class Outcomes:

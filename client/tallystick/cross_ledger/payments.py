@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from tallystick.cross_ledger.offers import RouteOffer
 from tallystick.errors import ReferenceTaken
 from tallystick_ledger.ids import AccountId, HoldId, SequenceNumber, TimestampNs
-from tallystick_ledger.receipts import SignedReceipt
+from tallystick_ledger.proofs.receipts import SignedReceipt
 from tallystick_ledger.records import Destination
 
 

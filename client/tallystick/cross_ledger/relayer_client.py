@@ -20,9 +20,9 @@ from tallystick.errors import InvalidArgument
 from tallystick.texts.escaping import for_terminal
 from tallystick.transport.retry import Backoff
 from tallystick_ledger.errors import LedgerError
+from tallystick_ledger.governance.members_file import History, MembersFile
 from tallystick_ledger.ids import HoldId
-from tallystick_ledger.members_file import History, MembersFile
-from tallystick_ledger.receipts import SignedReceipt
+from tallystick_ledger.proofs.receipts import SignedReceipt
 
 _SHOWN_CHARACTERS: Final = 200
 

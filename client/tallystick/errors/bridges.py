@@ -7,7 +7,7 @@ from tallystick.errors.base import TallystickError
 from tallystick_ledger.ids import AccountId, HoldId
 
 if TYPE_CHECKING:  # `tallystick --help` loads the errors, and stays quick
-    from tallystick_ledger.receipts import SignedReceipt
+    from tallystick_ledger.proofs.receipts import SignedReceipt
     from tallystick_ledger.records import ReturnReason
 
 

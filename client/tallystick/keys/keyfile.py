@@ -30,11 +30,11 @@ from tallystick.environment import MACHINE
 from tallystick.errors import ConfigurationError
 from tallystick.texts.text_files import write_text
 from tallystick_ledger import limits
+from tallystick_ledger.config.documents import did_you_mean, parse_toml, toml_error
+from tallystick_ledger.config.text_files import decode_text
 from tallystick_ledger.errors import SavedTextError
 from tallystick_ledger.ids import PrincipalId, PublicKey
-from tallystick_ledger.keys import SigningKey
-from tallystick_ledger.saved_documents import did_you_mean, parse_toml, toml_error
-from tallystick_ledger.saved_text import decode_text
+from tallystick_ledger.signing.keys import SigningKey
 
 FORMAT: Final = "tallystick-key/1"
 _BARE_SEED: Final = re.compile("[0-9a-fA-F]{64}")

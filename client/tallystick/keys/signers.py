@@ -6,7 +6,7 @@ from tallystick.errors import ConfigurationError
 from tallystick.keys.keyfile import Signer
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.ids import LedgerId, PrincipalId, PublicKey, operator_principal
-from tallystick_ledger.keys import SigningKey
+from tallystick_ledger.signing.keys import SigningKey
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -24,8 +24,8 @@ from tallystick.off_ledger import signed_offer
 from tallystick.off_ledger.signed_offer import SignedOffer, end_of
 from tallystick_ledger import limits
 from tallystick_ledger.ids import NO_ID, AccountId, LedgerId, PrincipalId, TimestampNs
-from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.records import SignedExchange
+from tallystick_ledger.signing.keys import SigningKey
 
 MAGIC: Final = b"TSX1"
 FORMAT_VERSION: Final = signed_offer.FORMAT_VERSION

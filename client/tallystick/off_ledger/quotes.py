@@ -24,8 +24,8 @@ from tallystick.off_ledger import signed_offer
 from tallystick.off_ledger.signed_offer import SignedOffer, end_of
 from tallystick_ledger import limits, pricing
 from tallystick_ledger.ids import NO_ID, CardId, LedgerId, NameId, PrincipalId, TimestampNs, UnitId
-from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.records import CardTerms, Overrun, QuoteLine, ServedUsage, SignedQuote
+from tallystick_ledger.signing.keys import SigningKey
 
 MAGIC: Final = b"TSQ1"
 FORMAT_VERSION: Final = signed_offer.FORMAT_VERSION

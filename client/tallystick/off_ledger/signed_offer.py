@@ -11,8 +11,8 @@ from tallystick.errors import InvalidArgument, InvalidQuote
 from tallystick.keys.keyfile import Signer
 from tallystick_ledger import limits
 from tallystick_ledger.ids import LedgerId, QuoteId, Signature, TimestampNs
-from tallystick_ledger.keys import SigningKey, is_valid_signature
 from tallystick_ledger.records import SignedExchange, SignedQuote
+from tallystick_ledger.signing.keys import SigningKey, is_valid_signature
 
 FORMAT_VERSION: Final = 1
 _HEAD: Final = struct.Struct("<4sHH32s")  # magic, version, reserved; ledger

@@ -15,11 +15,11 @@ from typing import Final
 
 from tallystick.building.draft import build, require_amount
 from tallystick.errors import InvalidArgument, InvalidVoucher
-from tallystick_ledger import vouchers
 from tallystick_ledger.ids import ChannelId, LedgerId, PublicKey, Signature
-from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.limits import COMMITMENT_BYTES, VOUCHER_BYTES
 from tallystick_ledger.records import Voucher as VoucherRecord
+from tallystick_ledger.signing import vouchers
+from tallystick_ledger.signing.keys import SigningKey
 
 NO_COMMITMENT: Final = bytes(COMMITMENT_BYTES)
 

@@ -21,9 +21,9 @@ from typing import Final
 
 from tallystick.prices.errors import BookUnreadable
 from tallystick.prices.limits import MAX_EXPONENT, MAX_LITERAL_CHARACTERS
-from tallystick_ledger import saved_documents
+from tallystick_ledger.config import documents
+from tallystick_ledger.config.text_files import decode_text
 from tallystick_ledger.errors import SavedTextError
-from tallystick_ledger.saved_text import decode_text
 
 _NUMBER: Final = re.compile(r"(-?)([0-9]+)(?:\.([0-9]+))?(?:[eE]([+-]?[0-9]+))?")
 # What a double surely keeps of a decimal (DBL_DIG).
@@ -112,7 +112,7 @@ def parse_json(data: bytes) -> Json:
         BookUnreadable: It is no JSON, or holds NaN or Infinity, or a key twice; says where.
     """
     try:
-        parsed: Json = saved_documents.parse_json(decode_text(data), parse_float=Literal)
+        parsed: Json = documents.parse_json(decode_text(data), parse_float=Literal)
     except SavedTextError as error:
         raise BookUnreadable(f"This price book cannot be read: {error}.") from error
     return parsed

@@ -21,8 +21,8 @@ from tallystick.prices.importing import ImportPolicy
 from tallystick.prices.limits import MAX_BOOK_BYTES
 from tallystick.prices.litellm import import_litellm
 from tallystick.prices.table import Seller, import_table, is_table
+from tallystick_ledger.config.text_files import decode_text
 from tallystick_ledger.errors import SavedTextError
-from tallystick_ledger.saved_text import decode_text
 
 _GZIP: Final = b"\x1f\x8b"
 _SPREADSHEETS: Final = (b"PK\x03\x04", b"\xd0\xcf\x11\xe0")

@@ -53,8 +53,8 @@ from tallystick.prices.table_units import (
     title_units,
 )
 from tallystick.texts.amounts import format_amount, parse_amount
+from tallystick_ledger.config.documents import parse_toml, toml_error
 from tallystick_ledger.errors import SavedTextError
-from tallystick_ledger.saved_documents import parse_toml, toml_error
 
 NAME: Final = "table"
 _FREE: Final = frozenset({"free", "免费"})

@@ -13,7 +13,7 @@ from typing import Final
 from tallystick.prices.importing import TOKENS
 from tallystick.prices.meters import BY_LABEL, Meter
 from tallystick.prices.table_units import Units, label_units, without_filler
-from tallystick_ledger.saved_documents import did_you_mean
+from tallystick_ledger.config.documents import did_you_mean
 
 
 class Role(Enum):

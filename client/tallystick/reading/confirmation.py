@@ -58,9 +58,9 @@ from tallystick.transport.nodes import GET_ENVELOPE, GET_STATUS, Answer, NodePoo
 from tallystick.transport.outcomes import Verdict, gist, is_done
 from tallystick.transport.unconfirmed_refusals import unsettled
 from tallystick_ledger.codes import Code
-from tallystick_ledger.envelope import HEADER
+from tallystick_ledger.encoding.envelope import HEADER
 from tallystick_ledger.ids import PrincipalId, PublicKey
-from tallystick_ledger.keys import SigningKey
+from tallystick_ledger.signing.keys import SigningKey
 from tallystick_proto.v1 import ledger_pb2
 
 _SIGNER: Final = HEADER.slice_of("signer")

@@ -12,8 +12,8 @@ from enum import IntEnum
 from typing import Final
 
 from tallystick.errors import InvalidArgument, ProtocolError
-from tallystick_ledger import cont
 from tallystick_ledger.codes import Code
+from tallystick_ledger.encoding import cont
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.ids import (
     AccountId,

@@ -7,9 +7,9 @@ from typing import Final
 from tallystick import limits
 from tallystick.errors import ProtocolError
 from tallystick.reading.history import HistoryRecord
-from tallystick_ledger.applied import AppliedRows
-from tallystick_ledger.block import Block
-from tallystick_ledger.envelope import Envelope
+from tallystick_ledger.encoding.applied_block import AppliedRows
+from tallystick_ledger.encoding.block import Block
+from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.ids import (
     LedgerId,

@@ -38,9 +38,9 @@ from tallystick.transport.background_tasks import Finisher
 from tallystick.transport.nodes import GET_MEMBERS, Node, NodePool, NotConnected
 from tallystick_ledger.errors import LedgerError, ProofError
 from tallystick_ledger.genesis import Genesis
+from tallystick_ledger.governance.members_file import History, MembersFile
 from tallystick_ledger.limits import ADDRESSES_BYTES
-from tallystick_ledger.members_file import History, MembersFile
-from tallystick_ledger.receipts import SignedReceipt
+from tallystick_ledger.proofs.receipts import SignedReceipt
 from tallystick_proto.v1 import ledger_pb2
 
 _NO_GENESIS: Final = (

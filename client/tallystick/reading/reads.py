@@ -5,7 +5,7 @@ set, the node confirms with a quorum that its state is up to date, so that a rea
 of every receipt. Failed reads are repeated until the deadline, which is always safe.
 
 Nodes show balances and envelopes only to their owners. So each attempt carries a read token
-(`tallystick_ledger.read_token`), a signature over the bytes of the request.
+(`tallystick_ledger.signing.read_token`), a signature over the bytes of the request.
 """
 
 import asyncio
@@ -55,7 +55,6 @@ from tallystick.transport.nodes import (
 )
 from tallystick.transport.outcomes import connection_error, rpc_error
 from tallystick.transport.retry import Backoff
-from tallystick_ledger import read_token
 from tallystick_ledger.codes import Code
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.ids import (
@@ -68,9 +67,10 @@ from tallystick_ledger.ids import (
     SequenceNumber,
     TimestampNs,
 )
-from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.limits import ID_BYTES
 from tallystick_ledger.results import Effect, decode_effects
+from tallystick_ledger.signing import read_token
+from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.state_rows import (
     AccountRow,
     ChannelRow,

@@ -12,9 +12,9 @@ from tallystick.keys.keyfile import Signer
 from tallystick.resources.base import Resource
 from tallystick.results import Created, Receipt
 from tallystick_ledger.ids import AccountId, UnitId
-from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.limits import MAX_RECORDS
 from tallystick_ledger.records import Account, AccountOperation, Suspend, SuspendOperation
+from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.state_rows import AccountRow
 from tallystick_proto.v1 import ledger_pb2
 

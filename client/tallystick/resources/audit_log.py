@@ -9,8 +9,8 @@ from tallystick.reading.audit_log import OperatorAct, ReadsPage, decode_act, dec
 from tallystick.resources.base import Resource
 from tallystick.transport.nodes import LIST_OPERATOR_ACTS, LIST_READS
 from tallystick_ledger.ids import PublicKey
-from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.limits import ID_BYTES, KEY_BYTES
+from tallystick_ledger.signing.keys import SigningKey
 from tallystick_proto.v1 import ledger_pb2
 
 

@@ -30,10 +30,10 @@ from tallystick.texts.named_ids import Party
 from tallystick.texts.names import each_text
 from tallystick.transport.nodes import LIST_CARDS
 from tallystick_ledger.ids import CardId, NameId, PrincipalId, TimestampNs, UnitId
-from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.limits import HASH_BYTES, MAX_CARD_LINES, MAX_RECORDS
-from tallystick_ledger.merkle import root_of_hashes
+from tallystick_ledger.proofs.merkle import root_of_hashes
 from tallystick_ledger.records import Card, CardPublish, NameKind, Price, Record
+from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.state_rows import CardRow
 from tallystick_proto.v1 import ledger_pb2
 

@@ -22,12 +22,12 @@ from tallystick.keys.keyfile import Signer
 from tallystick.off_ledger.vouchers import NO_COMMITMENT, Voucher
 from tallystick.resources.base import Resource
 from tallystick.results import Receipt, RecordResult
-from tallystick_ledger import bulk
+from tallystick_ledger.encoding import bulk
 from tallystick_ledger.ids import AccountId, ChannelId, LedgerId, object_id
-from tallystick_ledger.keys import SigningKey, prove_possession
 from tallystick_ledger.limits import MAX_RECORDS
 from tallystick_ledger.records import Channel as ChannelRecord
 from tallystick_ledger.records import ChannelClose, Key, KeyOperation, Scope, TopUp
+from tallystick_ledger.signing.keys import SigningKey, prove_possession
 from tallystick_ledger.state_rows import ChannelRow
 from tallystick_proto.v1 import ledger_pb2
 

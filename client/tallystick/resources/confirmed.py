@@ -22,10 +22,10 @@ from tallystick.resources.base import Resource
 from tallystick.resources.rows import decode_rows, pages_of_keys
 from tallystick.transport.nodes import GET_ENVELOPE, GET_ROWS, Answer, ReadMethod
 from tallystick.transport.retry import Backoff, TimeLeft
-from tallystick_ledger.envelope import Envelope
+from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.errors import LedgerError
-from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.records import Raw, Record, decode
+from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.state_rows import Row
 from tallystick_proto.v1 import ledger_pb2
 

@@ -22,8 +22,8 @@ from tallystick.resources.listing import Listing
 from tallystick.results import Created, Receipt
 from tallystick.texts.named_ids import Party
 from tallystick.transport.nodes import GET_GRANTS
+from tallystick_ledger.encoding.layout import Layout, id_at
 from tallystick_ledger.ids import NO_ID, AccountId, GrantId, ListId, PrincipalId
-from tallystick_ledger.layout import Layout, id_at
 from tallystick_ledger.limits import RATIO_UNITS
 from tallystick_ledger.records import ClawBack, Grant, List, Relation, RelationOperation
 from tallystick_ledger.state_rows import AccountRow, GrantRow

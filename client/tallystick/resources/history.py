@@ -19,8 +19,8 @@ from tallystick.resources.base import Resource
 from tallystick.resources.rows import Rows
 from tallystick.transport.nodes import GET_BLOCKS, LIST_RECORDS
 from tallystick_ledger.ids import AccountId, PrincipalId, PublicKey
-from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.limits import ID_BYTES
+from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.state_rows import KeyRow
 from tallystick_proto.v1 import ledger_pb2
 

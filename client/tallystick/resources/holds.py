@@ -58,7 +58,6 @@ from tallystick_ledger.ids import (
     MandateId,
     TimestampNs,
 )
-from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.records import (
     Capture,
     CaptureSource,
@@ -71,6 +70,7 @@ from tallystick_ledger.records import (
     ReserveMode,
     ServedUsage,
 )
+from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.state_rows import HoldRow, TermsRow
 from tallystick_proto.v1 import ledger_pb2
 

@@ -18,9 +18,9 @@ from tallystick.results import Receipt
 from tallystick.texts.named_ids import Party
 from tallystick.transport.nodes import GET_KEYS
 from tallystick_ledger.ids import NO_KEY, PublicKey, SequenceNumber, TimestampNs
-from tallystick_ledger.keys import SigningKey, prove_possession
 from tallystick_ledger.limits import MIN_RECOVERY_NS
 from tallystick_ledger.records import Delegate, Key, KeyOperation, Kill, Recover, Scope, Veto
+from tallystick_ledger.signing.keys import SigningKey, prove_possession
 from tallystick_ledger.state_rows import KeyRow, KeyStatus, RecoveryRow
 from tallystick_proto.v1 import ledger_pb2
 

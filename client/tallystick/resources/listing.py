@@ -14,7 +14,7 @@ from tallystick.keys.keyfile import Signer
 from tallystick.resources.base import Resource
 from tallystick.texts.named_ids import Party
 from tallystick.transport.nodes import ReadMethod
-from tallystick_ledger.keys import SigningKey
+from tallystick_ledger.signing.keys import SigningKey
 from tallystick_proto.v1 import ledger_pb2
 
 _Item = TypeVar("_Item")

@@ -22,9 +22,9 @@ from tallystick.texts.names import composed, require_distinct, require_name_size
 from tallystick.transport.nodes import GET_NAMES, LIST_NAMES
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.ids import NameId, PrincipalId
-from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.limits import MAX_RECORDS
 from tallystick_ledger.records import Name, NameKind
+from tallystick_ledger.signing.keys import SigningKey
 from tallystick_proto.v1 import ledger_pb2
 
 # id, owner, kind, bytes of the text

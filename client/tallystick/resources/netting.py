@@ -17,9 +17,9 @@ from tallystick.resources.base import Resource
 from tallystick.results import Receipt
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import AccountId, UnitId
-from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.netting import positions_hash
 from tallystick_ledger.records import CreditLimit, Fail, Join, Settle, WindowClose
+from tallystick_ledger.signing.keys import SigningKey
 from tallystick_proto.v1 import ledger_pb2
 
 

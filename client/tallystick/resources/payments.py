@@ -25,7 +25,7 @@ from tallystick.off_ledger.exchange_quotes import ExchangeQuote
 from tallystick.off_ledger.quotes import Quote
 from tallystick.resources.base import Resource
 from tallystick.results import Receipt
-from tallystick_ledger import bulk
+from tallystick_ledger.encoding import bulk
 from tallystick_ledger.ids import (
     NO_ID,
     AccountId,

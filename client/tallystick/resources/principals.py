@@ -25,7 +25,6 @@ from tallystick_ledger.ids import (
     ZoneId,
     joined_operator_principal,
 )
-from tallystick_ledger.keys import SigningKey, prove_possession
 from tallystick_ledger.limits import ID_BYTES
 from tallystick_ledger.records import (
     Account,
@@ -39,6 +38,7 @@ from tallystick_ledger.records import (
     PrincipalType,
     Scope,
 )
+from tallystick_ledger.signing.keys import SigningKey, prove_possession
 
 OWNER_FILE: Final = "owner.key"
 SPEND_FILE: Final = "spend.key"

@@ -4,7 +4,7 @@ A checkpoint commits to the whole log at one size. Each node signs it from its o
 client asks all of them for the same size. With all signatures under one checkpoint, nobody can be
 shown another history unless all nodes lie together. `quorum` is the number of signatures required.
 The client verifies what it returns, and anybody can do so without a node: see
-`tallystick_ledger.receipts`.
+`tallystick_ledger.proofs.receipts`.
 """
 
 import asyncio
@@ -30,17 +30,18 @@ from tallystick.transport.nodes import (
     GET_MEMBERS,
     GET_RECEIPT,
 )
-from tallystick_ledger import checkpoints, merkle, restoration
-from tallystick_ledger.checkpoints import Checkpoint
 from tallystick_ledger.errors import ProofError
 from tallystick_ledger.genesis import Genesis
+from tallystick_ledger.governance import restore
+from tallystick_ledger.governance.members_file import History, MembersFile
+from tallystick_ledger.governance.restore import Restoration
 from tallystick_ledger.ids import AccountId, SequenceNumber
-from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.limits import HASH_BYTES, ID_BYTES
-from tallystick_ledger.members_file import History, MembersFile
-from tallystick_ledger.notes import Note
-from tallystick_ledger.receipts import SignedReceipt
-from tallystick_ledger.restoration import Restoration
+from tallystick_ledger.proofs import checkpoints, merkle
+from tallystick_ledger.proofs.checkpoints import Checkpoint
+from tallystick_ledger.proofs.notes import Note
+from tallystick_ledger.proofs.receipts import SignedReceipt
+from tallystick_ledger.signing.keys import SigningKey
 from tallystick_proto.v1 import ledger_pb2
 
 _ALL_STEPS: Final = (1 << 32) - 1
@@ -266,7 +267,7 @@ class Proofs(Resource):
         note, new = _read(answer, history)
         notes, restorations = _decisions(answer, genesis)
         at_s = checkpoints.signed_at_s(since, genesis, history.at(old.size))
-        found = restoration.explains(restorations, old.size, at_s)
+        found = restore.explains(restorations, old.size, at_s)
         if found is None:
             return
         left = Checkpoint(old.origin, found.size, found.root)
@@ -278,7 +279,7 @@ class Proofs(Resource):
                 note.encode(),
                 last_sequence=found.last_sequence,
                 lost=old.size - found.size,
-                decisions=restoration.encode_all(notes),
+                decisions=restore.encode_all(notes),
             )
 
     async def _raise_fork(self, since: Note, old: Checkpoint, within_s: float) -> NoReturn:
@@ -366,8 +367,8 @@ def _decisions(
         ProtocolError: They are none.
     """
     try:
-        notes = restoration.parse_all(answer.restorations.decode())
-        return notes, restoration.check_all(notes, genesis)
+        notes = restore.parse_all(answer.restorations.decode())
+        return notes, restore.check_all(notes, genesis)
     except (ProofError, UnicodeDecodeError) as error:
         raise ProtocolError(f"A node shows a restoration that is none: {error}.") from error
 

@@ -31,9 +31,9 @@ from tallystick.resources.base import Resource
 from tallystick.results import Receipt
 from tallystick.transport.nodes import GET_ORDERS
 from tallystick_ledger.ids import PrincipalId, SequenceNumber, TimestampNs
-from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.limits import ORDER_LIFETIME_NS
 from tallystick_ledger.records import Raw, Record, decode
+from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.state_rows import OrderRow
 from tallystick_proto.v1 import ledger_pb2
 

@@ -21,7 +21,7 @@ from tallystick.texts.named_ids import Party
 from tallystick.transport.nodes import GET_ROWS
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.ids import UnitId
-from tallystick_ledger.keys import SigningKey
+from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.state_rows import Row, Table
 from tallystick_proto.v1 import ledger_pb2
 

@@ -29,10 +29,10 @@ from tallystick.transport.nodes import NAME_LOST
 from tallystick_ledger import rules
 from tallystick_ledger.codes import Code
 from tallystick_ledger.genesis import Genesis, reference_cap
-from tallystick_ledger.keys import SigningKey
+from tallystick_ledger.governance.membership import Roster
 from tallystick_ledger.limits import MAX_REFERENCE_WINDOW_NS
 from tallystick_ledger.records import Approval, ReferenceWindow, Upgrade
-from tallystick_ledger.roster import Roster
+from tallystick_ledger.signing.keys import SigningKey
 from tallystick_proto.v1 import ledger_pb2
 
 _ANSWER_WITHIN_S: Final = 5.0

@@ -13,8 +13,8 @@ from tallystick.results import Created, Receipt
 from tallystick.texts.named_ids import Party
 from tallystick.transport.nodes import LIST_RECORDS
 from tallystick_ledger.ids import AccountId, UnitId, issuance_account
-from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.records import Burn, CreditLimit, Issue, Kind, Unit, decode
+from tallystick_ledger.signing.keys import SigningKey
 from tallystick_proto.v1 import ledger_pb2
 
 

@@ -20,10 +20,10 @@ from typing import Any, Final, TypeVar
 from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.texts.hexadecimal import digits_of, id_advice
 from tallystick.texts.text_files import locked, read_text, write_text
+from tallystick_ledger.config.documents import did_you_mean, json_error, parse_json
 from tallystick_ledger.errors import SavedTextError
 from tallystick_ledger.ids import AccountId, PrincipalId, UnitId
 from tallystick_ledger.limits import ID_BYTES, MAX_UNIT_EXPONENT
-from tallystick_ledger.saved_documents import did_you_mean, json_error, parse_json
 
 FILE_NAME: Final = "tallystick-book.json"
 _NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")

@@ -14,7 +14,7 @@ from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.texts.text_files import locked, read_text, write_text
 from tallystick_ledger.errors import ProofError
 from tallystick_ledger.genesis import Genesis
-from tallystick_ledger.members_file import History, MembersFile, file_name
+from tallystick_ledger.governance.members_file import History, MembersFile, file_name
 
 _PEM: Final = re.compile("-----BEGIN CERTIFICATE-----.+?-----END CERTIFICATE-----", re.DOTALL)
 GET_ONE: Final = (

@@ -10,7 +10,7 @@ import re
 from collections.abc import Callable
 from typing import Final, TypeVar
 
-from tallystick_ledger.saved_text import decode_text, tidy_lines
+from tallystick_ledger.config.text_files import decode_text, tidy_lines
 
 _T = TypeVar("_T")
 _QUOTED: Final = re.compile(r"^> ?", re.MULTILINE)

@@ -8,7 +8,7 @@ from typing import Annotated, Final, TypeVar
 from pydantic import AfterValidator, BaseModel, ConfigDict, ValidationError
 
 from tallystick.errors import ConfigurationError
-from tallystick_ledger.settings import unknown_setting_hint
+from tallystick_ledger.config.settings import unknown_setting_hint
 
 _ADDRESS: Final = re.compile(r"(\[[0-9a-fA-F:.]+\]|[^:/\[\]]+):([0-9]{1,5})")
 _MAX_PORT: Final = 65_535

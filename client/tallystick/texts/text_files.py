@@ -1,8 +1,8 @@
 """Text files on this machine: read as people save them, written whole or not at all.
 
-Reading goes through `tallystick_ledger.saved_text`, which takes what editors make of a file and
-says what is wrong where. Writing leaves the old file or the new one, also after a power cut, and
-never half of either. Commands that change what is in a file hold its lock meanwhile.
+Reading goes through `tallystick_ledger.config.text_files`, which takes what editors make of a file
+and says what is wrong where. Writing leaves the old file or the new one, also after a power cut,
+and never half of either. Commands that change what is in a file hold its lock meanwhile.
 """
 
 import errno
@@ -17,9 +17,9 @@ from pathlib import Path
 from typing import Any, Final, TypeVar
 
 from tallystick.errors import ConfigurationError, TallystickError
+from tallystick_ledger.config.documents import parse_json, parse_toml
+from tallystick_ledger.config.text_files import decode_text
 from tallystick_ledger.errors import SavedTextError
-from tallystick_ledger.saved_documents import parse_json, parse_toml
-from tallystick_ledger.saved_text import decode_text
 
 # Nothing that a person writes is longer; whatever is, is another file.
 MAX_BYTES: Final = 16 << 20

@@ -27,9 +27,9 @@ import grpc.aio
 
 from tallystick import limits
 from tallystick.transport.deadline_timer import Alarm
-from tallystick_proto import wire
-from tallystick_proto.framing import LENGTH_BYTES, Cutter
-from tallystick_proto.tls import SecureTransport
+from tallystick_proto.transport import wire
+from tallystick_proto.transport.framing import LENGTH_BYTES, Cutter
+from tallystick_proto.transport.tls import SecureTransport
 
 Answering = asyncio.Future[wire.SubmitResponse]
 OnDone = Callable[[Answering], None]

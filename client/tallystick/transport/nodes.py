@@ -39,8 +39,8 @@ from tallystick.transport import forks
 from tallystick.transport.direct_connection import Answering, Link, OnDone, open_link
 from tallystick.transport.grpc_channels import Trust, dial, proxy_advice, proxy_variable
 from tallystick.transport.persistent_stream import Line, LineUnavailable
-from tallystick_ledger.read_token import METADATA_KEY
-from tallystick_proto import wire
+from tallystick_ledger.signing.read_token import METADATA_KEY
+from tallystick_proto.transport import wire
 from tallystick_proto.v1 import ledger_pb2
 
 Answer = TypeVar("Answer")

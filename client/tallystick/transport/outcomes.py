@@ -49,7 +49,7 @@ from tallystick.transport.grpc_channels import proxy_advice
 from tallystick.transport.unconfirmed_refusals import unsettled
 from tallystick_ledger.codes import FIRST_RESULT_CODE, Code
 from tallystick_ledger.zones import SECOND_NS
-from tallystick_proto import wire
+from tallystick_proto.transport import wire
 
 Outcome = TypeVar("Outcome")
 Verdict = Receipt | TallystickError

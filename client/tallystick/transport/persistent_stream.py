@@ -21,7 +21,7 @@ import grpc.aio
 
 from tallystick import limits
 from tallystick.transport.direct_connection import fail
-from tallystick_proto import wire
+from tallystick_proto.transport import wire
 
 if TYPE_CHECKING:
     from collections.abc import Callable

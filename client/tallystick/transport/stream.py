@@ -46,7 +46,7 @@ from tallystick.transport.outcomes import (
 from tallystick.transport.retry import Backoff
 from tallystick_ledger.codes import FIRST_RESULT_CODE, Code
 from tallystick_ledger.limits import RESULT_BYTES
-from tallystick_proto import wire
+from tallystick_proto.transport import wire
 
 _Call = grpc.aio.StreamStreamCall[bytes, wire.SubmitResponse]
 

@@ -23,19 +23,19 @@ from tallystick_cluster.commands.audit_crossings import print_crossings
 from tallystick_cluster.commands.progress import progress
 from tallystick_cluster.crossings.extract import Extract
 from tallystick_cluster.crossings.judge import Direction, Payment, judge
-from tallystick_ledger.checkpoints import Checkpoint
-from tallystick_ledger.envelope import Header
+from tallystick_ledger.encoding.envelope import Header
 from tallystick_ledger.errors import LedgerError, ProofError, SavedTextError, UnknownNodesError
 from tallystick_ledger.genesis import Genesis
+from tallystick_ledger.governance.members_file import History
+from tallystick_ledger.governance.restore import Restoration, check_all, parse_all
 from tallystick_ledger.ids import LedgerId
 from tallystick_ledger.limits import BLOCK_HEADER_BYTES, ENVELOPE_HEADER_BYTES
-from tallystick_ledger.members_file import History
-from tallystick_ledger.notes import Note
-from tallystick_ledger.receipts import FIRST_LINE, SignedReceipt
-from tallystick_ledger.restoration import Restoration, check_all, parse_all
-from tallystick_node.audit import Audited, Blocks, FileBlocks, NodeBlocks, audit
+from tallystick_ledger.proofs.checkpoints import Checkpoint
+from tallystick_ledger.proofs.notes import Note
+from tallystick_ledger.proofs.receipts import FIRST_LINE, SignedReceipt
+from tallystick_node.admin.audit import Audited, Blocks, FileBlocks, NodeBlocks, audit
 from tallystick_node.backups.files import Backup, is_backup
-from tallystick_node.backups.missing import Signed, signed_in, without_given_up
+from tallystick_node.backups.gaps import Signed, signed_in, without_given_up
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import NodeError
 from tallystick_node.launch import processor_count

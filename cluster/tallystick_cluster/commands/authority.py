@@ -27,8 +27,8 @@ from tallystick_cluster.commands.failures import command_errors
 from tallystick_cluster.errors import ClusterError
 from tallystick_cluster.layout import AUTHORITY_DIRECTORY
 from tallystick_ledger.codes import Code
+from tallystick_ledger.governance.membership import Member
 from tallystick_ledger.records import Authority, AuthorityOperation
-from tallystick_ledger.roster import Member
 from tallystick_node.peers.certificates import is_issued_by
 
 app = typer.Typer(

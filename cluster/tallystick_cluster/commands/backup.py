@@ -19,13 +19,13 @@ from tallystick_cluster.commands.failures import reason_of
 from tallystick_cluster.commands.progress import progress
 from tallystick_ledger.genesis import Genesis
 from tallystick_node.backups.files import CONTENTS_FILE, Backup, BackupError
-from tallystick_node.backups.nodes import add_log_of
+from tallystick_node.backups.restore import add_log_of
 from tallystick_node.backups.writer import Writer
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import NodeError
 from tallystick_node.launch import processor_count
-from tallystick_node.pace import Pace
 from tallystick_node.peers.identity import NodeIdentity
+from tallystick_node.throttle import Pace
 
 app = typer.Typer(help="Copy what is new in the log, and check it.")
 

@@ -32,7 +32,7 @@ from tallystick_cluster.terms import DAY_NS, DEFAULT_REFERENCE_DAYS, Terms
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.rules import NEWEST
-from tallystick_node.keep import KEEP_DIRECTORY, advice, keep, keep_of
+from tallystick_node.admin.key_backup import KEEP_DIRECTORY, advice, keep, keep_of
 
 app = typer.Typer(no_args_is_help=True, help="Start and stop a ledger on this machine.")
 

@@ -18,12 +18,12 @@ from tallystick.errors.missing_extras import not_installed
 from tallystick.keys.keyfile import read_key_file
 from tallystick_cluster.commands.options import ReferenceDaysOption, RulesOption
 from tallystick_cluster.terms import DEFAULT_LIFETIME_S, DEFAULT_REFERENCE_DAYS, Terms
-from tallystick_ledger import checkpoints
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis, GenesisNode
+from tallystick_ledger.governance.membership import Roster
 from tallystick_ledger.ids import PublicKey
 from tallystick_ledger.limits import KEY_BYTES
-from tallystick_ledger.roster import Roster
+from tallystick_ledger.proofs import checkpoints
 from tallystick_ledger.rules import NEWEST, Rules
 
 app = typer.Typer(no_args_is_help=True, help="Make the genesis file of a new ledger; show one.")

@@ -1,7 +1,7 @@
 """`tallystick node invite`, `join`, `admit` and `remove`: nodes of other machines come and go.
 
 One file goes from an operator to whoever runs the new node, back, and back again
-(tallystick_node/joining.py). What others may have written into it is checked before an operator
+(tallystick_node/admin/join.py). What others may have written into it is checked before an operator
 signs: the order, the fingerprint, and the names for which the node wants a certificate.
 """
 
@@ -29,15 +29,15 @@ from tallystick_cluster.commands.failures import command_errors
 from tallystick_cluster.commands.places import Place, host_of, is_loopback, read_place, settings
 from tallystick_cluster.layout import AUTHORITY_DIRECTORY
 from tallystick_ledger.genesis import Genesis
+from tallystick_ledger.governance.membership import Roster
 from tallystick_ledger.ids import TimestampNs
-from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.limits import MAX_RAFT_ID
 from tallystick_ledger.records import Node, NodeDetails, NodeOperation, NodeRole
-from tallystick_ledger.roster import Roster
+from tallystick_ledger.signing.keys import SigningKey
+from tallystick_node.admin.join import FEWEST_DIGITS, JOINING_FILE, VALID_NS, Joining
+from tallystick_node.admin.key_backup import advice, keep
 from tallystick_node.config import CONFIG_FILE
 from tallystick_node.errors import JoiningError
-from tallystick_node.joining import FEWEST_DIGITS, JOINING_FILE, VALID_NS, Joining
-from tallystick_node.keep import advice, keep
 from tallystick_node.peers.certificates import is_good_certificate
 from tallystick_node.peers.identity import (
     COSIGNER_SEED_FILE,

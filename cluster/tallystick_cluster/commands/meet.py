@@ -14,7 +14,7 @@ from tallystick.cli.support.options import Options
 from tallystick_cluster.commands.failures import command_errors
 from tallystick_cluster.commands.join import ledger_of
 from tallystick_node.config import NodeConfig
-from tallystick_node.directories import replace_file
+from tallystick_node.directory_sync import replace_file
 from tallystick_node.errors import RemovedError, WrongStoreError
 from tallystick_node.peers.identity import NODES_FILE, NodeIdentity
 

@@ -29,12 +29,13 @@ from tallystick_cluster.commands.rekey import rekey
 from tallystick_cluster.commands.unit import unit
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
-from tallystick_ledger.roster import Roster
-from tallystick_node.audit import NodeBlocks, write_log
+from tallystick_ledger.governance.membership import Roster
+from tallystick_node.admin.audit import NodeBlocks, write_log
+from tallystick_node.admin.key_backup import advice as advice_on
+from tallystick_node.admin.key_backup import keep
+from tallystick_node.admin.repair import Repaired, repair
 from tallystick_node.config import CONFIG_FILE, NodeConfig
 from tallystick_node.errors import DamagedLogError, NodeError
-from tallystick_node.keep import advice as advice_on
-from tallystick_node.keep import keep
 from tallystick_node.launch import restart_with_environment
 from tallystick_node.peers.identity import (
     CERTIFICATE_FILE,
@@ -44,7 +45,6 @@ from tallystick_node.peers.identity import (
     initialise,
 )
 from tallystick_node.process import run_node
-from tallystick_node.repair import Repaired, repair
 
 app = typer.Typer(no_args_is_help=True, help="Prepare, run and repair a node.")
 

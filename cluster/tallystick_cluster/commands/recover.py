@@ -21,13 +21,20 @@ from tallystick_cluster.commands.failures import command_errors
 from tallystick_cluster.commands.progress import progress
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_ledger.errors import SavedTextError
-from tallystick_ledger.keys import SigningKey
-from tallystick_ledger.recovery import SignedRecovery
+from tallystick_ledger.governance.node_recovery import SignedRecovery
+from tallystick_ledger.signing.keys import SigningKey
+from tallystick_node.admin.key_backup import keep_of
+from tallystick_node.admin.node_recovery import (
+    announce,
+    ask_by_tls,
+    begin,
+    draw_up,
+    find_nodes,
+    finish,
+)
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import AlreadyInitialisedError
-from tallystick_node.keep import keep_of
 from tallystick_node.peers.identity import IDENTITY_DIRECTORY
-from tallystick_node.recovery import announce, ask_by_tls, begin, draw_up, find_nodes, finish
 
 if TYPE_CHECKING:
     from tallystick_cluster.catching_up import CaughtUp

@@ -22,10 +22,10 @@ from tallystick_cluster.errors import NotReadyError
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.statuses import POLL_S
 from tallystick_ledger.records import NodeOperation
+from tallystick_node.admin.join import JOINING_FILE, VALID_NS, Joining
+from tallystick_node.admin.key_rotation import NEXT_DIRECTORY
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import JoiningError
-from tallystick_node.joining import JOINING_FILE, VALID_NS, Joining
-from tallystick_node.new_keys import NEXT_DIRECTORY
 from tallystick_node.peers.identity import NodeIdentity
 
 _TAKEN_WITHIN_S: Final = 60.0

@@ -25,24 +25,24 @@ from tallystick_cluster.commands.audit import read_signed, roots_of
 from tallystick_cluster.commands.backup import facts_of
 from tallystick_cluster.commands.failures import reason_of
 from tallystick_cluster.commands.progress import progress
-from tallystick_ledger import restoration
-from tallystick_ledger.checkpoints import origin_of
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
+from tallystick_ledger.governance import restore as restoration
+from tallystick_ledger.governance.membership import Roster
+from tallystick_ledger.governance.node_recovery import VALID_NS
+from tallystick_ledger.governance.restore import Restoration
 from tallystick_ledger.ids import NO_ID, PrincipalId, PublicKey
-from tallystick_ledger.keys import SigningKey
-from tallystick_ledger.notes import Note
-from tallystick_ledger.recovery import VALID_NS
-from tallystick_ledger.restoration import Restoration
-from tallystick_ledger.roster import Roster
-from tallystick_node.audit import Audited, FileBlocks, audit
-from tallystick_node.backups.ended import add_all, sign_for_all
+from tallystick_ledger.proofs.checkpoints import origin_of
+from tallystick_ledger.proofs.notes import Note
+from tallystick_ledger.signing.keys import SigningKey
+from tallystick_node.admin.audit import Audited, FileBlocks, audit
+from tallystick_node.admin.key_backup import keep_of, put_back
 from tallystick_node.backups.files import Backup
-from tallystick_node.backups.missing import Signed, missing, without_given_up
-from tallystick_node.backups.nodes import check_directory, make_node
+from tallystick_node.backups.final_backup import add_all, sign_for_all
+from tallystick_node.backups.gaps import Signed, missing, without_given_up
+from tallystick_node.backups.restore import check_directory, make_node
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import NodeError
-from tallystick_node.keep import keep_of, put_back
 from tallystick_node.launch import processor_count
 
 _ANSWER_WITHIN_S: Final = 2.0

@@ -9,7 +9,7 @@ import typer
 from tallystick.cli.support.output import CommandFailed
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import NodeError
-from tallystick_node.failure import ExitCode
+from tallystick_node.fatal_errors import ExitCode
 from tallystick_node.limits import MAX_CONNECTIONS, OWN_FILES
 
 # A clean stop may write a checkpoint of millions of accounts.

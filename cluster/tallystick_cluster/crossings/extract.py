@@ -15,9 +15,9 @@ from typing import IO, Final, NamedTuple
 
 from tallystick_core import Applied
 
-from tallystick_ledger.block import Block
 from tallystick_ledger.citations import CITING_KINDS
-from tallystick_ledger.envelope import Envelope
+from tallystick_ledger.encoding.block import Block
+from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.ids import (
     AccountId,
     HoldId,

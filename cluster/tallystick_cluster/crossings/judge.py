@@ -27,8 +27,8 @@ from enum import Enum
 from typing import Final
 
 from tallystick_cluster.crossings.extract import Extract, Filed, Held
-from tallystick_ledger.crossings import misfit
 from tallystick_ledger.ids import AccountId, HoldId, LedgerId, PrincipalId, UnitId
+from tallystick_ledger.proofs.cross_ledger import misfit
 from tallystick_ledger.records import Transfer
 from tallystick_ledger.state_rows import HoldStatus
 

@@ -16,9 +16,9 @@ from typing import Final
 from tallystick import AsyncClient, Signer
 from tallystick_cluster.demo.plan import Consumer, Plan
 from tallystick_ledger.ids import AccountId, UnitId
-from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.limits import SEED_BYTES
 from tallystick_ledger.records import PrincipalType, Scope
+from tallystick_ledger.signing.keys import SigningKey
 
 MONEY_SYMBOL: Final = "USD"
 MONEY_EXPONENT: Final = 9

@@ -19,7 +19,7 @@ from tallystick_cluster.demo.replay import NodeReplay
 from tallystick_ledger.errors import ProofError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.ids import AccountId, UnitId
-from tallystick_ledger.receipts import SignedReceipt
+from tallystick_ledger.proofs.receipts import SignedReceipt
 from tallystick_ledger.state_rows import AccountRow
 
 

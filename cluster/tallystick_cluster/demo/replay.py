@@ -16,7 +16,7 @@ from tallystick_cluster.demo.stores import all_stores, executed_by
 from tallystick_cluster.demo.witness import Told
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_ledger import limits
-from tallystick_ledger.envelope import Envelope
+from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.ids import AccountId, HoldId, LedgerId, object_id
 from tallystick_ledger.records import Capture, Kind, Reserve
 from tallystick_ledger.state_rows import AccountRow, KeyRow, Table, split_rows

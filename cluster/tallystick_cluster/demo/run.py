@@ -37,7 +37,7 @@ from tallystick_cluster.interrupts import run_interruptible
 from tallystick_cluster.layout import ClusterLayout, create_cluster
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.ids import AccountId
-from tallystick_ledger.receipts import SignedReceipt
+from tallystick_ledger.proofs.receipts import SignedReceipt
 from tallystick_ledger.state_rows import AccountRow
 
 NODES: Final = 3

@@ -15,9 +15,9 @@ from tallystick_core import Applied, Kernel
 from tallystick.results import OUTCOME
 from tallystick_cluster.demo.witness import Told, Witness, header_digest
 from tallystick_cluster.layout import ClusterLayout
-from tallystick_ledger.block import Block
 from tallystick_ledger.codes import Code
-from tallystick_ledger.envelope import Envelope
+from tallystick_ledger.encoding.block import Block
+from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.limits import RESULT_BYTES
 from tallystick_node.config import NodeConfig
 from tallystick_node.peers.identity import DATABASE_DIRECTORY, NodeIdentity

@@ -6,7 +6,7 @@
 //! on, or a node is gone. So two configurations that follow each other have no separate majorities.
 //!
 //! What keeps two configurations that do *not* follow each other from meeting are rules about the
-//! log, which the caller keeps: see `tallystick_node/consensus/members.py`.
+//! log, which the caller keeps: see `tallystick_node/consensus/membership.py`.
 
 use std::collections::BTreeSet;
 

@@ -8,8 +8,8 @@ from typing import Final
 
 from tallystick_ledger import limits, rules
 from tallystick_ledger.codes import Code
+from tallystick_ledger.encoding.layout import BytesLike
 from tallystick_ledger.errors import FieldError, RecordError
-from tallystick_ledger.layout import BytesLike
 from tallystick_ledger.records.base import HEAD, Record
 from tallystick_ledger.records.channel import Channel, ChannelClose, TopUp, Voucher
 from tallystick_ledger.records.claim import PayClaim
@@ -44,7 +44,7 @@ from tallystick_ledger.records.kinds import (
 from tallystick_ledger.records.limit import Limit
 from tallystick_ledger.records.lists import List
 from tallystick_ledger.records.mandate import Mandate, MandateEnd
-from tallystick_ledger.records.members import (
+from tallystick_ledger.records.membership import (
     Authority,
     Members,
     Node,

@@ -2,7 +2,7 @@
 
 A channel pays for a stream of usage with signatures instead of records: the payer hands the payee
 a voucher for the sum so far whenever it has grown, and the payee redeems the last one alone. Making
-and checking vouchers is in `tallystick_ledger.vouchers`. Source: docs/format.md section 6.
+and checking vouchers is in `tallystick_ledger.signing.vouchers`. Source: docs/format.md section 6.
 """
 
 from dataclasses import dataclass
@@ -10,8 +10,8 @@ from typing import ClassVar
 
 from tallystick_ledger import limits
 from tallystick_ledger.codes import Code
+from tallystick_ledger.encoding.layout import bytes_at, id_at, u64_at, u128_at
 from tallystick_ledger.ids import AccountId, ChannelId, PublicKey, Signature
-from tallystick_ledger.layout import bytes_at, id_at, u64_at, u128_at
 from tallystick_ledger.records.base import Head, Record, require, require_payment
 from tallystick_ledger.records.kinds import Booking, Flags, Kind, Said, Scope, signed_by
 

@@ -9,10 +9,11 @@ Source: docs/format.md section 6.
 from dataclasses import dataclass
 from typing import ClassVar, Final, Self
 
-from tallystick_ledger import cont, limits
+from tallystick_ledger import limits
 from tallystick_ledger.codes import Code
+from tallystick_ledger.encoding import cont
+from tallystick_ledger.encoding.layout import BytesLike, Layout, id_at, u16_at, u64_at, u128_at
 from tallystick_ledger.ids import NO_ID, CardId, NameId, SequenceNumber, TimestampNs
-from tallystick_ledger.layout import BytesLike, Layout, id_at, u16_at, u64_at, u128_at
 from tallystick_ledger.records.base import Head, Record, require
 from tallystick_ledger.records.kinds import (
     Booking,

@@ -11,6 +11,15 @@ from typing import Final, Self
 
 from tallystick_ledger import limits
 from tallystick_ledger.codes import Code
+from tallystick_ledger.encoding.layout import (
+    Layout,
+    Packed,
+    bytes_at,
+    id_at,
+    packed_at,
+    u64_at,
+    u128_at,
+)
 from tallystick_ledger.ids import (
     NO_ID,
     AccountId,
@@ -21,7 +30,6 @@ from tallystick_ledger.ids import (
     Signature,
     TimestampNs,
 )
-from tallystick_ledger.layout import Layout, Packed, bytes_at, id_at, packed_at, u64_at, u128_at
 from tallystick_ledger.records.base import check_zero, require
 
 EXCHANGE_DOMAIN: Final = b"tallystick/exchange/v1\0"

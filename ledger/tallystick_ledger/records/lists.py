@@ -7,10 +7,11 @@ and one that names nothing matches nothing. Source: docs/format.md section 6.
 from dataclasses import dataclass
 from typing import ClassVar, Self
 
-from tallystick_ledger import cont, limits
+from tallystick_ledger import limits
 from tallystick_ledger.codes import Code
+from tallystick_ledger.encoding import cont
+from tallystick_ledger.encoding.layout import BytesLike, u16_at
 from tallystick_ledger.ids import NO_ID
-from tallystick_ledger.layout import BytesLike, u16_at
 from tallystick_ledger.records.base import (
     Head,
     Record,

@@ -6,10 +6,11 @@ Source: docs/format.md section 6.
 from dataclasses import dataclass
 from typing import ClassVar, Final, Self
 
-from tallystick_ledger import cont, limits
+from tallystick_ledger import limits
 from tallystick_ledger.codes import Code
+from tallystick_ledger.encoding import cont
+from tallystick_ledger.encoding.layout import BytesLike, id_at, u64_at, u128_at
 from tallystick_ledger.ids import NO_ID, AccountId, CardId, MandateId, PrincipalId, TimestampNs
-from tallystick_ledger.layout import BytesLike, id_at, u64_at, u128_at
 from tallystick_ledger.records.base import Head, Record, check_zero, require, require_id
 from tallystick_ledger.records.kinds import Booking, Kind, Said, Scope, signed_by
 

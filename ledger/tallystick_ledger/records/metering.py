@@ -10,11 +10,12 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import ClassVar, Final, NoReturn, Self
 
-from tallystick_ledger import cont, limits
+from tallystick_ledger import limits
 from tallystick_ledger.codes import Code
+from tallystick_ledger.encoding import cont
+from tallystick_ledger.encoding.layout import BytesLike, id_at, u16_at, u64_at, u128_at
 from tallystick_ledger.errors import FieldError, RecordError
 from tallystick_ledger.ids import NO_ID, AccountId, HoldId, PublicKey, TimestampNs
-from tallystick_ledger.layout import BytesLike, id_at, u16_at, u64_at, u128_at
 from tallystick_ledger.records.base import (
     CONT_HASH_RANGE,
     HEAD,

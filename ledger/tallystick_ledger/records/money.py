@@ -7,10 +7,10 @@ Source: docs/format.md section 6.
 from dataclasses import dataclass
 from typing import ClassVar, Self
 
-from tallystick_ledger import cont
 from tallystick_ledger.codes import Code
+from tallystick_ledger.encoding import cont
+from tallystick_ledger.encoding.layout import BytesLike, id_at, u128_at
 from tallystick_ledger.ids import AccountId, UnitId
-from tallystick_ledger.layout import BytesLike, id_at, u128_at
 from tallystick_ledger.records.base import Head, Record, require, require_payment
 from tallystick_ledger.records.exchange import EXCHANGE_CONTS, Exchange
 from tallystick_ledger.records.kinds import Booking, Flags, Kind, Said, Scope, signed_by

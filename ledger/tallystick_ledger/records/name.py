@@ -7,10 +7,11 @@ Source: docs/format.md section 6; the order of checks is that of semantics.md, N
 from dataclasses import dataclass
 from typing import ClassVar, Final, Self
 
-from tallystick_ledger import cont, limits
+from tallystick_ledger import limits
 from tallystick_ledger.codes import Code
+from tallystick_ledger.encoding import cont
+from tallystick_ledger.encoding.layout import BytesLike, bytes_at, u16_at
 from tallystick_ledger.errors import FieldError
-from tallystick_ledger.layout import BytesLike, bytes_at, u16_at
 from tallystick_ledger.records.base import (
     Head,
     Record,

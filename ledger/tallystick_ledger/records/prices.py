@@ -8,12 +8,21 @@ import struct
 from dataclasses import dataclass
 from typing import ClassVar, Final, Self
 
-from tallystick_ledger import cont, limits
+from tallystick_ledger import limits
 from tallystick_ledger.codes import Code
+from tallystick_ledger.encoding import cont
+from tallystick_ledger.encoding.layout import (
+    BytesLike,
+    bytes_at,
+    id_at,
+    u16_at,
+    u32_at,
+    u64_at,
+    u128_at,
+)
 from tallystick_ledger.ids import NO_ID, CardId, NameId, TimestampNs, UnitId
-from tallystick_ledger.layout import BytesLike, bytes_at, id_at, u16_at, u32_at, u64_at, u128_at
-from tallystick_ledger.merkle import leaf_hash
 from tallystick_ledger.pricing import ALWAYS, Window
+from tallystick_ledger.proofs.merkle import leaf_hash
 from tallystick_ledger.records.base import (
     Head,
     Record,

@@ -11,6 +11,7 @@ from typing import Final, Self
 
 from tallystick_ledger import limits
 from tallystick_ledger.codes import Code
+from tallystick_ledger.encoding.layout import Layout, Packed, bytes_at, id_at, u64_at, u128_at
 from tallystick_ledger.ids import (
     NO_ID,
     LedgerId,
@@ -23,7 +24,6 @@ from tallystick_ledger.ids import (
     UnitId,
     require_length,
 )
-from tallystick_ledger.layout import Layout, Packed, bytes_at, id_at, u64_at, u128_at
 from tallystick_ledger.pricing import ALWAYS, ANY, Window
 from tallystick_ledger.records.base import check_zero, require, u128
 

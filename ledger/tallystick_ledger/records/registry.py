@@ -9,6 +9,7 @@ from typing import ClassVar, Final
 
 from tallystick_ledger import limits
 from tallystick_ledger.codes import Code
+from tallystick_ledger.encoding.layout import bytes_at, id_at, or_none, u8_at, u16_at, u64_at
 from tallystick_ledger.ids import (
     NO_ID,
     AccountId,
@@ -18,7 +19,6 @@ from tallystick_ledger.ids import (
     TimestampNs,
     UnitId,
 )
-from tallystick_ledger.layout import bytes_at, id_at, or_none, u8_at, u16_at, u64_at
 from tallystick_ledger.records.base import Head, Record, require
 from tallystick_ledger.records.kinds import (
     ADDABLE_SCOPES,

@@ -7,10 +7,19 @@ of what that principal reserves wherever its earmarks fit. Source: docs/format.m
 from dataclasses import dataclass
 from typing import ClassVar, Final, Self
 
-from tallystick_ledger import cont, limits
+from tallystick_ledger import limits
 from tallystick_ledger.codes import Code
+from tallystick_ledger.encoding import cont
+from tallystick_ledger.encoding.layout import (
+    BytesLike,
+    Layout,
+    id_at,
+    u16_at,
+    u32_at,
+    u64_at,
+    u128_at,
+)
 from tallystick_ledger.ids import NO_ID, AccountId, GrantId, ListId, PrincipalId, TimestampNs
-from tallystick_ledger.layout import BytesLike, Layout, id_at, u16_at, u32_at, u64_at, u128_at
 from tallystick_ledger.records.base import Head, Record, check_zero, require
 from tallystick_ledger.records.kinds import (
     Booking,

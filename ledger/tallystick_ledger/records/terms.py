@@ -9,10 +9,19 @@ import struct
 from dataclasses import dataclass
 from typing import Final, Self
 
-from tallystick_ledger import cont, limits
+from tallystick_ledger import limits
 from tallystick_ledger.codes import Code
+from tallystick_ledger.encoding import cont
+from tallystick_ledger.encoding.layout import (
+    BytesLike,
+    Field,
+    Layout,
+    Packed,
+    id_at,
+    u16_at,
+    u128_at,
+)
 from tallystick_ledger.ids import NO_ID, CardId, MandateId, NameId, QuoteId
-from tallystick_ledger.layout import BytesLike, Field, Layout, Packed, id_at, u16_at, u128_at
 from tallystick_ledger.records.base import check_zero, enum_field, require, require_id, require_u64
 from tallystick_ledger.records.kinds import Overrun
 

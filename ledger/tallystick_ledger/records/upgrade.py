@@ -8,13 +8,14 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import ClassVar, Final, Self
 
-from tallystick_ledger import cont, limits, rules
+from tallystick_ledger import limits, rules
 from tallystick_ledger.codes import Code
+from tallystick_ledger.encoding import cont
+from tallystick_ledger.encoding.layout import BytesLike, Layout, Packed, bytes_at, u16_at
 from tallystick_ledger.ids import LedgerId, PublicKey, Signature
-from tallystick_ledger.keys import SigningKey, is_valid_signature
-from tallystick_ledger.layout import BytesLike, Layout, Packed, bytes_at, u16_at
 from tallystick_ledger.records.base import Head, Record, check_zero, require
 from tallystick_ledger.records.kinds import Booking, Kind, Said, Scope, signed_by
+from tallystick_ledger.signing.keys import SigningKey, is_valid_signature
 
 UPGRADE_DOMAIN: Final = b"tallystick/rules/v1\0"
 LOST_DOMAIN: Final = b"tallystick/lost/v1\0"

@@ -6,11 +6,12 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import ClassVar, Final, Self
 
-from tallystick_ledger import cont, limits
+from tallystick_ledger import limits
 from tallystick_ledger.codes import Code
+from tallystick_ledger.encoding import cont
+from tallystick_ledger.encoding.layout import BytesLike, bytes_at, u16_at, u32_at, u64_at
 from tallystick_ledger.errors import FieldError
 from tallystick_ledger.ids import TimestampNs, require_uint
-from tallystick_ledger.layout import BytesLike, bytes_at, u16_at, u32_at, u64_at
 from tallystick_ledger.records.base import (
     Head,
     Record,

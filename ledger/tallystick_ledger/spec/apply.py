@@ -11,14 +11,14 @@ before it is an argument (`citations`). Source: docs/semantics.md section 1.
 
 from dataclasses import dataclass
 
-from tallystick_ledger import merkle
-from tallystick_ledger.block import Block, BlockHeader
 from tallystick_ledger.citations import Citations
-from tallystick_ledger.envelope import Envelope
+from tallystick_ledger.encoding.block import Block, BlockHeader
+from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.errors import LedgerError, MalformedError
 from tallystick_ledger.ids import SequenceNumber, TimestampNs
-from tallystick_ledger.leaf import Leaf
-from tallystick_ledger.spec import nodes, orders
+from tallystick_ledger.proofs import merkle
+from tallystick_ledger.proofs.leaf import Leaf
+from tallystick_ledger.spec import membership, proposals
 from tallystick_ledger.spec.envelopes import EnvelopePlace, Outcome, Sweeper, apply_envelope
 from tallystick_ledger.spec.prune import prune
 from tallystick_ledger.spec.state import State
@@ -94,9 +94,9 @@ def apply_block(state: State, data: bytes, citations: bytes = b"") -> AppliedBlo
     block = _parse(state, data)
     cited = Citations(block, citations)
     if block.header.rules_version != state.rules.version:
-        orders.change_over(state, block)
+        proposals.change_over(state, block)
     if state.rules.nodes_change and not len(state.nodes):
-        nodes.found_nodes(state)
+        membership.found_nodes(state)
     prune(state, block.header.timestamp_ns)
     sweeper = Sweeper()
     state.netted.clear()
@@ -139,7 +139,7 @@ def _parse(state: State, data: bytes) -> Block:
         raise BlockError(f"its time {header.timestamp_ns} is before {state.min_timestamp_ns}")
     if any(envelope.header.ledger_id != state.ledger_id for envelope in block.envelopes):
         raise BlockError("an envelope is for another ledger")
-    if header.rules_version != state.log_version and not orders.is_let_in(state, block):
+    if header.rules_version != state.log_version and not proposals.is_let_in(state, block):
         raise BlockError(
             f"it follows version {header.rules_version} of the rules, the ledger version "
             f"{state.log_version}"

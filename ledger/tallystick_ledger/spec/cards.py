@@ -6,9 +6,10 @@ supersedes it, and is remembered until no hold can need it any more. Source: doc
 
 from dataclasses import replace
 
-from tallystick_ledger import limits, merkle
+from tallystick_ledger import limits
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import NO_ID, CardId, LineId, NameId, PrincipalId, TimestampNs
+from tallystick_ledger.proofs import merkle
 from tallystick_ledger.records import Card, CardPublish, NameKind, Price
 from tallystick_ledger.results import Effect
 from tallystick_ledger.spec.refusal import found, require

@@ -14,6 +14,7 @@ from tallystick_ledger.ids import Amount, ChannelId, PrincipalId, TimestampNs
 from tallystick_ledger.limits import MAX_U64
 from tallystick_ledger.records import Channel, ChannelClose, Group, Scope, TopUp, Voucher
 from tallystick_ledger.results import Cause, Effect
+from tallystick_ledger.signing.vouchers import is_valid_voucher
 from tallystick_ledger.spec import amounts
 from tallystick_ledger.spec.accounts import (
     check_between,
@@ -29,7 +30,7 @@ from tallystick_ledger.spec.accounts import (
     pay,
     pin,
 )
-from tallystick_ledger.spec.lines import is_active
+from tallystick_ledger.spec.key_chains import is_active
 from tallystick_ledger.spec.refusal import found, require
 from tallystick_ledger.spec.signer import (
     Place,
@@ -41,7 +42,6 @@ from tallystick_ledger.spec.signer import (
 from tallystick_ledger.spec.spending import check_limits, count, give_back, no_longer_held
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import ChannelRow, ChannelStatus
-from tallystick_ledger.vouchers import is_valid_voucher
 
 _NEVER: Final = TimestampNs(0)
 

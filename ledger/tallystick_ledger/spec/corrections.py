@@ -28,7 +28,7 @@ from tallystick_ledger.ids import (
 from tallystick_ledger.limits import CORRECTION_WINDOW_NS, MIN_DISPUTE_NS
 from tallystick_ledger.records import Dispute, DisputeAnswer, Group, Refund, Reprice
 from tallystick_ledger.results import Cause, Effect
-from tallystick_ledger.spec import amounts, priced
+from tallystick_ledger.spec import amounts, card_pricing
 from tallystick_ledger.spec.accounts import check_credit_room, check_funds, check_open, move
 from tallystick_ledger.spec.netting import has_enough_disputes
 from tallystick_ledger.spec.refusal import found, require
@@ -210,13 +210,13 @@ def reprice(state: State, place: Place, record: Reprice) -> list[Effect]:
     payer = state.accounts[cited.payer_account]
     payee = state.accounts[cited.payee_account]
     require(payee.owner == place.principal, Code.NOT_PAYEE)
-    card = priced.published_card(state, record.card)
+    card = card_pricing.published_card(state, record.card)
     _check_window(cited, place.timestamp_ns)
     require(cited.card != NO_ID, Code.CITED_NOT_PRICED)
     _check_can_give_back(payer, payee)
-    priced.check_owner(card, payee)
+    card_pricing.check_owner(card, payee)
     at_ns = cited.timestamp_ns
-    priced.check_amount(state, card, record.model, record.usage, at_ns, record.amount)
+    card_pricing.check_amount(state, card, record.model, record.usage, at_ns, record.amount)
     row = _corrected_so_far(state, cited)
     back = _what_goes_back(row, record.amount)
     _check_correction_cap(state, row, payee.owner)

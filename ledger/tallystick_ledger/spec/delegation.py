@@ -8,7 +8,7 @@ from tallystick_ledger.ids import NO_KEY, PublicKey
 from tallystick_ledger.limits import MAX_ANCESTORS
 from tallystick_ledger.records import Delegate, Kill, Scope
 from tallystick_ledger.results import Effect
-from tallystick_ledger.spec.lines import (
+from tallystick_ledger.spec.key_chains import (
     chain_of,
     line_of,
     parent_of,

@@ -10,8 +10,8 @@ from typing import Final
 
 from tallystick_ledger import records
 from tallystick_ledger.codes import Code
+from tallystick_ledger.encoding.layout import BytesLike
 from tallystick_ledger.errors import RecordError
-from tallystick_ledger.layout import BytesLike
 from tallystick_ledger.records import Kind, Raw
 from tallystick_ledger.results import Effect
 from tallystick_ledger.spec import (
@@ -21,15 +21,15 @@ from tallystick_ledger.spec import (
     debts,
     delegation,
     grants,
+    key_recovery,
     limits,
     mandates,
+    membership,
     metering,
     meters,
     money,
     netting,
-    nodes,
-    orders,
-    recovery,
+    proposals,
     registry,
     reserving,
     system,
@@ -48,7 +48,7 @@ _MODULES: Final = (
     debts,
     channels,
     registry,
-    recovery,
+    key_recovery,
     cards,
     units,
     grants,
@@ -57,8 +57,8 @@ _MODULES: Final = (
     corrections,
     netting,
     system,
-    orders,
-    nodes,
+    proposals,
+    membership,
 )
 
 

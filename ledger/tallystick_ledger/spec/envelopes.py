@@ -7,11 +7,11 @@ from dataclasses import dataclass, field
 
 from tallystick_ledger.citations import Citations
 from tallystick_ledger.codes import Code
-from tallystick_ledger.envelope import Envelope, HeadView
+from tallystick_ledger.encoding.envelope import Envelope, HeadView
 from tallystick_ledger.ids import PrincipalId, SequenceNumber, TimestampNs
 from tallystick_ledger.limits import MAX_SWEPT, RECORD_BYTES
 from tallystick_ledger.results import Effect, Result
-from tallystick_ledger.spec import channels, grants, metering, recovery
+from tallystick_ledger.spec import channels, grants, key_recovery, metering
 from tallystick_ledger.spec.dispatch import execute
 from tallystick_ledger.spec.refusal import Awaited, Refused
 from tallystick_ledger.spec.signer import Place
@@ -41,7 +41,7 @@ class Sweeper:
         self.left -= len(closed)
         ended = grants.sweep(state, timestamp_ns, index, self.left)
         self.left -= len(ended)
-        self.left -= recovery.sweep(state, timestamp_ns, sequence_number, self.left)
+        self.left -= key_recovery.sweep(state, timestamp_ns, sequence_number, self.left)
         return effects + closed + ended
 
 

@@ -8,10 +8,10 @@ from dataclasses import replace
 
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import NO_ID, Amount, CardId, HoldId, PrincipalId
-from tallystick_ledger.keys import is_valid_signature
 from tallystick_ledger.limits import MAX_EXCHANGE_NS, MAX_EXCHANGES
 from tallystick_ledger.records import Exchange, Group, Scope, SignedExchange, Transfer
 from tallystick_ledger.results import Cause, Effect
+from tallystick_ledger.signing.keys import is_valid_signature
 from tallystick_ledger.spec import amounts
 from tallystick_ledger.spec.accounts import (
     check_credit_room,
@@ -20,7 +20,7 @@ from tallystick_ledger.spec.accounts import (
     move,
     own_account,
 )
-from tallystick_ledger.spec.lines import check_above, is_in_time
+from tallystick_ledger.spec.key_chains import check_above, is_in_time
 from tallystick_ledger.spec.refusal import Refused, found, require
 from tallystick_ledger.spec.signer import (
     Place,

@@ -18,8 +18,8 @@ from tallystick_ledger.records import Limit, LimitOperation, LimitTarget, Zone
 from tallystick_ledger.results import Effect
 from tallystick_ledger.spec.accounts import own_account
 from tallystick_ledger.spec.delegation import check_above_or_owner, is_spend, own_spend_key
-from tallystick_ledger.spec.lines import line_of
-from tallystick_ledger.spec.orders import agree
+from tallystick_ledger.spec.key_chains import line_of
+from tallystick_ledger.spec.proposals import agree
 from tallystick_ledger.spec.refusal import found, require
 from tallystick_ledger.spec.signer import Place, check_key_and_scope
 from tallystick_ledger.spec.spending import current_window, end_of_window

@@ -18,7 +18,7 @@ from tallystick_ledger.limits import (
 )
 from tallystick_ledger.records import Mandate, MandateEnd, Meter, Reserve
 from tallystick_ledger.results import Effect
-from tallystick_ledger.spec import amounts, priced
+from tallystick_ledger.spec import amounts, card_pricing
 from tallystick_ledger.spec.accounts import check_movable, own_account
 from tallystick_ledger.spec.refusal import found, require
 from tallystick_ledger.spec.signer import Place, check_key_and_scope
@@ -42,7 +42,7 @@ def mandate(state: State, place: Place, record: Mandate) -> list[Effect]:
     check_key_and_scope(state, place, record)
     payer = own_account(state, place.principal, record.payer_account, Code.DEBIT_NOT_FOUND)
     payee = found(state.principals.get(record.payee), Code.PRINCIPAL_NOT_FOUND)
-    card = None if record.card == NO_ID else priced.published_card(state, record.card)
+    card = None if record.card == NO_ID else card_pricing.published_card(state, record.card)
     mandate_id = MandateId(place.derived_id(state))
     require(mandate_id not in state.mandates, Code.ID_CONFLICT)
     check_movable(payer)

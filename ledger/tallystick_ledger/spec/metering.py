@@ -20,7 +20,7 @@ from tallystick_ledger.records import (
     ReserveMode,
 )
 from tallystick_ledger.results import Cause, Effect
-from tallystick_ledger.spec import amounts, debts, mandates, priced, quotes, shares
+from tallystick_ledger.spec import amounts, card_pricing, debts, mandates, quotes, shares
 from tallystick_ledger.spec.accounts import (
     check_credit_room,
     check_funds,
@@ -122,7 +122,9 @@ def capture(state: State, place: Place, record: Capture) -> list[Effect]:
     terms = state.terms.get(hold.hold)
     require((terms is None) == (record.usage is None), Code.HOLD_MODE)
     crossing = _named_destination(state, hold, record)
-    amount = Amount(record.amount) if terms is None else priced.billed(hold, terms, record.amount)
+    amount = (
+        Amount(record.amount) if terms is None else card_pricing.billed(hold, terms, record.amount)
+    )
     charged = debts.charged(hold, terms)
     is_late = debts.may_come_late(state, hold, terms, final=record.final)
     is_same = amount == charged and (crossing is None or crossing.delivered == record.delivered)
@@ -137,7 +139,7 @@ def capture(state: State, place: Place, record: Capture) -> list[Effect]:
     for source in shares.sources(state, hold):
         check_not_kept(state, source, payee)
     if terms is not None and record.usage is not None:
-        priced.check_price(state, hold, terms, record.usage, record.amount)
+        card_pricing.check_price(state, hold, terms, record.usage, record.amount)
     require(amount >= charged, Code.CAPTURE_LOWERED)
     require(amount <= debts.limit(hold, terms), Code.CAPTURE_EXCEEDS_HOLD)
     parts = debts.split(state, hold, amounts.subtract(amount, charged))
@@ -155,7 +157,7 @@ def capture(state: State, place: Place, record: Capture) -> list[Effect]:
     debts.charge_beyond(state, hold, parts)
     if parts.available > 0:
         effects = shares.paying_beyond(place.index, hold, effects, parts.available)
-    effects = [replace(effect, card=priced.card_of(terms)) for effect in effects]
+    effects = [replace(effect, card=card_pricing.card_of(terms)) for effect in effects]
     effects += debts.add_claim(state, place, hold, parts.claimed)
     if crossing is not None:
         state.destinations.put(hold.hold, replace(crossing, delivered=record.delivered))

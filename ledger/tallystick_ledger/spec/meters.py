@@ -10,7 +10,7 @@ from dataclasses import replace
 from tallystick_ledger.ids import Amount, QuoteId, grant_account
 from tallystick_ledger.records import Group, Meter
 from tallystick_ledger.results import Cause, Effect
-from tallystick_ledger.spec import amounts, mandates, priced, quotes, shares
+from tallystick_ledger.spec import amounts, card_pricing, mandates, quotes, shares
 from tallystick_ledger.spec.accounts import (
     check_between,
     check_credit_room,
@@ -57,7 +57,7 @@ def meter(state: State, place: Place, record: Meter) -> list[Effect]:
         quote_id = QuoteId(record.card)
         prices = quotes.existing(state, place, quote_id, record.quote, payer.owner)
     else:
-        prices = priced.published_card(state, record.card)
+        prices = card_pricing.published_card(state, record.card)
     if mandate is not None:
         mandates.check_permits(place, mandate, record.card)
     check_movable(payer)
@@ -66,9 +66,9 @@ def meter(state: State, place: Place, record: Meter) -> list[Effect]:
     if isinstance(prices, QuoteRow):
         quotes.check_in_force(place, prices, payee)
     else:
-        priced.check_card(place, prices, payee)
+        card_pricing.check_card(place, prices, payee)
     at_ns = place.timestamp_ns
-    priced.check_amount(state, prices, record.model, record.usage, at_ns, record.amount)
+    card_pricing.check_amount(state, prices, record.model, record.usage, at_ns, record.amount)
     if mandate is not None:
         mandates.check_covers(mandate, amount)
     if isinstance(prices, QuoteRow):

@@ -9,11 +9,11 @@ from dataclasses import replace
 
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import Amount, PrincipalId, PublicKey, QuoteId
-from tallystick_ledger.keys import is_valid_signature
 from tallystick_ledger.limits import MAX_QUOTE_NS, MAX_QUOTES
 from tallystick_ledger.records import Scope, SignedQuote
+from tallystick_ledger.signing.keys import is_valid_signature
 from tallystick_ledger.spec import amounts
-from tallystick_ledger.spec.lines import is_active
+from tallystick_ledger.spec.key_chains import is_active
 from tallystick_ledger.spec.refusal import found, require
 from tallystick_ledger.spec.signer import Place
 from tallystick_ledger.spec.state import State

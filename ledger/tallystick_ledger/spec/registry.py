@@ -28,9 +28,9 @@ from tallystick_ledger.records import (
 )
 from tallystick_ledger.records.kinds import OPERATORS_SCOPES
 from tallystick_ledger.results import Effect
-from tallystick_ledger.spec import debts, forgetting, orders
+from tallystick_ledger.spec import debts, key_eviction, proposals
 from tallystick_ledger.spec.accounts import check_account_cap, check_ordinary, own_account
-from tallystick_ledger.spec.lines import is_active, join, newer_keys, revoke
+from tallystick_ledger.spec.key_chains import is_active, join, newer_keys, revoke
 from tallystick_ledger.spec.refusal import found, require
 from tallystick_ledger.spec.signer import Place, check_key_and_scope
 from tallystick_ledger.spec.state import State
@@ -65,9 +65,9 @@ def principal(state: State, place: Place, record: Principal) -> list[Effect]:
     require(not state.knows_key(record.key), Code.KEY_EXISTS)
     require(record.principal not in state.principals, Code.ID_CONFLICT)
     if is_operator:
-        count = len(orders.operators(state))
+        count = len(proposals.operators(state))
         require(count < MAX_OPERATORS, Code.CAP_EXCEEDED)
-        orders.agree(state, place)
+        proposals.agree(state, place)
 
     state.principals.put(
         record.principal,
@@ -119,11 +119,11 @@ def key_add(state: State, place: Place, record: Key) -> None:
     in_time = record.until_ns == 0 or record.until_ns > place.timestamp_ns
     has_no_end = record.until_ns == 0 or scope is not Scope.OPERATE
     require(in_time and has_no_end, Code.EXPIRY_INVALID)
-    making_room = forgetting.room_for_key(state, place, record.principal)
+    making_room = key_eviction.room_for_key(state, place, record.principal)
     if by_operators:
-        orders.agree(state, place)
+        proposals.agree(state, place)
 
-    forgetting.forget(state, making_room)
+    key_eviction.forget(state, making_room)
     _register_key(state, place, record, scope, record.until_ns)
 
 
@@ -155,10 +155,10 @@ def key_revoke(state: State, place: Place, record: Key) -> None:
     )
     require(owner_keys_left or revoked.scope is not Scope.OWNER, Code.LAST_OWNER_KEY)
     if revoked.scope is Scope.OPERATE:
-        left = orders.operators(state, without=revoked.key)
-        require(len(left) >= orders.quorum_of(state), Code.LAST_OWNER_KEY)
+        left = proposals.operators(state, without=revoked.key)
+        require(len(left) >= proposals.quorum_of(state), Code.LAST_OWNER_KEY)
     if by_operators:
-        orders.agree(state, place)
+        proposals.agree(state, place)
 
     for row in doomed:
         _revoke_key(state, place, row)
@@ -181,9 +181,9 @@ def key_rotate(state: State, place: Place, record: Key) -> None:
     old = state.keys[place.signing_key]
     require(not (ends_for_good and newer_keys(state, old)), Code.KEY_STATE)
     by_owner = old.scope is Scope.OWNER
-    making_room = forgetting.room_for_key(state, place, place.principal, by_owner=by_owner)
+    making_room = key_eviction.room_for_key(state, place, place.principal, by_owner=by_owner)
 
-    forgetting.forget(state, making_room)
+    key_eviction.forget(state, making_room)
     _register_key(state, place, record, old.scope, old.until_ns if ends_for_good else _NEVER)
     if ends_for_good or old.scope is Scope.SPEND:
         join(state, record.key, old.key)

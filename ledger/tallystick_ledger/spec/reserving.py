@@ -24,7 +24,7 @@ from tallystick_ledger.ids import NO_ID, Amount, HoldId, MandateId, TimestampNs
 from tallystick_ledger.limits import MIN_HOLD_NS
 from tallystick_ledger.records import CardTerms, Group, Reserve, ReserveMode
 from tallystick_ledger.results import Effect
-from tallystick_ledger.spec import amounts, debts, mandates, priced, quotes, shares
+from tallystick_ledger.spec import amounts, card_pricing, debts, mandates, quotes, shares
 from tallystick_ledger.spec.accounts import (
     check_between,
     check_can_pin,
@@ -134,7 +134,7 @@ def find_deal(state: State, place: Place, record: Reserve) -> Deal:
     if terms is not None and record.mode is ReserveMode.QUOTE:
         prices = quotes.existing(state, place, terms.quote, record.quote, payer.owner)
     elif terms is not None:
-        prices = priced.published_card(state, terms.card)
+        prices = card_pricing.published_card(state, terms.card)
     hold = HoldId(place.derived_id(state))
     require(hold not in state.holds, Code.ID_CONFLICT)
     debt = Amount(0 if terms is None else terms.debt_limit)
@@ -173,8 +173,8 @@ def check_prices(state: State, place: Place, record: Reserve, terms: CardTerms, 
         has_model = any(line.model == terms.model for line in deal.prices.lines)
         require(has_model, Code.UNPRICED)
     elif deal.prices is not None:
-        priced.check_card(place, deal.prices, deal.payee)
-        priced.check_model(state, deal.prices, terms)
+        card_pricing.check_card(place, deal.prices, deal.payee)
+        card_pricing.check_model(state, deal.prices, terms)
     if deal.mandate is not None:
         mandates.check_covers(deal.mandate, Amount(record.maximum))
     if isinstance(deal.prices, QuoteRow):

@@ -16,7 +16,7 @@ from tallystick_ledger.ids import (
     object_id,
 )
 from tallystick_ledger.records import Group, Record
-from tallystick_ledger.spec.lines import check_above, is_in_time
+from tallystick_ledger.spec.key_chains import check_above, is_in_time
 from tallystick_ledger.spec.refusal import require
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import KeyStatus, ReferenceRow

@@ -16,7 +16,7 @@ from tallystick_ledger.limits import MAX_MARKS
 from tallystick_ledger.records import Limit, LimitTarget, LimitWindow, Scope
 from tallystick_ledger.results import LimitDetail
 from tallystick_ledger.spec import amounts
-from tallystick_ledger.spec.lines import chain_of
+from tallystick_ledger.spec.key_chains import chain_of
 from tallystick_ledger.spec.refusal import Refused, found, require
 from tallystick_ledger.spec.signer import Place
 from tallystick_ledger.spec.state import State

@@ -83,7 +83,7 @@ from tallystick_ledger.ids import (
     operator_principal,
 )
 from tallystick_ledger.limits import DRAFT_LIFETIME_NS, ID_BYTES
-from tallystick_ledger.merkle import Frontier
+from tallystick_ledger.proofs.merkle import Frontier
 from tallystick_ledger.records import LimitTarget, PrincipalType, Scope
 from tallystick_ledger.rules import THIRD, Rules
 from tallystick_ledger.spec import amounts

@@ -18,9 +18,11 @@ from tallystick_ledger.state_rows.channel import ChannelRow, ChannelStatus
 from tallystick_ledger.state_rows.claim import ClaimRow, ClaimStatus
 from tallystick_ledger.state_rows.correction import CorrectionRow, DisputeRow, DisputeStatus
 from tallystick_ledger.state_rows.exchange import ExchangeRow
+from tallystick_ledger.state_rows.idempotency import LiveIdRow, ReferenceRow, ReferenceWindowRow
+from tallystick_ledger.state_rows.key_recovery import RecoveryRow
 from tallystick_ledger.state_rows.limit import LimitKey, LimitRow, LineRow, MarkRow, ZoneRow
 from tallystick_ledger.state_rows.mandate import MandatedHoldRow, MandateRow
-from tallystick_ledger.state_rows.marks import LiveIdRow, ReferenceRow, ReferenceWindowRow
+from tallystick_ledger.state_rows.membership import AuthorityRow, NodeRow, QuorumRow
 from tallystick_ledger.state_rows.money import (
     AccountFlags,
     AccountRow,
@@ -37,11 +39,9 @@ from tallystick_ledger.state_rows.netting import (
     WindowRow,
     WindowStatus,
 )
-from tallystick_ledger.state_rows.nodes import AuthorityRow, NodeRow, QuorumRow
-from tallystick_ledger.state_rows.orders import ChangeOverRow, OrderRow, RulesRow
 from tallystick_ledger.state_rows.prices import CardRow, CardStatus, PriceLineRow, TermsRow
+from tallystick_ledger.state_rows.proposals import ChangeOverRow, OrderRow, RulesRow
 from tallystick_ledger.state_rows.quote import QuoteKeyRow, QuoteRow
-from tallystick_ledger.state_rows.recovery import RecoveryRow
 from tallystick_ledger.state_rows.registry import (
     ForgottenKeyRow,
     KeyRow,

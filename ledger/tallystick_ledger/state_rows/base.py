@@ -6,8 +6,8 @@ from functools import cache
 from operator import itemgetter
 from typing import ClassVar, Final, Self
 
+from tallystick_ledger.encoding.layout import Packed
 from tallystick_ledger.errors import RowError
-from tallystick_ledger.layout import Packed
 
 _INTEGER_BYTES: Final = 8
 

@@ -5,8 +5,7 @@ from dataclasses import dataclass
 from typing import Final, NewType, Self
 
 from tallystick_ledger import limits
-from tallystick_ledger.ids import NO_KEY, Amount, PublicKey, TimestampNs, UnitId, ZoneId
-from tallystick_ledger.layout import (
+from tallystick_ledger.encoding.layout import (
     Layout,
     bytes_at,
     id_at,
@@ -16,6 +15,7 @@ from tallystick_ledger.layout import (
     u64_at,
     u128_at,
 )
+from tallystick_ledger.ids import NO_KEY, Amount, PublicKey, TimestampNs, UnitId, ZoneId
 from tallystick_ledger.records.base import u128, u128_bytes
 from tallystick_ledger.records.kinds import LimitTarget, LimitWindow
 from tallystick_ledger.records.zone import (

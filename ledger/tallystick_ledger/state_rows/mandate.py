@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass
 
+from tallystick_ledger.encoding.layout import Layout, id_at, u64_at, u128_at
 from tallystick_ledger.ids import (
     AccountId,
     Amount,
@@ -11,7 +12,6 @@ from tallystick_ledger.ids import (
     PrincipalId,
     TimestampNs,
 )
-from tallystick_ledger.layout import Layout, id_at, u64_at, u128_at
 from tallystick_ledger.state_rows.base import Row, Table
 
 

@@ -5,6 +5,17 @@ from enum import IntEnum
 from typing import Self
 
 from tallystick_ledger import limits
+from tallystick_ledger.encoding.layout import (
+    Layout,
+    bytes_at,
+    id_at,
+    ids_at,
+    u8_at,
+    u16_at,
+    u32_at,
+    u64_at,
+    u128_at,
+)
 from tallystick_ledger.ids import (
     NO_ID,
     Amount,
@@ -15,17 +26,6 @@ from tallystick_ledger.ids import (
     PrincipalId,
     TimestampNs,
     UnitId,
-)
-from tallystick_ledger.layout import (
-    Layout,
-    bytes_at,
-    id_at,
-    ids_at,
-    u8_at,
-    u16_at,
-    u32_at,
-    u64_at,
-    u128_at,
 )
 from tallystick_ledger.pricing import Window
 from tallystick_ledger.records.base import u128, u128_bytes

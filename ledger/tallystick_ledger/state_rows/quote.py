@@ -3,8 +3,16 @@
 from dataclasses import dataclass
 
 from tallystick_ledger import limits
+from tallystick_ledger.encoding.layout import (
+    Layout,
+    bytes_at,
+    id_at,
+    items_at,
+    u16_at,
+    u64_at,
+    u128_at,
+)
 from tallystick_ledger.ids import Amount, PrincipalId, PublicKey, QuoteId, TimestampNs, UnitId
-from tallystick_ledger.layout import Layout, bytes_at, id_at, items_at, u16_at, u64_at, u128_at
 from tallystick_ledger.records.quote import QuoteLine
 from tallystick_ledger.state_rows.base import Row, Table
 

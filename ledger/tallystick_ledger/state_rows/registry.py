@@ -6,6 +6,15 @@ from enum import IntEnum
 from typing import Self
 
 from tallystick_ledger import limits
+from tallystick_ledger.encoding.layout import (
+    Layout,
+    bytes_at,
+    id_at,
+    text_at,
+    u8_at,
+    u16_at,
+    u64_at,
+)
 from tallystick_ledger.ids import (
     NameId,
     PrincipalId,
@@ -14,7 +23,6 @@ from tallystick_ledger.ids import (
     TimestampNs,
     UnitId,
 )
-from tallystick_ledger.layout import Layout, bytes_at, id_at, text_at, u8_at, u16_at, u64_at
 from tallystick_ledger.records.kinds import NameKind, PrincipalType, Scope
 from tallystick_ledger.records.unit import decode_symbol, encode_symbol
 from tallystick_ledger.state_rows.base import Row, Table

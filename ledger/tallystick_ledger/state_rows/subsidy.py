@@ -9,6 +9,16 @@ from enum import IntEnum
 from typing import Self
 
 from tallystick_ledger import limits
+from tallystick_ledger.encoding.layout import (
+    Layout,
+    Packed,
+    id_at,
+    items_at,
+    u16_at,
+    u32_at,
+    u64_at,
+    u128_at,
+)
 from tallystick_ledger.errors import RowError
 from tallystick_ledger.ids import (
     AccountId,
@@ -18,16 +28,6 @@ from tallystick_ledger.ids import (
     ListId,
     PrincipalId,
     TimestampNs,
-)
-from tallystick_ledger.layout import (
-    Layout,
-    Packed,
-    id_at,
-    items_at,
-    u16_at,
-    u32_at,
-    u64_at,
-    u128_at,
 )
 from tallystick_ledger.state_rows.base import Row, Table
 

@@ -15,7 +15,7 @@ from grpc import aio
 from tallystick_loadtests.connection import Leader, StreamCall, Target, submit_stream
 from tallystick_loadtests.outcome import Outcome
 from tallystick_loadtests.pacing import Pacer
-from tallystick_proto import wire
+from tallystick_proto.transport import wire
 
 ANSWER_TIMEOUT_S: Final = 60.0
 _BROKEN: Final = (aio.AioRpcError, aio.UsageError, asyncio.InvalidStateError, TimeoutError)

@@ -6,7 +6,7 @@
 `run` makes a cluster, lets locust load it, and ends with exit code 1 if a request failed or an
 acknowledged envelope is not on disk. `prepare` only writes what locust needs to load a cluster that
 runs already; loadtests/README.md has the distributed run. `up` and `check` are what a locust that
-was started by hand does before and after (own.py).
+was started by hand does before and after (local_cluster.py).
 """
 
 import json
@@ -19,13 +19,13 @@ import typer
 from rich.console import Console
 
 from tallystick_cluster.layout import ClusterLayout
-from tallystick_loadtests.place import complaints, working_directory
-from tallystick_loadtests.screen import Screen
+from tallystick_loadtests.progress import Screen
 from tallystick_loadtests.session import READ_NODE, start_cluster
 from tallystick_loadtests.swarm.directory import DIRECTORY_VARIABLE
 from tallystick_loadtests.swarm.figures import SwarmReport
-from tallystick_loadtests.swarm.own import LOAD
+from tallystick_loadtests.swarm.local_cluster import LOAD
 from tallystick_loadtests.swarm.run import SwarmSettings, prepare, read_back, run_swarm
+from tallystick_loadtests.work_directory import complaints, working_directory
 
 DEFAULT_NODES = 3
 

@@ -23,8 +23,8 @@ from tallystick_loadtests.catch_up import wait_for_all
 from tallystick_loadtests.errors import InvalidRunError
 from tallystick_loadtests.machine import git_commit
 from tallystick_loadtests.profiles import SHAPES, Profile
+from tallystick_loadtests.progress import Screen
 from tallystick_loadtests.readback import Acknowledged, read_stored
-from tallystick_loadtests.screen import Screen
 from tallystick_loadtests.session import READ_NODE, Session
 from tallystick_loadtests.setup import populate, target_of
 from tallystick_loadtests.swarm.directory import DIRECTORY_VARIABLE, LoadDirectory
@@ -35,7 +35,7 @@ from tallystick_loadtests.swarm.figures import (
     requests_of,
     transfers_per_s,
 )
-from tallystick_loadtests.swarm.own import LOAD
+from tallystick_loadtests.swarm.local_cluster import LOAD
 from tallystick_loadtests.usage import Usage, growth
 
 LOCUSTFILE: Final = Path(__file__).parents[2] / "locustfile.py"

@@ -1,6 +1,7 @@
 """Writes down how a block was applied, and reads it beside the block.
 
-`tallystick_ledger.applied` has the layout. The row is derived, and rebuilt by replay.
+`tallystick_ledger.encoding.applied_block` has the layout. The row is derived, and rebuilt by
+replay.
 """
 
 import struct
@@ -9,7 +10,7 @@ from typing import Final
 
 from tallystick_core import Applied, block_header
 
-from tallystick_ledger.applied import ENVELOPE, HEAD, SPARSE, AppliedRows
+from tallystick_ledger.encoding.applied_block import ENVELOPE, HEAD, SPARSE, AppliedRows
 from tallystick_ledger.limits import (
     BLOCK_HEADER_BYTES,
     EFFECT_BYTES,

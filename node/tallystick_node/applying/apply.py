@@ -17,7 +17,7 @@ Invariants:
    hears of the block. On the loop the answer leaves first, and they are written before the loop
    can take a question.
 4. The history index is kept up behind the answers (history_index.py), and so are checkpoints
-   (checkpoint_writer.py) and segments of old log (sealer.py).
+   (snapshot_writer.py) and segments of old log (sealer.py).
 5. Any failure ends the process: a node that cannot apply what is committed has nothing to say.
 """
 
@@ -33,17 +33,17 @@ from typing import Final
 from tallystick_core import Applied, Kernel, is_light
 
 from tallystick_node.applying.applied_rows import encode_applied
-from tallystick_node.applying.checkpoint_writer import CheckpointWriter
 from tallystick_node.applying.citations import citations_of
 from tallystick_node.applying.history_index import History
+from tallystick_node.applying.membership_changes import steps_of
 from tallystick_node.applying.sealer import Sealer
-from tallystick_node.applying.steps import steps_of
+from tallystick_node.applying.snapshot_writer import CheckpointWriter
 from tallystick_node.consensus.replica import CommittedEntry
+from tallystick_node.environment import Machine
 from tallystick_node.limits import GATHER_S, GATHERED_BLOCKS, GATHERED_BYTES, SMALL_WORK_BYTES
 from tallystick_node.metrics import WritePathMetrics
 from tallystick_node.storage import Store
 from tallystick_node.storage.tree import Leaves
-from tallystick_node.world import Machine
 
 OnApplied = Callable[[int, int, Applied | None], None]
 # What a node that was away catches up on was written long ago.

@@ -41,7 +41,8 @@ from tallystick_core import (
     KernelHistory,
 )
 
-from tallystick_node.failure import fatal
+from tallystick_node.environment import THIS_MACHINE, Machine
+from tallystick_node.fatal_errors import fatal
 from tallystick_node.limits import (
     HISTORY_CHUNK_RECORDS,
     HISTORY_CHUNKS_WAITING,
@@ -51,9 +52,8 @@ from tallystick_node.limits import (
     WRITE_TURNS,
 )
 from tallystick_node.storage import Store
+from tallystick_node.storage.disk_space import Fill
 from tallystick_node.storage.history import Catalogue, Page, Run, search_run
-from tallystick_node.storage.room import Fill
-from tallystick_node.world import THIS_MACHINE, Machine
 
 _log = structlog.get_logger(__name__)
 _FIRST_SEQUENCE: Final = 1  # docs/format.md section 8

@@ -19,6 +19,7 @@ import errno
 
 import structlog
 
+from tallystick_node.environment import Machine
 from tallystick_node.errors import DamagedLogError
 from tallystick_node.limits import (
     BUSY_SEALING_SHARE,
@@ -31,7 +32,6 @@ from tallystick_node.limits import (
 )
 from tallystick_node.storage import Store
 from tallystick_node.storage.segments import Segment, SegmentWriter
-from tallystick_node.world import Machine
 
 _log = structlog.get_logger(__name__)
 

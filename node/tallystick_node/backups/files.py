@@ -5,7 +5,7 @@
 | genesis.bin | the ledger's genesis |
 | log/NUMBER.log | blocks back to back (docs/format.md section 8), from this sequence number on |
 | backup.json | the files' lengths and SHA-256, the log tree at their end, and who has signed that |
-| RESTORED | the ledger's restorations, if there were any (tallystick_ledger/restoration.py) |
+| RESTORED | the ledger's restorations, if there were any (governance/restore.py) |
 
 Theory of operation
 -------------------
@@ -30,18 +30,19 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, Final, Self
 
-from tallystick_ledger import checkpoints, rules
-from tallystick_ledger.checkpoints import Endorsement
+from tallystick_ledger import rules
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
+from tallystick_ledger.governance.membership import Roster
+from tallystick_ledger.governance.restore import check_all, encode_all, parse_all
 from tallystick_ledger.ids import require_uint
 from tallystick_ledger.limits import MAX_U64
-from tallystick_ledger.merkle import Frontier
-from tallystick_ledger.notes import Note
+from tallystick_ledger.proofs import checkpoints
+from tallystick_ledger.proofs.checkpoints import Endorsement
+from tallystick_ledger.proofs.merkle import Frontier
+from tallystick_ledger.proofs.notes import Note
 from tallystick_ledger.records import Members
-from tallystick_ledger.restoration import check_all, encode_all, parse_all
-from tallystick_ledger.roster import Roster
-from tallystick_node.directories import replace_file
+from tallystick_node.directory_sync import replace_file
 from tallystick_node.errors import NodeError
 from tallystick_node.peers.identity import GENESIS_FILE, RESTORED_FILE
 

@@ -8,9 +8,7 @@ from collections.abc import Iterator
 from functools import lru_cache
 from typing import Final
 
-from tallystick_ledger import merkle
 from tallystick_ledger.ids import SequenceNumber, Signature, TimestampNs
-from tallystick_ledger.leaf import Leaf
 from tallystick_ledger.limits import (
     EFFECT_BYTES,
     ENVELOPE_HEADER_BYTES,
@@ -18,6 +16,8 @@ from tallystick_ledger.limits import (
     RECORD_BYTES,
     RESULT_BYTES,
 )
+from tallystick_ledger.proofs import merkle
+from tallystick_ledger.proofs.leaf import Leaf
 from tallystick_ledger.records import Kind
 from tallystick_node.applying.applied_rows import AppliedBlock
 

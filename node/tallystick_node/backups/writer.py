@@ -15,12 +15,12 @@ from typing import IO, TYPE_CHECKING, Final
 
 from tallystick_core import block_header, check_block
 
-from tallystick_ledger import checkpoints
 from tallystick_ledger.codes import Code
 from tallystick_ledger.errors import LedgerError
-from tallystick_ledger.merkle import Frontier
-from tallystick_ledger.notes import Note
-from tallystick_ledger.roster import Roster
+from tallystick_ledger.governance.membership import Roster
+from tallystick_ledger.proofs import checkpoints
+from tallystick_ledger.proofs.merkle import Frontier
+from tallystick_ledger.proofs.notes import Note
 from tallystick_node.backups.files import (
     CONTENTS_FILE,
     PART_BYTES,
@@ -30,7 +30,7 @@ from tallystick_node.backups.files import (
     hash_of,
 )
 from tallystick_node.backups.leaves import leaf_hashes, new_member
-from tallystick_node.directories import private, replace_file, sync_directory
+from tallystick_node.directory_sync import private, replace_file, sync_directory
 
 if TYPE_CHECKING:
     from hashlib import _Hash

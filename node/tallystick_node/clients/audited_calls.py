@@ -15,7 +15,7 @@ from typing import Final
 from google.protobuf.message import Message
 from tallystick_core import Kernel
 
-from tallystick_ledger.envelope import Envelope
+from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.ids import PublicKey
 from tallystick_ledger.limits import (
@@ -32,7 +32,7 @@ from tallystick_node.limits import (
     MAX_CONCERNED_IDS,
     MAX_SEARCHED_RECORDS,
 )
-from tallystick_node.storage.trail import AuditRead
+from tallystick_node.storage.audit_log import AuditRead
 from tallystick_proto.v1 import ledger_pb2 as pb
 
 # How an answer is wanted, not what is asked for.

@@ -32,7 +32,7 @@ from tallystick_core import Kernel
 
 from tallystick_ledger.errors import TokenError
 from tallystick_ledger.ids import LedgerId, PublicKey
-from tallystick_ledger.read_token import METADATA_KEY, ReadToken, signed_bytes
+from tallystick_ledger.signing.read_token import METADATA_KEY, ReadToken, signed_bytes
 from tallystick_ledger.state_rows import Table
 from tallystick_node.clients.access import RULES, Reader, Token, reader_of
 from tallystick_node.clients.audited_calls import AuditedCalls

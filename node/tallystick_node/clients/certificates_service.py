@@ -1,4 +1,7 @@
-"""OfferCertificates: whoever has newer certificates for this node brings them (peers/offers.py)."""
+"""OfferCertificates: whoever has newer certificates for this node brings them.
+
+See peers/certificate_updates.py.
+"""
 
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
@@ -6,10 +9,10 @@ from dataclasses import dataclass
 import grpc
 
 from tallystick_node.clients.authentication import Caller, RawContext, abort
-from tallystick_node.clients.checks import ReadService, Work
-from tallystick_node.fairness import host_of
+from tallystick_node.clients.read_service import ReadService, Work
+from tallystick_node.fair_queue import host_of
 from tallystick_node.limits import MAX_CERTIFICATE_BYTES, MAX_OFFERED_CERTIFICATES
-from tallystick_node.peers.offers import Offers
+from tallystick_node.peers.certificate_updates import Offers
 from tallystick_node.reading.proofs import Proofs
 from tallystick_proto.v1 import ledger_pb2 as pb
 

@@ -20,7 +20,7 @@ import grpc
 from tallystick_ledger.limits import ID_BYTES, MAX_U16
 from tallystick_node.clients import access
 from tallystick_node.clients.authentication import Caller, RawContext, abort
-from tallystick_node.clients.checks import ReadService, Work, wait_for_state
+from tallystick_node.clients.read_service import ReadService, Work, wait_for_state
 from tallystick_node.limits import (
     DEFAULT_PAGE_RECORDS,
     MAX_PAGE_RECORDS,

@@ -20,23 +20,23 @@ from typing import Any, Final, TypeAlias
 import grpc
 from grpc import aio
 
-from tallystick_ledger.envelope import HEADER
+from tallystick_ledger.encoding.envelope import HEADER
 from tallystick_ledger.limits import ID_BYTES
 from tallystick_ledger.records import Scope
 from tallystick_ledger.state_rows import KeyRow, Table
 from tallystick_node.clients import access
 from tallystick_node.clients.authentication import Caller, Handler, RawContext, abort
-from tallystick_node.clients.checks import ReadService, Work, envelope_message, wait_for_state
-from tallystick_node.clients.links import ClientLinks
+from tallystick_node.clients.direct_connections import ClientLinks
 from tallystick_node.clients.port import write
+from tallystick_node.clients.read_service import ReadService, Work, envelope_message, wait_for_state
 from tallystick_node.limits import STREAM_IDLE_S, STREAM_WINDOW
 from tallystick_node.reading.reads import FoundEnvelope
 from tallystick_node.reading.shared_threads import SharedThreads
 from tallystick_node.reading.state_digest import StateDigests, StatusSource
 from tallystick_node.writing.pipeline import Pipeline
-from tallystick_proto import wire
+from tallystick_proto.transport import wire
+from tallystick_proto.transport.wire import LINKS_KEY, WireError
 from tallystick_proto.v1 import ledger_pb2 as pb
-from tallystick_proto.wire import LINKS_KEY, WireError
 
 # Where a header names its signer, and a key's row its principal (docs/format.md 5 and 10).
 _SIGNER: Final = HEADER.slice_of("signer")

@@ -13,7 +13,7 @@ import structlog
 
 from tallystick_node.clients import access
 from tallystick_node.clients.authentication import Caller, RawContext, abort
-from tallystick_node.clients.checks import ReadService, Work
+from tallystick_node.clients.read_service import ReadService, Work
 from tallystick_node.errors import DamagedLogError
 from tallystick_node.limits import MAX_PAGE_BYTES
 from tallystick_node.reading.shared_threads import SharedThreads

@@ -13,11 +13,11 @@ from typing import Final
 
 from tallystick_core import Kernel
 
+from tallystick_ledger.governance.membership import Roster
 from tallystick_ledger.ids import LedgerId, PrincipalId
 from tallystick_ledger.limits import KEY_BYTES, MAX_U16, SIGNATURE_BYTES
 from tallystick_ledger.records import Scope
 from tallystick_ledger.records.upgrade import lost_bytes
-from tallystick_ledger.roster import Roster
 from tallystick_ledger.state_rows import KeyRow, KeyStatus, Table
 from tallystick_node.writing.verify import signature_holds
 

@@ -14,7 +14,7 @@ from tallystick_ledger.limits import ID_BYTES
 from tallystick_ledger.state_rows import CardRow, Table
 from tallystick_node.clients.access import Sight
 from tallystick_node.clients.authentication import Caller, RawContext, abort
-from tallystick_node.clients.checks import ReadService, Work, check_ids, wait_for_state
+from tallystick_node.clients.read_service import ReadService, Work, check_ids, wait_for_state
 from tallystick_node.limits import (
     DEFAULT_PAGE_RECORDS,
     MAX_PAGE_RECORDS,

@@ -7,10 +7,10 @@ when it is whole. A client that opens calls and sends nothing, or a byte a secon
 for ever; so would one that takes no answers. `CallLimits` wraps the handlers of every service on
 the port (ours, health, whatever is added), without knowing them:
 
-1. a call counts against its connection's share of `MAX_OPEN_CALLS` (fairness.py). Above it a Submit
-   is answered OVERLOADED: nothing of it was ordered, and a client that is told so in the answer
-   need not ask. Since that takes its message, `MAX_TURNED_AWAY` do so at a time; all others get the
-   status RESOURCE_EXHAUSTED unread, with a delay in `grpc-retry-pushback-ms`;
+1. a call counts against its connection's share of `MAX_OPEN_CALLS` (fair_queue.py). Above it a
+   Submit is answered OVERLOADED: nothing of it was ordered, and a client that is told so in the
+   answer need not ask. Since that takes its message, `MAX_TURNED_AWAY` do so at a time; all others
+   get the status RESOURCE_EXHAUSTED unread, with a delay in `grpc-retry-pushback-ms`;
 2. calls of a barred connection wait `BARRED_DELAY_S` and get PERMISSION_DENIED: refusing at once
    would let it ask as fast as it can;
 3. a single request has `REQUEST_TIMEOUT_S` to arrive: it is read here, not by gRPC, for which on
@@ -35,7 +35,7 @@ from grpc import aio
 from tallystick_ledger.codes import Code
 from tallystick_node.clients.access import RULES
 from tallystick_node.clients.authentication import abort
-from tallystick_node.fairness import ConnectionBook
+from tallystick_node.fair_queue import ConnectionBook
 from tallystick_node.launch import client_connections
 from tallystick_node.limits import (
     ANSWER_WRITE_TIMEOUT_S,
@@ -46,8 +46,8 @@ from tallystick_node.limits import (
     REQUEST_TIMEOUT_S,
     RETRY_AFTER_MS,
 )
-from tallystick_node.writing.answers import refuse_whole
-from tallystick_proto.wire import SUBMIT_METHOD, SubmitResponse, WireError
+from tallystick_node.writing.responses import refuse_whole
+from tallystick_proto.transport.wire import SUBMIT_METHOD, SubmitResponse, WireError
 
 Handler: TypeAlias = "grpc.RpcMethodHandler[Any, Any]"
 Context: TypeAlias = "aio.ServicerContext[Any, Any]"

@@ -13,16 +13,16 @@ from typing import Final, TypeVar
 import grpc
 import structlog
 
-from tallystick_ledger.checkpoints import Checkpoint
 from tallystick_ledger.limits import ID_BYTES
+from tallystick_ledger.proofs.checkpoints import Checkpoint
 from tallystick_node.clients.access import Sight
 from tallystick_node.clients.authentication import Caller, RawContext, abort
-from tallystick_node.clients.checks import ReadService, Work, wait_for_state
+from tallystick_node.clients.read_service import ReadService, Work, wait_for_state
 from tallystick_node.errors import DamagedLogError
-from tallystick_node.fairness import host_of
+from tallystick_node.fair_queue import host_of
 from tallystick_node.reading.history_pages import HistoryReads, Listing, shows_record
+from tallystick_node.reading.membership_proofs import ProvedSteps
 from tallystick_node.reading.proofs import NoSuchTreeError, NotReachedError, Proofs
-from tallystick_node.reading.proved_steps import ProvedSteps
 from tallystick_proto.v1 import ledger_pb2 as pb
 
 _log = structlog.get_logger(__name__)

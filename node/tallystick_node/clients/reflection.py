@@ -20,7 +20,7 @@ from grpc_reflection.v1alpha.reflection_pb2 import (
 
 from tallystick_node.clients.authentication import RawContext, abort
 from tallystick_node.limits import REQUEST_TIMEOUT_S
-from tallystick_proto import wire
+from tallystick_proto.transport import wire
 
 MAX_REQUEST_BYTES: Final = 4_096
 """A request names a file or a symbol; the answer repeats it."""

@@ -27,7 +27,7 @@ from tallystick_node.clients import access
 from tallystick_node.clients.access import Sight
 from tallystick_node.clients.audited_calls import each_id
 from tallystick_node.clients.authentication import Caller, RawContext, abort
-from tallystick_node.clients.checks import ReadService, Work, check_ids
+from tallystick_node.clients.read_service import ReadService, Work, check_ids
 from tallystick_node.limits import (
     MAX_PAGE_RECORDS,
     MAX_READ_GRANTS,

@@ -13,10 +13,10 @@ from typing import Final
 from tallystick_core import check_block
 
 from tallystick_node.consensus.actions import BadBlock, BlockJob, Check
+from tallystick_node.environment import Machine
 from tallystick_node.limits import SMALL_VERIFY_BYTES
 from tallystick_node.metrics import NodeMetrics
 from tallystick_node.peers.identity import NodeIdentity
-from tallystick_node.world import Machine
 
 SEED_BYTES: Final = 32
 

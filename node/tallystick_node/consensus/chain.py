@@ -4,7 +4,7 @@ Each block names its first sequence number and its timestamp, and takes one of e
 next block starts behind both (docs/format.md section 8). `ChainTip` is that place. `Chain` knows it
 for every entry that may still be replaced: from the applied one to the last. Raft's own entries are
 empty and leave the tip where it is. `Chain` also knows which of these blocks may change who belongs
-to the ledger (members.py).
+to the ledger (membership.py).
 
 Invariants: the chain covers the indexes [floor, last] without a gap, floor ≤ applied ≤ last; what
 is below the floor is applied and can never be replaced.
@@ -15,7 +15,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
-from tallystick_node.consensus.members import is_members_record
+from tallystick_node.consensus.membership import is_members_record
 
 # magic, version, rules version, timestamp, first sequence, envelopes, records: the layout's start.
 _HEADER: Final = struct.Struct("<4sHHQQII")

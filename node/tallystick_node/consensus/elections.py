@@ -9,8 +9,8 @@ from typing import Final
 from tallystick_core import FrameInfo, RaftCore, RaftMessageType, RaftRole, RaftStatus
 
 from tallystick_node.consensus.chain import Chain
-from tallystick_node.consensus.older_copy import Doubt, LogEnd
-from tallystick_node.consensus.writes import Writes
+from tallystick_node.consensus.pending_writes import Writes
+from tallystick_node.consensus.stale_replica import Doubt, LogEnd
 
 MESSAGE_TYPE_OFFSET: Final = 4
 # What only a leader sends; ignored from one that is not trusted.
@@ -42,7 +42,7 @@ class Patience:
 
 
 class Candidature:
-    """Whether a node may stand while those who vote change: guards 1 and 4 of members.py."""
+    """Whether a node may stand while those who vote change: guards 1 and 4 of membership.py."""
 
     def __init__(self, core: RaftCore, chain: Chain, writes: Writes) -> None:
         """Make it, for the node that these belong to."""

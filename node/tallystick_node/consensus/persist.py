@@ -8,7 +8,7 @@ A small write is done on the event loop, which stands still meanwhile. So that h
 syncs are short, RocksDB writes no tables, and the worker has nothing to do.
 
 The sync mark is synced itself a second after it moved: damage to what was synced shows for certain
-only where the mark reaches (storage/mark.py).
+only where the mark reaches (storage/sync_mark.py).
 """
 
 import asyncio
@@ -18,6 +18,7 @@ from collections.abc import Callable
 from statistics import median
 
 from tallystick_node.consensus.actions import Persist
+from tallystick_node.environment import Machine
 from tallystick_node.limits import (
     CACHED_WAL_BYTES,
     DISK_CHECK_S,
@@ -31,7 +32,6 @@ from tallystick_node.limits import (
 )
 from tallystick_node.metrics import NodeMetrics
 from tallystick_node.storage import Store
-from tallystick_node.world import Machine
 
 
 class Persister:

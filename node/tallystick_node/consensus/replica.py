@@ -26,7 +26,7 @@ from typing import Final
 import structlog
 from tallystick_core import ProposalDropped, RaftCore, RaftMessageType
 
-from tallystick_ledger.roster import Roster
+from tallystick_ledger.governance.membership import Roster
 from tallystick_node.config import NodeConfig
 from tallystick_node.consensus.actions import (
     Action,
@@ -48,22 +48,23 @@ from tallystick_node.consensus.actions import (
 )
 from tallystick_node.consensus.alarms import Alarms
 from tallystick_node.consensus.block_check import BlockChecker
+from tallystick_node.consensus.catch_up_reads import OldLog
 from tallystick_node.consensus.chain import ChainTip
 from tallystick_node.consensus.elections import Patience
-from tallystick_node.consensus.fitness import Fitness
-from tallystick_node.consensus.old_log import OldLog
-from tallystick_node.consensus.older_copy import keep_noting
+from tallystick_node.consensus.leader_eligibility import Fitness
 from tallystick_node.consensus.persist import Persister
 from tallystick_node.consensus.read_index import ReadBatcher
 from tallystick_node.consensus.shell import Consensus
+from tallystick_node.consensus.stale_replica import keep_noting
 from tallystick_node.consensus.status import PeerProgress, ReplicaStatus, status_of
+from tallystick_node.environment import THIS_MACHINE, Machine, What
 from tallystick_node.errors import (
     NotLeaderError,
     ProposalRefusedError,
     RefusedByPeerError,
     StartRefusedError,
 )
-from tallystick_node.failure import ExitCode, fatal, fatal_if_died
+from tallystick_node.fatal_errors import ExitCode, fatal, fatal_if_died
 from tallystick_node.launch import processor_count
 from tallystick_node.limits import (
     HEARTBEATS_TO_HAND_OVER,
@@ -77,16 +78,15 @@ from tallystick_node.limits import (
     USUAL_VERIFY_BYTES,
 )
 from tallystick_node.metrics import NodeMetrics
-from tallystick_node.pace import Pace
-from tallystick_node.peers.clocks import Clocks
 from tallystick_node.peers.connections import Connections
+from tallystick_node.peers.health_probes import Clocks
 from tallystick_node.peers.identity import NodeIdentity
-from tallystick_node.peers.open_lanes import Inlet, Taken
-from tallystick_node.peers.pins import companions, lost_peers
-from tallystick_node.peers.recoveries import NO_OPERATORS, Operators
+from tallystick_node.peers.inbound_streams import Inlet, Taken
+from tallystick_node.peers.incarnations import companions, lost_peers
+from tallystick_node.peers.node_recovery import NO_OPERATORS, Operators
 from tallystick_node.peers.transport import LinkEvents
 from tallystick_node.storage import LogEntry, Store
-from tallystick_node.world import THIS_MACHINE, Machine, What
+from tallystick_node.throttle import Pace
 
 __all__ = [
     "ChainTip",

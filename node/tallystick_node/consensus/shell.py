@@ -13,7 +13,7 @@ Rules that are kept here, and nowhere else:
    alarm with evidence and ends the trust in its leader for that term.
 2. A block too far ahead of this node's clock is dropped with an alarm, not distrusted: its leader's
    clock is wrong, not its intent. What a majority of the nodes takes is not too far: so the caller
-   says how late that may be (peers/clocks.py), and no sender can say it for itself.
+   says how late that may be (peers/health_probes.py), and no sender can say it for itself.
 3. A leader that cannot commit for a long time although a quorum answers it falls silent, so that
    another is elected, and stands for no election for a while. That is what happens to a leader
    whose clock is ahead (rule 2).
@@ -24,8 +24,9 @@ Rules that are kept here, and nowhere else:
 6. The core is told of an applied entry only by `applied`; what may still be replaced stays known.
 7. A node that should rather not lead (`set_reluctant`) leaves elections to the others for a while.
    It still votes, and stands if nobody else wins: its log may be the only one that can.
-8. A node that may be an older copy of itself takes part in elections only as older_copy.py allows.
-9. Who votes changes by blocks: members.py has the five guards that this takes.
+8. A node that may be an older copy of itself takes part in elections only as stale_replica.py
+allows.
+9. Who votes changes by blocks: membership.py has the five guards that this takes.
 """
 
 from collections.abc import Sequence
@@ -73,8 +74,8 @@ from tallystick_node.consensus.elections import (
     unsaid_in_doubt,
 )
 from tallystick_node.consensus.inbox import Append, FutureBlock, Inbox, Passes, parse_append
-from tallystick_node.consensus.older_copy import Doubt, LogEnd
-from tallystick_node.consensus.writes import Writes
+from tallystick_node.consensus.pending_writes import Writes
+from tallystick_node.consensus.stale_replica import Doubt, LogEnd
 from tallystick_node.errors import NotLeaderError
 from tallystick_node.storage.rows import LogEntry
 

@@ -8,7 +8,7 @@ takes what the file has then. Connections that are open stay. A file that cannot
 is half copied, for another key, or signed by another authority than the cluster's, changes nothing:
 the certificate that the node started with goes on, and the log says so.
 
-The authorities in `ca.pem` are taken anew in the same way (offers.py).
+The authorities in `ca.pem` are taken anew in the same way (certificate_updates.py).
 
 A certificate that has ended stops all new connections, to peers and from clients, and the nodes of
 a cluster usually got theirs on the same day. So the node warns from `CERTIFICATE_WARNING_DAYS`

@@ -8,18 +8,18 @@ from dataclasses import replace
 import structlog
 
 from tallystick_ledger.errors import LedgerError
-from tallystick_ledger.roster import Member, Roster
+from tallystick_ledger.governance.membership import Member, Roster
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import ConfigError
 from tallystick_node.limits import DEPARTURE_S, OLD_KEYS_S
 from tallystick_node.peers.certificates import LinkCertificates
-from tallystick_node.peers.clocks import Vitals
+from tallystick_node.peers.handshake import LinkProofs
+from tallystick_node.peers.health_probes import Vitals
 from tallystick_node.peers.identity import NodeIdentity
-from tallystick_node.peers.lineages import Lineage
-from tallystick_node.peers.link_proofs import LinkProofs
-from tallystick_node.peers.open_lanes import Inlet, OpenLanes
-from tallystick_node.peers.pins import Pins
-from tallystick_node.peers.recoveries import Operators, Recoveries, Witness
+from tallystick_node.peers.inbound_streams import Inlet, OpenLanes
+from tallystick_node.peers.incarnations import Pins
+from tallystick_node.peers.node_recovery import Operators, Recoveries, Witness
+from tallystick_node.peers.restore_epochs import Lineage
 from tallystick_node.peers.service import PeerServer
 from tallystick_node.peers.transport import LinkEvents, Transport
 from tallystick_node.storage import Store

@@ -10,7 +10,8 @@ A node directory is made in two steps, because the genesis names the keys of all
 The incarnation is 16 random bytes that the node tells its peers on each connection, and that each
 peer pins at the first one. A directory that was emptied and initialised again has another
 incarnation, is refused by every peer that knew the old one, and so can neither vote nor acknowledge
-under an id whose promises it has forgotten. Operators can let it come back (recovery.py).
+under an id whose promises it has forgotten. Operators can let it come back
+(admin/node_recovery.py).
 
 | in the node's directory | what |
 |---|---|
@@ -35,11 +36,11 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
-from tallystick_ledger.keys import SigningKey
-from tallystick_ledger.notes import Note
-from tallystick_ledger.restoration import check_all, lineage, parse_all
-from tallystick_ledger.roster import Member, Roster
-from tallystick_node.directories import sync_directory
+from tallystick_ledger.governance.membership import Member, Roster
+from tallystick_ledger.governance.restore import check_all, lineage, parse_all
+from tallystick_ledger.proofs.notes import Note
+from tallystick_ledger.signing.keys import SigningKey
+from tallystick_node.directory_sync import sync_directory
 from tallystick_node.errors import AlreadyInitialisedError, NotInitialisedError, WrongStoreError
 from tallystick_node.storage import Store
 
@@ -142,7 +143,7 @@ class NodeIdentity:
 
     @property
     def lineage(self) -> bytes:
-        """What this node shares with those that it talks to, 32 bytes (restoration.py)."""
+        """What this node shares with those that it talks to, 32 bytes (governance/restore.py)."""
         return lineage(self.ledger_id, self.restorations)
 
     @property

@@ -4,7 +4,7 @@ Theory of operation
 -------------------
 Whoever connects speaks first. What it says decides at once what it is:
 
-1. *A proof* that another node makes (link_proofs.py) begins a link: TLS follows, with the handshake
+1. *A proof* that another node makes (handshake.py) begins a link: TLS follows, with the handshake
    on a thread, then a hello. Each node may begin so many in the time that a handshake gets, so none
    keeps the others waiting.
 2. *TLS* is handed on, byte by byte, to gRPC's own port on the loopback interface, which asks for a
@@ -25,9 +25,9 @@ from typing import Final
 
 import structlog
 
-from tallystick_ledger.link_proof import PREFACE, PROOF_BYTES
+from tallystick_ledger.signing.peer_handshake import PREFACE, PROOF_BYTES
 from tallystick_node.errors import AddressTakenError
-from tallystick_node.fairness import Room
+from tallystick_node.fair_queue import Room
 from tallystick_node.limits import (
     MAX_PEER_DIALS,
     MAX_PEER_VISITORS,
@@ -35,10 +35,10 @@ from tallystick_node.limits import (
     PEER_HANDSHAKE_TIMEOUT_MS,
 )
 from tallystick_node.listener import Listener
-from tallystick_node.peers.accepted_link import AcceptedLink
+from tallystick_node.peers.accepted_connection import AcceptedLink
 from tallystick_node.peers.certificates import LinkCertificates
-from tallystick_node.peers.link_proofs import LinkProofs
-from tallystick_node.peers.links import keep_alive
+from tallystick_node.peers.direct_connections import keep_alive
+from tallystick_node.peers.handshake import LinkProofs
 from tallystick_node.peers.tls import secure
 
 _log = structlog.get_logger(__name__)

@@ -3,13 +3,13 @@
 Theory of operation
 -------------------
 Lanes are links, or streams of gRPC with nodes of release 0.1; port.py tells them apart, and
-open_lanes.py says who may have one. A lane is read only as fast as the replica takes its frames:
-while the peer has too much unchecked here nothing is read, and TCP makes the sender wait: for a
-link up to 15 s (`keep_alive` in links.py). Then the system ends it, the peer dials again, and Raft
-sends again what was lost.
+inbound_streams.py says who may have one. A lane is read only as fast as the replica takes its
+frames: while the peer has too much unchecked here nothing is read, and TCP makes the sender wait:
+for a link up to 15 s (`keep_alive` in direct_connections.py). Then the system ends it, the peer
+dials again, and Raft sends again what was lost.
 
 A peer whose log is damaged asks for single entries, while it does not run (repair.py). One that has
-lost its directory brings the operators' word that it starts anew (recoveries.py).
+lost its directory brings the operators' word that it starts anew (node_recovery.py).
 """
 
 import asyncio
@@ -21,14 +21,14 @@ import structlog
 from grpc import aio
 
 from tallystick_node.errors import DamagedLogError, RecoveryRefusedError
-from tallystick_node.peers.accepted_link import AcceptedLink
+from tallystick_node.peers.accepted_connection import AcceptedLink
 from tallystick_node.peers.certificates import LinkCertificates, server_credentials
-from tallystick_node.peers.clocks import Vitals
+from tallystick_node.peers.handshake import LinkProofs
+from tallystick_node.peers.health_probes import Vitals
 from tallystick_node.peers.identity import NodeIdentity
-from tallystick_node.peers.link_proofs import LinkProofs
-from tallystick_node.peers.open_lanes import Inlet, OpenLanes, Taken
+from tallystick_node.peers.inbound_streams import Inlet, OpenLanes, Taken
+from tallystick_node.peers.node_recovery import Recoveries
 from tallystick_node.peers.port import PeerPort
-from tallystick_node.peers.recoveries import Recoveries
 from tallystick_node.peers.wire import (
     BULK,
     CONTROL,

@@ -6,7 +6,7 @@ import ssl
 from concurrent.futures import Executor, ThreadPoolExecutor
 from typing import Final
 
-from tallystick_proto.tls import SecureTransport
+from tallystick_proto.transport.tls import SecureTransport
 
 _OF_PEERS: Final = ThreadPoolExecutor(max_workers=1, thread_name_prefix="handshakes")
 

@@ -34,8 +34,8 @@ from typing import Final
 import structlog
 from grpc import aio
 
-from tallystick_ledger.roster import Member, Roster
-from tallystick_node.failure import fatal_if_died
+from tallystick_ledger.governance.membership import Member, Roster
+from tallystick_node.fatal_errors import fatal_if_died
 from tallystick_node.limits import (
     MAX_BULK_QUEUE_BYTES,
     MAX_CONTROL_QUEUE_BYTES,
@@ -46,12 +46,12 @@ from tallystick_node.limits import (
     UNREACHABLE_S,
 )
 from tallystick_node.peers.certificates import LinkCertificates
+from tallystick_node.peers.direct_connections import DialledLink, NoLinksError, dial
+from tallystick_node.peers.grpc_streams import BROKEN, DialledStream, channel_to, is_cancelling
+from tallystick_node.peers.handshake import LinkProofs
 from tallystick_node.peers.identity import NodeIdentity
-from tallystick_node.peers.lineages import Lineage
-from tallystick_node.peers.link_proofs import LinkProofs
-from tallystick_node.peers.links import DialledLink, NoLinksError, dial
-from tallystick_node.peers.old_streams import BROKEN, DialledStream, channel_to, is_cancelling
-from tallystick_node.peers.pins import Pins
+from tallystick_node.peers.incarnations import Pins
+from tallystick_node.peers.restore_epochs import Lineage
 from tallystick_node.peers.wire import LANES, Hello, PeerRefusalError, Refusal
 
 _log = structlog.get_logger(__name__)

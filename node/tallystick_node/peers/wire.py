@@ -15,14 +15,15 @@ A lane is a *link*, messages over plain TLS, because gRPC's work for a small fra
 times as much as the payment in it (ADR 0013):
 
     dialling node                       dialled node
-    proof (link_proofs.py)         ─▶
+    proof (handshake.py)           ─▶
                                   ◀─    PREFACE
     ──────────── TLS 1.3 begins; both show their certificates ────────────
     lane, hello                    ─▶
                                   ◀─    HELLO, hello
     frames                         ─▶
     an empty message               ─▶
-                                  ◀─    VITALS, by which nodes compare clocks and disks (clocks.py)
+                                  ◀─    VITALS, by which nodes compare clocks and disks
+                                        (health_probes.py)
     a size of the log, 8 bytes     ─▶
                                   ◀─    NOTE, this size, a checkpoint of it that nodes have signed
                                   ◀─    REFUSAL, reason, newline, text; any time, and the end
@@ -31,7 +32,7 @@ Each message has its length before it. The first byte tells a link from gRPC ove
 same port serves. With nodes of earlier releases, which know no such links, there are
 client-streaming calls instead, with the hello as metadata and single calls of `Vitals`; a single
 call of `Entry` is made by a node that repairs its log (repair.py), and one of `Recover` for a node
-that has lost its directory (recoveries.py).
+that has lost its directory (node_recovery.py).
 
 The channel options were measured with frames of 1 MiB: they double what gRPC moves per second.
 """

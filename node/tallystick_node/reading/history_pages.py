@@ -34,7 +34,7 @@ from tallystick_ledger.state_rows import KeyRow, Table
 from tallystick_node.applying.applied_rows import AppliedBlock
 from tallystick_node.applying.history_index import History
 from tallystick_node.errors import DamagedLogError, NodeError
-from tallystick_node.failure import fatal
+from tallystick_node.fatal_errors import fatal
 from tallystick_node.limits import (
     HISTORY_READERS,
     MAX_PAGE_BLOCK_BYTES,

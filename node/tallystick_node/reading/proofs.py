@@ -23,9 +23,7 @@ from typing import Final, TypeVar
 
 from tallystick_core import tree_inclusion_paths
 
-from tallystick_ledger import checkpoints, merkle, tiles
 from tallystick_ledger.ids import SequenceNumber, Signature, TimestampNs
-from tallystick_ledger.leaf import Leaf
 from tallystick_ledger.limits import (
     EFFECT_BYTES,
     ENVELOPE_HEADER_BYTES,
@@ -35,10 +33,12 @@ from tallystick_ledger.limits import (
     RECORD_BYTES,
     RESULT_BYTES,
 )
-from tallystick_ledger.notes import Note
-from tallystick_ledger.receipts import Path, ProvedEffect, SignedReceipt
+from tallystick_ledger.proofs import checkpoints, merkle, tiles
+from tallystick_ledger.proofs.leaf import Leaf
+from tallystick_ledger.proofs.notes import Note
+from tallystick_ledger.proofs.receipts import Path, ProvedEffect, SignedReceipt
 from tallystick_node.errors import DamagedLogError, NodeError
-from tallystick_node.failure import fatal
+from tallystick_node.fatal_errors import fatal
 from tallystick_node.limits import (
     CHECKPOINT_INTERVAL_S,
     CHECKPOINT_WRITE_INTERVAL_S,

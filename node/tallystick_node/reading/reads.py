@@ -26,7 +26,7 @@ from tallystick_ledger.limits import (
 )
 from tallystick_node.applying.applied_rows import AppliedBlock
 from tallystick_node.errors import DamagedLogError, NodeError
-from tallystick_node.failure import fatal
+from tallystick_node.fatal_errors import fatal
 from tallystick_node.limits import MAX_QUICK_ROWS, READS_OF_ONE_STATE, STATE_READERS
 from tallystick_node.reading.shared_threads import SharedThreads
 from tallystick_node.storage import Store

@@ -3,7 +3,7 @@
 Theory of operation. Reading the log takes milliseconds, so it happens on a few threads beside the
 event loop. Who asks a thousand times waits for itself: the parties that have asked are served in
 turn (`FairQueue`). Who keeps something open, such as a watch, may keep as much as is still free
-(dynamic thresholds, fairness.py), so that there is always some for the next.
+(dynamic thresholds, fair_queue.py), so that there is always some for the next.
 
 A party is a principal, or the host of a caller whom nobody has asked who it is.
 """
@@ -15,7 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Any, TypeVar
 
-from tallystick_node.fairness import FairQueue
+from tallystick_node.fair_queue import FairQueue
 
 _Answer = TypeVar("_Answer")
 

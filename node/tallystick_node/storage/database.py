@@ -6,8 +6,8 @@ Families (all share one write-ahead log, so a batch over several is atomic):
 |---|---|---|
 | default | `owner`, `state`, `applied`, `signed`, `peer` ‖ Raft id | see rows.py, tree.py |
 |  | `history` | catalogue of the history index, see history.py |
-|  | `sealed`, `segment` ‖ first index | the old part of the log, see sealed.py |
-|  | `step`, `proof` ‖ sequence number | changes of who runs the ledger, see steps.py |
+|  | `sealed`, `segment` ‖ first index | the old part of the log, see sealed_log.py |
+|  | `step`, `proof` ‖ sequence number | changes of who runs the ledger, see membership_changes.py |
 | log | log index | payload |
 | meta | log index | term, length, SHA-256 of the payload |
 | applied | log index | what applying made, for blocks that were not plain |
@@ -16,7 +16,7 @@ Families (all share one write-ahead log, so a batch over several is atomic):
 | history | see history.py | page of postings |
 | names | see names.py | name |
 | tree | see tree.py | hashes |
-| operators | see operators.py | operator of an envelope |
+| operators | see operator_index.py | operator of an envelope |
 
 Options, as measured: large write buffers and direct I/O for flushes (page-cache growth was a third
 of all CPU), and no compaction of payloads (they are written once and read by index). So there is a
@@ -31,8 +31,8 @@ is not compressed.
 The write-ahead log may end in an incomplete record, where a process died; other damage fails the
 open. But after a power cut any page of what was never synced may be missing, not only the last.
 Whether what is gone was synced, and may have been acknowledged, is not RocksDB's to say: the sync
-mark does (mark.py). So `Store.open` first looks how far the log is whole, writing nothing (`peek`),
-and only then has the rest dropped.
+mark does (sync_mark.py). So `Store.open` first looks how far the log is whole, writing nothing
+(`peek`), and only then has the rest dropped.
 
 rocksdict's `get`, `put` and `write` hold the GIL; `flush_wal` does not.
 """

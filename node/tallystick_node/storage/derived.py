@@ -3,8 +3,8 @@
 Per block there is one small batch: its place by sequence number and in the log tree, the ids that
 it consumed as a sorted run, its leaves (tree.py), and, unless all its records were plain successes,
 one row of results and effects. Nothing is put per record or per envelope, but for the names that a
-block registers (names.py), envelopes of operators (operators.py), and changes of who runs the
-ledger (steps.py).
+block registers (names.py), envelopes of operators (operator_index.py), and changes of who runs the
+ledger (membership_changes.py).
 
 The id index. A run's key begins with its largest and smallest id. Ids start with their time of
 making, and a run is split where that time crosses a multiple of 2^13 ms (8.2 s), so all runs that
@@ -19,13 +19,13 @@ from typing import Final
 from rocksdict import WriteBatch
 
 from tallystick_ledger.limits import ID_BYTES
-from tallystick_node.failure import fatal
+from tallystick_node.fatal_errors import fatal
 from tallystick_node.limits import ID_SPAN_BITS
 from tallystick_node.storage.database import Database
+from tallystick_node.storage.membership_changes import Step, StepRows
 from tallystick_node.storage.names import NameRows
-from tallystick_node.storage.operators import OperatorRows
+from tallystick_node.storage.operator_index import OperatorRows
 from tallystick_node.storage.rows import index_key, index_of_key
-from tallystick_node.storage.steps import Step, StepRows
 from tallystick_node.storage.tree import Leaves, TreeRows
 
 APPLIED_KEY: Final = b"applied"

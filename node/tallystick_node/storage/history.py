@@ -20,7 +20,7 @@ from typing import Final, Self
 
 from tallystick_core import HistorySearch
 
-from tallystick_node.failure import fatal
+from tallystick_node.fatal_errors import fatal
 from tallystick_node.limits import HISTORY_PAGES_A_WRITE, MAX_HISTORY_LEVEL
 from tallystick_node.storage.database import Database
 from tallystick_node.storage.indexes import Cursor

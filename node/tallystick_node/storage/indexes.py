@@ -17,8 +17,8 @@ from typing import Final, NoReturn
 import structlog
 from rocksdict import Rdict
 
-from tallystick_node.directories import sync_directory
-from tallystick_node.failure import fatal
+from tallystick_node.directory_sync import sync_directory
+from tallystick_node.fatal_errors import fatal
 
 REBUILD_FILE: Final = "REBUILD"
 # What RocksDB says of content that is wrong, and of a sector that cannot be read. Anything else,

@@ -8,8 +8,8 @@ The batch is atomic, so the log never has a hole, and an uncommitted suffix disa
 write that replaces it. `sync` makes it durable, once for the group, then moves the sync mark. Only
 after `sync` returns may anything be acknowledged.
 
-Old entries leave their rows: the seal thread writes them into a segment file (sealed.py), and one
-batch then names the file and drops their meta rows. Nobody reads their payload rows after that;
+Old entries leave their rows: the seal thread writes them into a segment file (sealed_log.py), and
+one batch then names the file and drops their meta rows. Nobody reads their payload rows after that;
 `free_rows` removes many at a time.
 
 Invariants:
@@ -30,10 +30,9 @@ from typing import Final
 from rocksdict import WriteBatch
 
 from tallystick_node.errors import DamagedLogError
-from tallystick_node.failure import fatal
+from tallystick_node.fatal_errors import fatal
 from tallystick_node.limits import READ_CHUNK_BYTES, SEALED_ROWS_BYTES
 from tallystick_node.storage.database import Database
-from tallystick_node.storage.mark import SyncMark
 from tallystick_node.storage.rows import (
     EntryMeta,
     HardState,
@@ -42,8 +41,9 @@ from tallystick_node.storage.rows import (
     index_key,
     index_of_key,
 )
-from tallystick_node.storage.sealed import SealedLog, SealedRow
+from tallystick_node.storage.sealed_log import SealedLog, SealedRow
 from tallystick_node.storage.segments import Segment
+from tallystick_node.storage.sync_mark import SyncMark
 
 STATE_KEY: Final = b"state"
 # Meta rows looked up at a time: 45 bytes each at most.

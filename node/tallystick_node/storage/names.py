@@ -20,7 +20,7 @@ from typing import Final
 from rocksdict import WriteBatch
 
 from tallystick_ledger.limits import ID_BYTES
-from tallystick_node.failure import fatal
+from tallystick_node.fatal_errors import fatal
 from tallystick_node.storage.database import Database
 
 _BY_ID: Final = b"\x00"

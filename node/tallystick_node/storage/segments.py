@@ -21,7 +21,7 @@ A name does not cover how the chunks were compressed: another library may give o
 for the same content, and the segment is the same.
 
 A file is written as `unfinished`, synced and renamed, so under its own name it is whole. Nothing
-here knows RocksDB: sealed.py says which segments a store relies on.
+here knows RocksDB: sealed_log.py says which segments a store relies on.
 """
 
 import hashlib
@@ -37,7 +37,7 @@ from pathlib import Path
 from typing import Final, Self
 
 from tallystick_ledger.limits import BLOCK_HEADER_BYTES, MAX_BLOCK_BODY_BYTES
-from tallystick_node.directories import private, sync_directory
+from tallystick_node.directory_sync import private, sync_directory
 from tallystick_node.errors import DamagedLogError
 from tallystick_node.limits import CHECKPOINT_SYNC_BYTES, READ_CHUNK_BYTES, SEGMENT_CHUNK_BYTES
 from tallystick_node.storage.rows import LogEntry

@@ -3,10 +3,10 @@
 | in the directory | what |
 |---|---|
 | rocks/ | log, hard state, derived rows, pins (database.py) |
-| segments/ | the old part of the log (sealed.py) |
-| checkpoints/ | kernel state (checkpoints.py) |
-| SYNCED | lower bound of what is durable (mark.py) |
-| RESERVE | keeps room for a start (room.py) |
+| segments/ | the old part of the log (sealed_log.py) |
+| checkpoints/ | kernel state (snapshots.py) |
+| SYNCED | lower bound of what is durable (sync_mark.py) |
+| RESERVE | keeps room for a start (disk_space.py) |
 | REBUILD | there if the next start must build the indexes anew (indexes.py) |
 
 What `open` proves before it returns, in this order: the store exists, belongs to this ledger, node
@@ -24,23 +24,21 @@ from typing import Final, Protocol, Self
 import structlog
 from tallystick_core import Checkpoint
 
-from tallystick_node.directories import sync_directory
+from tallystick_node.directory_sync import sync_directory
 from tallystick_node.errors import (
     AlreadyInitialisedError,
     DamagedLogError,
     NotInitialisedError,
     WrongStoreError,
 )
-from tallystick_node.failure import fatal
+from tallystick_node.fatal_errors import fatal
 from tallystick_node.limits import WRITE_TURNS
-from tallystick_node.storage.checkpoints import Checkpoints
 from tallystick_node.storage.database import Database
 from tallystick_node.storage.derived import APPLIED_KEY, DerivedRows
+from tallystick_node.storage.disk_space import Room, make_room_to_open
 from tallystick_node.storage.history import HistoryRows
 from tallystick_node.storage.indexes import must_rebuild, rebuild_began
 from tallystick_node.storage.log import STATE_KEY, LogRows, check_log
-from tallystick_node.storage.mark import SyncMark
-from tallystick_node.storage.room import Room, make_room_to_open
 from tallystick_node.storage.rows import (
     HardState,
     OwnerRow,
@@ -49,7 +47,9 @@ from tallystick_node.storage.rows import (
     index_key,
     index_of_key,
 )
-from tallystick_node.storage.sealed import SealedLog, SealedRow
+from tallystick_node.storage.sealed_log import SealedLog, SealedRow
+from tallystick_node.storage.snapshots import Checkpoints
+from tallystick_node.storage.sync_mark import SyncMark
 
 OWNER_KEY: Final = b"owner"
 PEER_PREFIX: Final = b"peer"
@@ -123,7 +123,7 @@ class Store(LogRows, DerivedRows, HistoryRows):
             directory: where.
             owner: whose it is.
             term: for a node that starts anew, one that it may have known.
-            recovery: for such a node, the operators' word (peers/recoveries.py).
+            recovery: for such a node, the operators' word (peers/node_recovery.py).
             database: what keeps the rows.
 
         Raises:

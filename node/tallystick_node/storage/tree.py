@@ -16,9 +16,9 @@ from typing import Final, NamedTuple
 from rocksdict import WriteBatch
 
 from tallystick_ledger.limits import HASH_BYTES
-from tallystick_ledger.merkle import EMPTY_ROOT
+from tallystick_ledger.proofs.merkle import EMPTY_ROOT
 from tallystick_node.errors import DamagedLogError
-from tallystick_node.failure import fatal
+from tallystick_node.fatal_errors import fatal
 from tallystick_node.storage.database import Database
 from tallystick_node.storage.rows import checked, checksum, index_key, index_of_key
 
@@ -65,7 +65,7 @@ class TreeRows:
             batch.put(subtree[:-HASH_BYTES], subtree[-HASH_BYTES:], family)
 
     def tree_hashes(self, level: int, first: int, count: int) -> bytes:
-        """Hashes of a level, as `tallystick_ledger.tiles` reads them.
+        """Hashes of a level, as `tallystick_ledger.proofs.tiles` reads them.
 
         Args:
             level: 0 for leaves.

@@ -5,7 +5,7 @@ from typing import Final, Protocol
 
 from tallystick_core import Admission
 
-from tallystick_ledger.envelope import HEADER
+from tallystick_ledger.encoding.envelope import HEADER
 from tallystick_node.limits import FULL_RETRY_MS
 from tallystick_node.writing.submission import NOBODY, Submission
 

@@ -6,7 +6,7 @@ Theory of operation. A *message* is one or more envelopes back to back (at most 
            ─▶ ready ─▶ order (one block = one Raft entry) ─▶ committed ─▶ applied ─▶ answer
 
 Everything but verification runs on the event loop; nothing here loops over records or envelopes.
-Answers that are not plain are put together in answers.py.
+Answers that are not plain are put together in responses.py.
 
 Group commit (findings on small traffic: without it each message becomes its own fsync):
 
@@ -22,7 +22,7 @@ Invariants:
    majority has it on disk.
 3. When leadership ends, every message in flight is answered UNAVAILABLE: its outcome is unknown to
    this node, and resending the same bytes is always safe.
-4. Parties take turns: connections before verification, signers after it (fairness.py).
+4. Parties take turns: connections before verification, signers after it (fair_queue.py).
    Records that a block cites are few, so they count as bytes: nobody uses them up for others.
 5. The bytes of all messages in here stay within ``MAX_IN_FLIGHT_BYTES``, also of those whose
    clients have gone away: the charge ends when the message leaves.
@@ -37,14 +37,14 @@ import structlog
 from tallystick_core import Admission, Applied, build_block
 
 from tallystick_ledger.codes import Code
-from tallystick_ledger.envelope import HEADER
+from tallystick_ledger.encoding.envelope import HEADER
 from tallystick_ledger.ids import EnvelopeId, id_time_ns
 from tallystick_ledger.limits import RESULT_BYTES
 from tallystick_node.applying.applied_rows import ROW_BYTES
 from tallystick_node.consensus.replica import ChainTip, CommittedEntry
 from tallystick_node.errors import NotLeaderError, ProposalRefusedError
-from tallystick_node.failure import fatal
-from tallystick_node.fairness import ConnectionBook, FairQueue, Standing
+from tallystick_node.fair_queue import ConnectionBook, FairQueue, Standing
+from tallystick_node.fatal_errors import fatal
 from tallystick_node.limits import (
     BULK_BLOCK_BYTES,
     BULK_ENTRIES_IN_FLIGHT,
@@ -58,7 +58,9 @@ from tallystick_node.limits import (
     USUAL_VERIFY_BYTES,
 )
 from tallystick_node.metrics import WritePathMetrics
-from tallystick_node.writing.answers import (
+from tallystick_node.writing.group_commit import GroupCommit
+from tallystick_node.writing.payers import Budget, find_payer
+from tallystick_node.writing.responses import (
     NOTHING_ORDERED,
     OUTCOME,
     Lookups,
@@ -68,11 +70,9 @@ from tallystick_node.writing.answers import (
     refuse_stranger,
     refuse_whole,
 )
-from tallystick_node.writing.group_commit import GroupCommit
-from tallystick_node.writing.payers import Budget, find_payer
 from tallystick_node.writing.submission import Proposed, Submission
 from tallystick_node.writing.verify import Verifier
-from tallystick_proto.wire import LeaderHint, SubmitResponse
+from tallystick_proto.transport.wire import LeaderHint, SubmitResponse
 
 log = structlog.get_logger(__name__)
 ENVELOPE_ID: Final = HEADER.slice_of("envelope_id")

@@ -7,7 +7,7 @@ from typing import Final
 
 from tallystick_core import Admission
 
-from tallystick_proto.wire import SubmitResponse
+from tallystick_proto.transport.wire import SubmitResponse
 
 NOBODY: Final = bytes(16)
 

@@ -5,9 +5,9 @@ id that was proposed here (until then a client cannot be told "never accepted") 
 that came too late (until then its client is told to come back), the expiry of an open hold (its
 funds are freed by the next block), the moment at which a recovery replaces a principal's OWNER keys
 (until then a node does not know the new one), or a decision to let the ledger go on without these
-nodes (until then they take themselves for old ones after a restart, see peers/lineages.py). A new
-leader does not know what its predecessors admitted and assumes the longest life that an envelope
-can have. There are no other ticks: an idle ledger with nothing undecided grows by nothing.
+nodes (until then they take themselves for old ones after a restart, see peers/restore_epochs.py). A
+new leader does not know what its predecessors admitted and assumes the longest life that an
+envelope can have. There are no other ticks: an idle ledger with nothing undecided grows by nothing.
 """
 
 import asyncio
@@ -16,11 +16,11 @@ from dataclasses import dataclass, field
 
 from tallystick_core import Kernel
 
-from tallystick_ledger.envelope import seal
+from tallystick_ledger.encoding.envelope import seal
 from tallystick_ledger.ids import EnvelopeId, LedgerId, TimestampNs, new_envelope_id
-from tallystick_ledger.keys import SigningKey
 from tallystick_ledger.limits import MAX_ID_AHEAD_NS, NONCE_BYTES
 from tallystick_ledger.records import Members, Tick
+from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.limits import TICK_CHECK_S, TICK_LIFETIME_NS
 from tallystick_node.writing.pipeline import Pipeline
 

@@ -17,9 +17,9 @@ from dataclasses import dataclass
 
 from tallystick_core import Admission, Kernel, verify_ed25519
 
-from tallystick_ledger.ed25519_zip215 import is_canonical_point
-from tallystick_ledger.envelope import HEADER, SIGNATURE_DOMAIN
+from tallystick_ledger.encoding.envelope import HEADER, SIGNATURE_DOMAIN
 from tallystick_ledger.limits import ENVELOPE_HEADER_BYTES, ENVELOPE_PREFIX_BYTES
+from tallystick_ledger.signing.ed25519_zip215 import is_canonical_point
 from tallystick_node.limits import STRANGER_SAMPLE
 
 SEED_BYTES = 32

@@ -10,10 +10,10 @@ from tests.differential.generator import random_block
 from tests.differential.population import World, first_block, random_genesis
 
 from tallystick.reading.history import HistoryRecord
-from tallystick_ledger.block import Block
 from tallystick_ledger.citations import Postings
 from tallystick_ledger.codes import Code
-from tallystick_ledger.envelope import Envelope
+from tallystick_ledger.encoding.block import Block
+from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.ids import LedgerId, SequenceNumber, TimestampNs, object_id
 from tallystick_ledger.records import Kind
 from tallystick_ledger.spec import State, apply_block

@@ -47,7 +47,7 @@ from tallystick_ledger.records import (
     ServedUsage,
 )
 from tallystick_ledger.results import Cause, Effect
-from tallystick_ledger.spec.priced import check_price
+from tallystick_ledger.spec.card_pricing import check_price
 
 # What two blocks of 40 hold of priced holds depends on chance; 60 have enough of them.
 BLOCKS: Final = 60

@@ -10,14 +10,14 @@ from typing import Final
 
 import tallystick_core
 
-from tallystick_ledger import checks
-from tallystick_ledger.block import Block
 from tallystick_ledger.codes import Code
-from tallystick_ledger.envelope import Envelope
+from tallystick_ledger.encoding import validation
+from tallystick_ledger.encoding.block import Block
+from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.errors import GenesisError, MalformedError, RefusedError, TokenError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.ids import LedgerId, SequenceNumber, TimestampNs
-from tallystick_ledger.read_token import ReadToken
+from tallystick_ledger.signing.read_token import ReadToken
 
 _DAY_NS: Final = 86_400 * 10**9
 _SEED: Final = bytes(32)
@@ -36,7 +36,9 @@ def _envelope(data: bytes) -> None:
     assert bytes(envelope.data) == data
     assert envelope.header.encode() == envelope.header_bytes
     try:
-        checks.check_envelope(data, ledger_id=envelope.header.ledger_id, max_lifetime_ns=_DAY_NS)
+        validation.check_envelope(
+            data, ledger_id=envelope.header.ledger_id, max_lifetime_ns=_DAY_NS
+        )
     except RefusedError:
         return
 
@@ -46,7 +48,7 @@ def _block(data: bytes) -> None:
     next_sequence = SequenceNumber(int.from_bytes(first, "little"))
     code = Code.OK
     try:
-        block = checks.check_block(
+        block = validation.check_block(
             data,
             ledger_id=ledger_id,
             max_lifetime_ns=_DAY_NS,

@@ -8,7 +8,7 @@ the groups of old are refused here, where the generated code skips them.)
 
 from google.protobuf.message import DecodeError
 
-from tallystick_proto import wire
+from tallystick_proto.transport import wire
 from tallystick_proto.v1 import ledger_pb2 as pb
 
 

@@ -7,8 +7,8 @@ from tests.differential import raw
 from tests.differential.book import SECOND_NS, Book, genesis_for_tests
 from tests.differential.engines import SpecEngine
 
-from tallystick_ledger import merkle
 from tallystick_ledger.codes import Code
+from tallystick_ledger.proofs import merkle
 from tallystick_ledger.spec import BlockError, State, apply_block, digest
 from tallystick_ledger.state_rows import HoldStatus
 

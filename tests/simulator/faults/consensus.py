@@ -6,15 +6,15 @@ import pytest
 from tests.simulator.faults.planting import planted
 from tests.simulator.scenes import clocks, disks, elections, liars
 
-from tallystick_node.consensus import fitness
+from tallystick_node.consensus import leader_eligibility
 from tallystick_node.consensus.actions import Check
 from tallystick_node.consensus.block_check import BlockChecker
+from tallystick_node.consensus.catch_up_reads import OldLog
 from tallystick_node.consensus.inbox import Inbox, Passes
-from tallystick_node.consensus.old_log import OldLog
-from tallystick_node.consensus.older_copy import Doubt
 from tallystick_node.consensus.replica import Replica
 from tallystick_node.consensus.shell import Consensus
-from tallystick_node.peers.clocks import Clocks
+from tallystick_node.consensus.stale_replica import Doubt
+from tallystick_node.peers.health_probes import Clocks
 
 
 @planted(says="has got", scene=liars.a_leader_forges_a_payment)
@@ -44,7 +44,7 @@ def followers_take_a_usual_append_of_any_time(patch: pytest.MonkeyPatch) -> None
 
 @planted(says="applied another entry", scene=disks.a_back_up_is_put_back)
 def an_older_copy_votes(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(fitness, "is_copy", lambda _: False)
+    patch.setattr(leader_eligibility, "is_copy", lambda _: False)
 
 
 @planted(says="applied another entry", scene=disks.a_voter_is_put_back)
@@ -80,12 +80,12 @@ def a_leader_hands_over_to_anybody(patch: pytest.MonkeyPatch) -> None:
 
 @planted(says="a payment took", scene=clocks.a_leader_ahead_meets_the_third)
 def a_leader_waits_for_a_block_that_all_refuse(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(fitness.Fitness, "_waits_in_vain", lambda *_: False)
+    patch.setattr(leader_eligibility.Fitness, "_waits_in_vain", lambda *_: False)
 
 
 @planted(says="far ahead of all clocks", scene=liars.a_leader_makes_a_year_pass)
 def followers_take_a_block_of_any_time(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(fitness.Fitness, "taken_until_ns", lambda _: 2**63)
+    patch.setattr(leader_eligibility.Fitness, "taken_until_ns", lambda _: 2**63)
 
 
 @planted(says="a payment took", scene=elections.the_host_sleeps)

@@ -1,4 +1,4 @@
-"""Nodes that join and leave without a guard of consensus/members.py, or without care."""
+"""Nodes that join and leave without a guard of consensus/membership.py, or without care."""
 
 from dataclasses import replace
 
@@ -7,15 +7,15 @@ from tallystick_core import RaftCore, RaftMessageType, Ready
 from tests.simulator.faults.planting import planted
 from tests.simulator.scenes import members
 
-from tallystick_ledger.roster import Roster
+from tallystick_ledger.governance.membership import Roster
 from tallystick_node.consensus.actions import Persist
 from tallystick_node.consensus.elections import Candidature
-from tallystick_node.consensus.fitness import Fitness
+from tallystick_node.consensus.leader_eligibility import Fitness
+from tallystick_node.consensus.pending_writes import Writes
 from tallystick_node.consensus.replica import Replica
 from tallystick_node.consensus.shell import Consensus
-from tallystick_node.consensus.writes import Writes
-from tallystick_node.pace import Pace
 from tallystick_node.storage import Store
+from tallystick_node.throttle import Pace
 
 
 @planted(says="knows to be replaced", scene=members.a_voter_has_a_slow_kernel)

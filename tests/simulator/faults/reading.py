@@ -11,7 +11,7 @@ from tests.simulator.scenes import programs, reads
 
 from tallystick.reading.reads import Reader
 from tallystick.transport.nodes import Node
-from tallystick_ledger.keys import SigningKey
+from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.consensus.read_index import ReadBatcher
 from tallystick_node.consensus.replica import Replica
 from tallystick_node.reading.reads import Reads

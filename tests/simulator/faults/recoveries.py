@@ -4,14 +4,14 @@ import pytest
 from tests.simulator.faults.planting import planted
 from tests.simulator.scenes import recoveries
 
-from tallystick_node import recovery
-from tallystick_node.peers.pins import Pins
+from tallystick_node.admin import node_recovery
+from tallystick_node.peers.incarnations import Pins
 from tallystick_node.storage import Store
 
 
 @planted(says="applied another entry", scene=recoveries.an_emptied_node_is_asked_to_elect)
 def an_emptied_node_votes_at_once(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(recovery, "note_copy", lambda _: None)
+    patch.setattr(node_recovery, "note_copy", lambda _: None)
 
 
 @planted(says="applied another entry", scene=recoveries.a_lost_disk_is_found_again)

@@ -8,16 +8,16 @@ import pytest
 from tests.simulator.faults.planting import planted
 from tests.simulator.scenes import answers, disks, elections, restores
 
-from tallystick_node.backups import ended, nodes
+from tallystick_node.backups import final_backup, restore
 from tallystick_node.consensus.actions import Persist
 from tallystick_node.consensus.persist import Persister
 from tallystick_node.consensus.replica import Replica
 from tallystick_node.storage import Recovered, Store, log
-from tallystick_node.storage.disk import DiskWatch
+from tallystick_node.storage.disk_monitor import DiskWatch
+from tallystick_node.storage.disk_space import Room
 from tallystick_node.storage.log import LogRows
-from tallystick_node.storage.mark import SyncMark
-from tallystick_node.storage.room import Room
 from tallystick_node.storage.rows import LogEntry
+from tallystick_node.storage.sync_mark import SyncMark
 
 
 @planted(says="voted for", scene=elections.a_voter_restarts)
@@ -116,9 +116,9 @@ def full_nodes_take_new_work(patch: pytest.MonkeyPatch) -> None:
 
 @planted(says="was acknowledged", scene=restores.a_ledger_goes_on_from_all_its_logs)
 def a_ledger_goes_on_from_its_longest_log(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(ended, "_log_end", lambda store: (0, store.last_index))
+    patch.setattr(final_backup, "_log_end", lambda store: (0, store.last_index))
 
 
 @planted(says="voted for|applied another", scene=restores.a_decision_is_used_again)
 def restored_nodes_do_not_wait_for_all_others(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(nodes, "note_copy", lambda _: None)
+    patch.setattr(restore, "note_copy", lambda _: None)

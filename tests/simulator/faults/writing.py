@@ -12,8 +12,8 @@ from tallystick.transport.direct_connection import Link
 from tallystick.transport.nodes import NodePool
 from tallystick.transport.outcomes import Waiting
 from tallystick_node.storage import Store
-from tallystick_node.writing import earlier_answers, pipeline
-from tallystick_node.writing.earlier_answers import EarlierAnswers
+from tallystick_node.writing import duplicate_lookup, pipeline
+from tallystick_node.writing.duplicate_lookup import EarlierAnswers
 from tallystick_node.writing.submission import Proposed, Submission
 from tallystick_node.writing.ticker import Ticker
 
@@ -73,9 +73,9 @@ def the_sdk_believes_one_node(patch: pytest.MonkeyPatch) -> None:
 
 @planted(says="have one place in the ledger", scene=answers.answers_are_lost)
 def a_repeat_gets_the_first_answer_of_its_block(patch: pytest.MonkeyPatch) -> None:
-    original = earlier_answers._original
+    original = duplicate_lookup._original
     patch.setattr(
-        earlier_answers,
+        duplicate_lookup,
         "_original",
         lambda block, _, count: original(block, block.header.first_sequence, count),
     )

@@ -9,8 +9,8 @@ from tests.simulator.simulation import Simulation
 from tallystick_ledger.codes import Code
 from tallystick_ledger.records import Transfer
 from tallystick_node.consensus.replica import ChainTip
-from tallystick_node.writing.answers import refuse_whole
-from tallystick_proto.wire import SubmitResponse
+from tallystick_node.writing.responses import refuse_whole
+from tallystick_proto.transport.wire import SubmitResponse
 
 _YEAR_NS: Final = 365 * 86_400 * 1_000_000_000
 

@@ -12,9 +12,9 @@ from tests.simulator.scenes.liars import order, payment_of
 from tests.simulator.simulation import Simulation
 from tests.simulator.virtual_loop import Process
 
-from tallystick_node.audit import NodeBlocks
-from tallystick_node.backups import ended
-from tallystick_node.backups.nodes import make_store
+from tallystick_node.admin.audit import NodeBlocks
+from tallystick_node.backups import final_backup
+from tallystick_node.backups.restore import make_store
 from tallystick_node.storage import Store
 
 Result = TypeVar("Result")
@@ -63,7 +63,7 @@ async def a_decision_is_used_again(simulation: Simulation) -> None:
 async def _all_logs(simulation: Simulation) -> list[bytes]:
     """The most complete log of all nodes, none of which runs."""
     stores = {raft_id: _offline(node, _open) for raft_id, node in simulation.nodes.items()}
-    chosen = stores[ended.most_complete(stores)]
+    chosen = stores[final_backup.most_complete(stores)]
     blocks = list(NodeBlocks(chosen, chosen.last_index))
     for store in stores.values():
         store.close()

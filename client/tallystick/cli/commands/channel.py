@@ -40,11 +40,11 @@ from tallystick.off_ledger.vouchers import NO_COMMITMENT, Voucher, commitment_to
 from tallystick.profile import KEYS_DIRECTORY
 from tallystick.resources.channels import DEFAULT_CHALLENGE_S, Channel, Redeemed, id_in
 from tallystick.texts.hexadecimal import bytes_of
+from tallystick_ledger.config.text_files import decode_text
 from tallystick_ledger.errors import SavedTextError
 from tallystick_ledger.ids import AccountId, ChannelId, PublicKey, UnitId
 from tallystick_ledger.limits import ID_BYTES, KEY_BYTES, SEED_BYTES
 from tallystick_ledger.results import Cause
-from tallystick_ledger.saved_text import decode_text
 from tallystick_ledger.state_rows import ChannelRow
 
 app = typer.Typer(no_args_is_help=True, help="Deposit for vouchers; sign and redeem them.")

@@ -10,10 +10,10 @@ from tallystick.cli.support.output import CommandFailed, Report
 from tallystick.errors import ConfigurationError, LedgerForked, LedgerRestored
 from tallystick.texts.proof_files import parse_sent
 from tallystick.texts.text_files import write_text
-from tallystick_ledger.checkpoints import Endorsement
 from tallystick_ledger.errors import ProofError, SavedTextError
-from tallystick_ledger.members_file import History
-from tallystick_ledger.notes import Note
+from tallystick_ledger.governance.members_file import History
+from tallystick_ledger.proofs.checkpoints import Endorsement
+from tallystick_ledger.proofs.notes import Note
 
 app = typer.Typer(help="Save a signed checkpoint and check the log against it.")
 

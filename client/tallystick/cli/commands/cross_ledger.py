@@ -27,9 +27,9 @@ from tallystick.errors import (
 from tallystick.texts.amounts import ParsedAmount, parse_amount
 from tallystick.texts.escaping import for_shell, for_terminal
 from tallystick.texts.text_files import write_text
-from tallystick_ledger.crossings import check_crossing
 from tallystick_ledger.ids import AccountId
-from tallystick_ledger.receipts import SignedReceipt
+from tallystick_ledger.proofs.cross_ledger import check_crossing
+from tallystick_ledger.proofs.receipts import SignedReceipt
 from tallystick_ledger.records import Destination
 
 app = typer.Typer(help="Show what became of a payment to another ledger.")

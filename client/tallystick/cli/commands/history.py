@@ -39,11 +39,11 @@ from tallystick.reading.history import HistoryFilter, HistoryRecord, Outcome
 from tallystick.statements.posting import OF_RECORDS
 from tallystick.texts.timestamps import format_instant
 from tallystick_ledger.codes import Code
+from tallystick_ledger.config.documents import did_you_mean
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.ids import AccountId
 from tallystick_ledger.records import Kind
 from tallystick_ledger.results import Cause
-from tallystick_ledger.saved_documents import did_you_mean
 
 app = typer.Typer(help="List what touched an account.")
 

@@ -12,7 +12,7 @@ from tallystick.errors import ConfigurationError
 from tallystick.profile import find_profile, load_profile, members_path
 from tallystick.texts.members_files import keep, read_given, read_kept
 from tallystick.texts.text_files import write_text
-from tallystick_ledger.members_file import History, MembersFile
+from tallystick_ledger.governance.members_file import History, MembersFile
 
 app = typer.Typer(no_args_is_help=True, help="Follow the ledger's nodes as they join and leave.")
 

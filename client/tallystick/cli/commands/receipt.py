@@ -29,15 +29,15 @@ from tallystick.texts.members_files import GET_ONE
 from tallystick.texts.proof_files import parse_sent
 from tallystick.texts.text_files import read_text, write_text
 from tallystick.texts.timestamps import format_instant
-from tallystick_ledger import restoration
-from tallystick_ledger.checkpoints import Checkpoint, Endorsement
 from tallystick_ledger.codes import Code
-from tallystick_ledger.crossings import Half, check_crossing
 from tallystick_ledger.errors import LedgerError, ProofError, SavedTextError, UnknownNodesError
 from tallystick_ledger.genesis import Genesis
+from tallystick_ledger.governance import restore
+from tallystick_ledger.governance.members_file import History
 from tallystick_ledger.limits import MAX_U64
-from tallystick_ledger.members_file import History
-from tallystick_ledger.receipts import SignedReceipt
+from tallystick_ledger.proofs.checkpoints import Checkpoint, Endorsement
+from tallystick_ledger.proofs.cross_ledger import Half, check_crossing
+from tallystick_ledger.proofs.receipts import SignedReceipt
 from tallystick_ledger.records import Capture, Destination, Kind, Raw, Record, decode
 
 app = typer.Typer(help="Get a file that proves a record to anyone.")
@@ -255,12 +255,12 @@ def _require_left(receipt: SignedReceipt, file: Path, genesis: Genesis) -> None:
         InvalidArgument: The file holds no decision of theirs.
     """
     try:
-        notes = restoration.parse_all(read_text(file, error_type=InvalidArgument))
-        restorations = restoration.check_all(notes, genesis)
+        notes = restore.parse_all(read_text(file, error_type=InvalidArgument))
+        restorations = restore.check_all(notes, genesis)
     except ProofError as error:
         raise InvalidArgument(f"{file} restores nothing: {error}.") from error
     at_s = receipt.timestamp_ns // 1_000_000_000
-    found = restoration.explains(restorations, receipt.leaf_index + 1, at_s)
+    found = restore.explains(restorations, receipt.leaf_index + 1, at_s)
     if found is not None:
         raise CommandFailed(
             f"The nodes did sign this, but record {receipt.sequence:,} is not in the ledger any "

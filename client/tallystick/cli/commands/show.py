@@ -33,7 +33,7 @@ from tallystick.keys.keyfile import Signer
 from tallystick.reading.reads import ANYBODY, EnvelopeInfo, Presence
 from tallystick.texts.hexadecimal import digits_of, id_advice
 from tallystick_ledger.codes import Code
-from tallystick_ledger.envelope import Envelope
+from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.ids import EnvelopeId, PrincipalId, SequenceNumber, TimestampNs
 from tallystick_ledger.limits import ID_BYTES

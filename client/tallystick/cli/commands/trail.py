@@ -27,7 +27,7 @@ from tallystick.limits import MAX_PAGE_READS
 from tallystick.reading.audit_log import AuditRead, OperatorAct, ReadsPage
 from tallystick.texts.address_book import Book
 from tallystick.texts.timestamps import format_instant
-from tallystick_ledger.envelope import Envelope
+from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.ids import PublicKey
 
 app = typer.Typer(no_args_is_help=True, help="List what auditors read and operators did.")

@@ -16,10 +16,10 @@ from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.texts.text_files import locked, read_text, write_text
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.ids import PublicKey, Signature
-from tallystick_ledger.keys import is_valid_signature
 from tallystick_ledger.records import Approval
 from tallystick_ledger.records.upgrade import approval_bytes, lost_bytes
 from tallystick_ledger.rules import THIRD
+from tallystick_ledger.signing.keys import is_valid_signature
 
 _LINE: Final = re.compile(
     r"ledger ([0-9a-f]{64}) rules ([0-9]{1,5})(?: lost ([0-9]{1,5}(?:,[0-9]{1,5})*))?"

@@ -9,11 +9,11 @@ from pathlib import Path
 from tallystick.errors import TallystickError
 from tallystick.texts.members_files import find_history
 from tallystick.texts.text_files import read_text
-from tallystick_ledger import restoration
-from tallystick_ledger.checkpoints import origin_of
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
-from tallystick_ledger.members_file import History, MembersFile
+from tallystick_ledger.governance import restore
+from tallystick_ledger.governance.members_file import History, MembersFile
+from tallystick_ledger.proofs.checkpoints import origin_of
 
 
 def files_of(
@@ -58,8 +58,8 @@ def history_of(
 
 def origin_in_restored(path: Path) -> str:
     """Reads which ledger the operators have restored; empty for a file without decisions."""
-    notes = restoration.parse_all(read_text(path))
-    return restoration.Restoration.parse(notes[0].text).origin if notes else ""
+    notes = restore.parse_all(read_text(path))
+    return restore.Restoration.parse(notes[0].text).origin if notes else ""
 
 
 def _origin_in_members(path: Path) -> str:

@@ -14,7 +14,7 @@ from tallystick.errors import TallystickError
 from tallystick.keys.keyfile import Signer
 from tallystick.reading.history import HistoryRecord
 from tallystick.results import Receipt
-from tallystick_ledger.envelope import Envelope
+from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.ids import AccountId, SequenceNumber
 from tallystick_ledger.records import Raw, Record, decode

@@ -13,7 +13,7 @@ from tallystick.prices.lines import ANY
 from tallystick.prices.litellm_fields import Field, classify
 from tallystick.prices.meters import BY_LABEL
 from tallystick.texts.escaping import for_shell
-from tallystick_ledger.saved_documents import did_you_mean
+from tallystick_ledger.config.documents import did_you_mean
 
 
 @contextmanager

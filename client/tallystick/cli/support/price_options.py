@@ -29,10 +29,10 @@ from tallystick.prices.errors import UsageReason, UsageRefused
 from tallystick.prices.matching import bare_name
 from tallystick.texts.escaping import for_shell
 from tallystick.texts.text_files import read_text
+from tallystick_ledger.config.documents import parse_json
 from tallystick_ledger.errors import SavedTextError
 from tallystick_ledger.ids import NO_ID, NameId
 from tallystick_ledger.records import ServedUsage
-from tallystick_ledger.saved_documents import parse_json
 
 BOOK_HELP: Final = "A table of yours in CSV or TOML; litellm, genai, or a file of either kind."
 _EPOCH: Final = dt.datetime(1970, 1, 1, tzinfo=dt.UTC)

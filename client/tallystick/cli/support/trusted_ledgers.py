@@ -16,9 +16,9 @@ from tallystick.cli.support.record_descriptions import Names
 from tallystick.cross_ledger.address_book import PROBABLY_FORGED, Known, known_histories
 from tallystick.errors import ConfigurationError
 from tallystick.profile import find_profile, load_profile
-from tallystick_ledger.checkpoints import origin_of
 from tallystick_ledger.genesis import Genesis
-from tallystick_ledger.members_file import History
+from tallystick_ledger.governance.members_file import History
+from tallystick_ledger.proofs.checkpoints import origin_of
 from tallystick_ledger.records import Destination
 
 

@@ -19,7 +19,7 @@ from tallystick.cli.support.session import Session
 from tallystick.errors import ConfigurationError
 from tallystick.texts.text_files import read_json, write_text
 from tallystick_ledger.ids import AccountId
-from tallystick_ledger.receipts import SignedReceipt
+from tallystick_ledger.proofs.receipts import SignedReceipt
 from tallystick_ledger.records import Capture, Meter, ServedUsage, decode
 
 FILE_NAME: Final = "tallystick-usage-names.json"

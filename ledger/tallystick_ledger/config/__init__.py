@@ -1,0 +1,1 @@
+"""Parsing and error messages for settings files, shared by the SDK and the node."""

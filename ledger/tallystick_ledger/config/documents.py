@@ -1,0 +1,279 @@
+"""TOML and JSON that people save: errors name the line and column.
+
+`parse_toml` and `parse_json` take the text of `saved_text.decode_text`. They refuse what their
+standard library modules accept although nobody means it: a repeated JSON key, NaN,
+half a character. Code that rejects a value afterwards raises `toml_error` or `json_error`,
+which find its place by its keys.
+"""
+
+import json
+import re
+import tomllib
+import unicodedata
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from difflib import get_close_matches
+from typing import Any, Final, NoReturn
+
+from tallystick_ledger.config.text_files import place
+from tallystick_ledger.errors import SavedTextError
+
+Keys = tuple[str | int, ...]
+
+_QUOTES: Final = dict.fromkeys("“”„‟″«»", '"') | dict.fromkeys("‘’‚‛′`´", "'")  # noqa: RUF001
+_NOT_TWICE: Final = "this key stands here a second time; keep one of them"
+_NO_BACKSLASH: Final = "write \\\\ for a backslash, or / in paths"
+_JSON_REASONS: Final = {
+    "Expecting value": "a value is missing or misspelt; texts stand in double quotes",
+    "Expecting property name enclosed in double quotes": "a key in double quotes is missing",
+    "Expecting ':' delimiter": "a colon is missing before this",
+    "Expecting ',' delimiter": "a comma is missing before this, or the value is misspelt",
+    "Unterminated string starting at": "this text has no closing quotation mark",
+    "Invalid control character at": "a text breaks off here; write line breaks as \\n, tabs as \\t",
+    "Invalid \\escape": _NO_BACKSLASH,
+    "Extra data": "the file goes on after its value; it should hold one JSON value",
+}
+_TOML_REASONS: Final = {
+    "Invalid value": "a value is missing or misspelt; texts stand in quotes",
+    "Invalid statement": "this is neither a [section] nor a line KEY = VALUE",
+    "Expected '=' after a key in a key/value pair": "an equals sign is missing before this",
+    "Expected newline or end of document after a statement": "the line should end here",
+    "Expected ']' at the end of a table declaration": "a ] is missing here",
+    "Unescaped '\\' in a string": _NO_BACKSLASH,
+    "Invalid hex value": _NO_BACKSLASH,
+    "Illegal character '\\n'": "a text has no closing quotation mark",
+    "Unterminated string": "a text has no closing quotation mark",
+    "Unclosed array": "a list has no closing ]",
+    "Unclosed inline table": "a table has no closing }",
+    "Cannot overwrite a value": _NOT_TWICE,
+}
+_TOML_PLACE: Final = re.compile(r"(.*) \(at (?:line (\d+), column (\d+)|end of document)\)")
+_TOML_HEAD: Final = re.compile(r"^[ \t]*(\[[^\]\n]+\]|[^=\n#\[]+=)", re.MULTILINE)
+_JSON_TOKEN: Final = re.compile(r'"(?:[^"\\]|\\.)*"|[{}\[\],:]|[^\s"{}\[\],:]+')
+_CONSTANTS: Final = frozenset({"NaN", "Infinity", "-Infinity"})
+# An escape; one that writes half a character, without its other half, is a group.
+_JSON_ESCAPE: Final = re.compile(
+    r"\\(?:u[dD][89abAB]..\\u[dD][c-fC-F]..|(u[dD][89a-fA-F]..)|.)", re.DOTALL
+)
+_KEYWORD: Final = re.compile(r"(true|false|null)\b", re.IGNORECASE)
+_SPACE: Final = re.compile(r"\s*")
+
+
+def parse_toml(text: str, *, parse_float: Callable[[str], Any] | None = None) -> dict[str, Any]:
+    """Reads TOML.
+
+    Args:
+        text: The whole text.
+        parse_float: What makes a value of a number with a point or an exponent.
+
+    Raises:
+        SavedTextError: It is none; says what is wrong and where.
+    """
+    text = text.rstrip() + "\n"  # so that a mistake in the last line is in a line
+    try:
+        return tomllib.loads(text, **({"parse_float": parse_float} if parse_float else {}))
+    except tomllib.TOMLDecodeError as error:
+        found = _TOML_PLACE.fullmatch(str(error))
+        message = found[1] if found else str(error)
+        spot = (int(found[2]), int(found[3])) if found and found[2] else place(text[:-1])
+        rest = text.split("\n")[spot[0] - 1][spot[1] - 1 :]
+        reason = _stranger(rest) or _toml_reason(message)
+        raise SavedTextError(reason, spot[0], 0 if reason is _NOT_TWICE else spot[1]) from error
+    except (ValueError, RecursionError) as error:
+        raise SavedTextError(_too_much(error)) from error
+
+
+def parse_json(
+    text: str,
+    *,
+    parse_float: Callable[[str], Any] | None = None,
+) -> Any:  # noqa: ANN401
+    """Reads JSON.
+
+    Args:
+        text: One value.
+        parse_float: What makes a value of a number with a point or an exponent.
+
+    Raises:
+        SavedTextError: It is none, or has a key twice, or NaN; says what is wrong and where.
+    """
+    if not text.strip():
+        raise SavedTextError("the file is empty")
+    try:
+        value = json.loads(
+            text,
+            parse_float=parse_float,
+            parse_constant=lambda name: _no_constant(text, name),
+            object_pairs_hook=lambda pairs: _object(text, pairs),
+        )
+    except json.JSONDecodeError as error:
+        spot = place(text[: min(error.pos, len(text.rstrip()))])
+        raise SavedTextError(_json_reason(text, error), *spot) from error
+    except SavedTextError:
+        raise
+    except (ValueError, RecursionError) as error:
+        raise SavedTextError(_too_much(error)) from error
+    half = next((each for each in _JSON_ESCAPE.finditer(text) if each[1]), None)
+    if half is not None:
+        raise SavedTextError(f"{half[0]} is half a character", *place(text[: half.start()]))
+    return value
+
+
+def toml_error(text: str, keys: Sequence[str | int], reason: str) -> SavedTextError:
+    """Returns the error for a value of a TOML text that is not as it should be.
+
+    Args:
+        text: The whole text.
+        keys: The way to the value; the place is that of the deepest key that is there.
+        reason: What is wrong, such as "must be a list".
+    """
+    return _error_at(text, _toml_keys(text), tuple(keys), reason, with_column=False)
+
+
+def json_error(text: str, keys: Sequence[str | int], reason: str) -> SavedTextError:
+    """Returns the same for a JSON text; a list's element goes by its number, from 0."""
+    return _error_at(text, _json_keys(text), tuple(keys), reason, with_column=True)
+
+
+def did_you_mean(word: str, known: Iterable[str]) -> str:
+    """Returns "; did you mean X?" with the known word that looks most like `word`, or nothing."""
+    by_small_letters = {each.casefold(): each for each in known}
+    close = get_close_matches(word.casefold(), by_small_letters, n=1)
+    return f"; did you mean {by_small_letters[close[0]]}?" if close else ""
+
+
+def _toml_reason(message: str) -> str:
+    if message.startswith(("Cannot declare", "Duplicate inline")):
+        return _NOT_TWICE
+    return _TOML_REASONS.get(message, message[:1].lower() + message[1:])
+
+
+def _json_reason(text: str, error: json.JSONDecodeError) -> str:
+    rest = text[error.pos :]
+    if not rest.strip():
+        return "the file ends here, and is not complete; was it cut off?"
+    if rest.startswith(("//", "/*", "#")):
+        return "JSON has no comments; delete this one"
+    if error.msg.startswith("Illegal trailing comma"):  # Python 3.13 and later
+        return "delete the comma after the last element"
+    if rest[:1] in {"}", "]"} and text[: error.pos].rstrip().endswith(","):
+        return "delete the comma before this"
+    return _stranger(rest) or _JSON_REASONS.get(error.msg, error.msg[:1].lower() + error.msg[1:])
+
+
+def _stranger(rest: str) -> str:
+    """Says what is wrong with what only looks like the word or character that belongs there."""
+    if rest.startswith("```"):
+        return "this is a code fence; delete it"
+    word = _KEYWORD.match(rest)
+    if word and not word[0].islower():
+        return f"write {word[0].lower()} in small letters"
+    character = rest[:1]
+    plain = _QUOTES.get(character) or unicodedata.normalize("NFKC", character)
+    if character.isascii() and character != "`":
+        return ""
+    if unicodedata.category(character) == "Cf":
+        return f"an invisible character (U+{ord(character):04X}) stands here; delete it"
+    if len(plain) != 1 or not plain.isascii():
+        return ""
+    name = unicodedata.name(character, "a character").lower()
+    return f"this is a {name}; type a plain {'space' if plain == ' ' else plain}"
+
+
+def _too_much(error: Exception) -> str:
+    if isinstance(error, RecursionError):
+        return "it is nested too deeply"
+    return "a number in it has too many digits"
+
+
+def _no_constant(text: str, name: str) -> NoReturn:
+    tokens = (each for each in _JSON_TOKEN.finditer(text) if each[0] in _CONSTANTS)
+    found = next(tokens, None)
+    spot = place(text[: found.start()]) if found else (0, 0)
+    raise SavedTextError(f"{name} is not a number; write one, or null", *spot)
+
+
+def _object(text: str, pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    made = dict(pairs)
+    if len(made) == len(pairs):
+        return made
+    seen: set[Keys] = set()
+    for keys, offset in _json_keys(text):
+        if keys in seen:
+            raise SavedTextError(f"{_written(keys)}: {_NOT_TWICE}", *place(text[:offset]))
+        seen.add(keys)
+    raise SavedTextError("an object has a key twice")
+
+
+def _json_keys(text: str) -> Iterator[tuple[Keys, int]]:
+    """Yields each key of a JSON text with all above it, and its offset; stops at what is none."""
+    above: list[str | int] = []  # for each open bracket: the key or number of its present value
+    previous = ""
+    for match in _JSON_TOKEN.finditer(text):
+        word = match[0]
+        if word == "{":
+            above.append("")
+        elif word == "[":
+            above.append(0)
+            yield tuple(above), _after_space(text, match.end())
+        elif word in {"}", "]"}:
+            if not above:
+                return
+            above.pop()
+        elif above and word == "," and isinstance(above[-1], int):
+            above[-1] += 1
+            yield tuple(above), _after_space(text, match.end())
+        elif above and isinstance(above[-1], str) and previous in {"{", ","}:
+            if not word.startswith('"'):
+                return
+            above[-1] = json.loads(word, strict=False)
+            yield tuple(above), match.start()
+        previous = word
+
+
+def _after_space(text: str, offset: int) -> int:
+    space = _SPACE.match(text, offset)
+    return space.end() if space else offset
+
+
+def _toml_keys(text: str) -> Iterator[tuple[Keys, int]]:
+    """Yields the sections and keys of a TOML text with their offsets, but not inline tables'."""
+    section: Keys = ()
+    for match in _TOML_HEAD.finditer(text):
+        head = match[1]
+        try:
+            found = _way(tomllib.loads(head if head.startswith("[") else f"{head}0"))
+        except tomllib.TOMLDecodeError:
+            continue  # a line of a longer text or list
+        if head.startswith("["):
+            section = found
+        yield found if head.startswith("[") else section + found, match.start(1)
+
+
+def _way(tables: Any) -> Keys:  # noqa: ANN401 - what tomllib makes of one line
+    way: Keys = ()
+    while isinstance(tables, dict) and tables:
+        ((key, tables),) = tables.items()
+        way += (key,)
+    return way
+
+
+def _written(keys: Keys) -> str:
+    parts = (f"[{key}]" if isinstance(key, int) else f".{key}" for key in keys)
+    return "".join(parts).removeprefix(".")
+
+
+def _error_at(
+    text: str, found: Iterable[tuple[Keys, int]], keys: Keys, reason: str, *, with_column: bool
+) -> SavedTextError:
+    # As text: TOML has no numbers for keys, and a model that reads one as such names a number.
+    places: dict[tuple[str, ...], int] = {}
+    for each, offset in found:
+        for count in range(1, len(each) + 1):  # [a.b] is also where a begins
+            places.setdefault(tuple(map(str, each[:count])), offset)
+    words = tuple(map(str, keys))
+    known = (words[:count] for count in range(len(words), 0, -1) if words[:count] in places)
+    deepest = next(known, None)
+    line, column = (0, 0) if deepest is None else place(text[: places[deepest]])
+    return SavedTextError(
+        f"{_written(keys) or 'the file'} {reason}", line, column if with_column else 0
+    )

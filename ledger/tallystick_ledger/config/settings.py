@@ -1,0 +1,211 @@
+"""What SDK and node share about settings: environment variables, and errors in plain words.
+
+Settings come from TOML files and from variables that begin with `TALLYSTICK_`. Both are checked by
+pydantic models in the packages that have them. This module explains what such a model found, in
+words and with the line of the file, and notices misspelt variables, which nobody would read.
+
+One machine may run nodes and clients, so each of them has to know the variables of all. Others may
+have variables of their own with this prefix, as Kubernetes has for a service named `tallystick`;
+so a name that looks like none of ours is left alone.
+"""
+
+import re
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from difflib import SequenceMatcher
+from types import NoneType
+from typing import Any, Final, get_args
+
+from tallystick_ledger.config.documents import did_you_mean, toml_error
+
+ErrorAt = Callable[[str, Sequence[str | int], str], Exception]
+
+PREFIX: Final = "TALLYSTICK_"
+# Fields of tallystick.profile.Profile, and what the command's options read.
+CLIENT_VARIABLES: Final = frozenset(
+    {
+        "ATTEMPT_TIMEOUT_S",
+        "CA",
+        "CLUSTER",
+        "ENDPOINTS",
+        "GENESIS",
+        "INSECURE",
+        "KEY",
+        "LEDGER_ID",
+        "PROFILE",
+        "READ_KEY",
+        "VALID_FOR_S",
+    }
+)
+# Fields of tallystick_node.config.NodeConfig; those of `nodes` go by the node's id.
+NODE_VARIABLES: Final = frozenset(
+    {
+        "DIRECTORY",
+        "LISTEN_CLIENT",
+        "LISTEN_LINKS",
+        "LISTEN_METRICS",
+        "LISTEN_PEER",
+        "LOG",
+        "LOG__FORMAT",
+        "LOG__LEVEL",
+        "NODES",
+        "RAFT",
+        "RAFT_ID",
+        "RAFT__ELECTION_TICKS",
+        "RAFT__HEARTBEAT_TICKS",
+        "RAFT__LEAD_WITH_ANY_CLOCK",
+        "RAFT__MAX_CLOCK_AHEAD_MS",
+        "RAFT__MAX_INFLIGHT_MESSAGES",
+        "RAFT__MAX_UNCOMMITTED_BYTES",
+        "RAFT__TICK_MS",
+        "REFLECTION",
+        "WORK",
+        "WORK__CHECKPOINT_EVERY_BYTES",
+        "WORK__DAILY_LOG_BYTES",
+        "WORK__NEWCOMER_BYTES_PER_S",
+        "WORK__NODES_PER_MACHINE",
+        "WORK__VERIFY_THREADS",
+    }
+)
+# What tests and load tools read.
+TOOL_VARIABLES: Final = frozenset({"BLOCKS", "INSTRUMENTATION", "LOAD_DIR", "MACHINES"})
+_KNOWN: Final = CLIENT_VARIABLES | NODE_VARIABLES | TOOL_VARIABLES
+_OF_KUBERNETES: Final = re.compile(
+    r".*SERVICE_(HOST|PORT)(_.*)?|(.*_)?PORT(_\d+_(TCP|UDP|SCTP).*)?"
+)
+
+_SHOULD: Final = re.compile(r"^\w+ should\b")  # "Input should be greater than 0"
+_ORDER: Final = {"extra_forbidden": 0, "missing": 2}
+_MUST_BE: Final = {
+    "string_type": "text in quotes",
+    "path_type": "text in quotes",
+    "int_type": "a whole number",
+    "int_parsing": "a whole number",
+    "int_from_float": "a whole number",
+    "float_type": "a number",
+    "float_parsing": "a number",
+    "bool_type": "true or false",
+    "bool_parsing": "true or false",
+    "list_type": 'a list, such as ["a", "b"]',
+    "tuple_type": 'a list, such as ["a", "b"]',
+    "dict_type": "a section",
+    "model_type": "a section",
+    "model_attributes_type": "a section",
+}
+
+
+def misspelt_variable(names: Iterable[str]) -> str:
+    """Returns an error text for the first misspelt variable, or nothing.
+
+    Args:
+        names: Of all variables of the environment.
+    """
+    for name in sorted(names):
+        word = name.upper().removeprefix(PREFIX)
+        if word == name.upper() or word in _KNOWN or word.startswith("NODES__"):
+            continue
+        if _OF_KUBERNETES.fullmatch(word):
+            continue
+        near = max(_KNOWN, key=lambda known: (_likeness(word, known), known))
+        if _likeness(word, near) >= 75:
+            return f"{name} is not a setting; did you mean {PREFIX}{near}?"
+    return ""
+
+
+def complaint(
+    model: type,
+    problems: Iterable[Mapping[str, Any]],
+    *,
+    path: object = "",
+    text: str = "",
+    variables: Iterable[str] = (),
+    error_at: ErrorAt = toml_error,
+) -> str:
+    """Explains in plain words what a pydantic model rejected, and where it is.
+
+    Of several problems it names one: misspelt keys come first, because others are missing for
+    them, and missing keys last.
+
+    Args:
+        model: The model.
+        problems: `ValidationError.errors()`.
+        path: The file that the setting may stand in.
+        text: Its text.
+        variables: Names in the environment, where the setting may stand instead.
+        error_at: What finds a value's place in the text; for JSON, `json_error`.
+    """
+    problem = min(problems, key=lambda each: _ORDER.get(each["type"], 1))
+    keys: Sequence[str | int] = problem["loc"]
+    reason = _reason(model, problem)
+    by_name = {name.upper(): name for name in variables}
+    for count in range(len(keys), 0, -1):  # RAFT__TICK_MS, or all of RAFT
+        variable = PREFIX + "__".join(map(str, keys[:count])).upper()
+        if variable in by_name:
+            return f"{by_name[variable]} {reason}"
+    found = str(error_at(text, keys, reason)) if keys else reason
+    return f"{path}: {found}" if path else found
+
+
+def unknown_setting_hint(model: type, problem: Mapping[str, Any]) -> str:
+    """Returns a suffix for a message about an unknown setting that suggests a fix, or nothing.
+
+    TOML reads `[routes.gpt-4.1]` as a section `1` inside `gpt-4`, so an unknown section directly
+    below a user-chosen name is probably the rest of that name.
+
+    Args:
+        model: The pydantic model of the whole file.
+        problem: An `extra_forbidden` entry of `ValidationError.errors()`.
+    """
+    keys, value = [str(key) for key in problem["loc"]], problem["input"]
+    known = _names(model, keys[:-1])
+    if similar := did_you_mean(keys[-1], known):
+        return similar
+    if len(keys) > 2 and isinstance(value, dict) and not _names(model, keys[:-2]):
+        name = keys[-2:]
+        while value and (key := next(iter(value))) not in known and isinstance(value[key], dict):
+            name.append(key)
+            value = value[key]
+        section = f'[{".".join(keys[:-2])}."{".".join(name)}"]'
+        return f"; put a name that contains a dot in quotation marks: {section}"
+    return ""
+
+
+def _reason(model: type, problem: Mapping[str, Any]) -> str:
+    kind, said = problem["type"], problem["input"]
+    if kind == "extra_forbidden":
+        return f"is unknown{unknown_setting_hint(model, problem)}"
+    if kind == "missing":
+        return "is missing"
+    if kind in {"list_type", "tuple_type"} and isinstance(said, str):
+        return f'must be a list: ["{said}"]'
+    if kind in _MUST_BE:
+        return f"must be {_MUST_BE[kind]}, not {_shown(said)}"
+    message: str = problem["msg"]
+    return _SHOULD.sub("must", message.removeprefix("Value error, "))
+
+
+def _names(model: type, keys: Sequence[str | int]) -> Collection[str]:
+    """The fields of a model, or of the one below it that `keys` lead to."""
+    for key in keys:
+        fields = {field.alias or name: field for name, field in _fields(model).items()}
+        if key in fields:
+            model = fields[str(key)].annotation
+        else:  # a key of a mapping, or an index: dict[int, Model], tuple[Model, ...]
+            model = [model, *(each for each in get_args(model) if each is not ...)][-1]
+        if NoneType in get_args(model):
+            model = next(each for each in get_args(model) if each is not NoneType)
+    return [field.alias or name for name, field in _fields(model).items()]
+
+
+def _fields(model: type) -> Mapping[str, Any]:
+    found: Mapping[str, Any] = getattr(model, "model_fields", {})
+    return found
+
+
+def _likeness(one: str, other: str) -> int:
+    """How alike two words are, in percent."""
+    return int(100 * SequenceMatcher(None, one, other).ratio())
+
+
+def _shown(value: object) -> str:
+    text = str(value).lower() if isinstance(value, bool) else repr(value)
+    return text if len(text) <= 40 else f"{text[:40]}…"

@@ -1,0 +1,1 @@
+"""Binary formats of envelopes and blocks, and their validation."""

@@ -1,0 +1,1 @@
+"""The Merkle log and what it proves: signed checkpoints, receipts and cross-ledger payments."""

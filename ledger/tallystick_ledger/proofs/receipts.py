@@ -1,0 +1,326 @@
+"""Receipts: one text file that proves a record without trust in whoever sent the file.
+
+A receipt is a C2SP tlog-proof. Its extra line has what the leaf is made of:
+
+    genesis ──▶ node keys ──▶ checkpoint ──▶ log tree ──▶ leaf ┬▶ header, signature ──▶ record
+                                                               ├▶ results root ──────▶ its result
+                                                               └▶ effects root ──────▶ its effects
+
+`SignedReceipt.verify` follows these arrows and needs a genesis and nothing else: no network, no
+clock, no node. It proves that the nodes hold this record, signed by this key, at this place and
+time and with this outcome. It does not prove whose the key is: that is state, and an audit of the
+whole log says it. Nor does it prove that a record had no effects beside those that are shown,
+unless they are all of its envelope.
+
+Sources: https://c2sp.org/tlog-proof; docs/format.md section 17.
+"""
+
+import base64
+import struct
+from dataclasses import dataclass, replace
+from typing import Final, Self
+
+from tallystick_ledger import limits
+from tallystick_ledger.encoding import cont
+from tallystick_ledger.encoding.envelope import SIGNATURE_DOMAIN, Header
+from tallystick_ledger.errors import FieldError, LedgerError, ProofError
+from tallystick_ledger.genesis import Genesis
+from tallystick_ledger.governance.membership import Roster
+from tallystick_ledger.ids import SequenceNumber, TimestampNs
+from tallystick_ledger.proofs import checkpoints, merkle
+from tallystick_ledger.proofs.checkpoints import Endorsement
+from tallystick_ledger.proofs.leaf import Leaf
+from tallystick_ledger.proofs.notes import Note, to_base64
+from tallystick_ledger.records.base import CONT_HASH_RANGE
+from tallystick_ledger.records.kinds import Kind
+from tallystick_ledger.results import Effect, Result
+from tallystick_ledger.signing import keys
+
+FIRST_LINE: Final = "c2sp.org/tlog-proof@v1"
+MAGIC: Final = b"TSP1"
+FORMAT_VERSION: Final = 1
+
+# magic, format, CONTs; index of the record; effects shown, effects of the envelope
+_EXTRA: Final = struct.Struct("<4sHHIII")
+FIXED_BYTES: Final = _EXTRA.size + limits.LEAF_BYTES + limits.RECORD_BYTES
+_POSITION: Final = struct.Struct("<I")
+_EFFECT_INDEX: Final = slice(4, 8)
+
+Path = tuple[bytes, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class ProvedEffect:
+    """An effect and its way to the effects root.
+
+    Attributes:
+        position: Its place among the effects of its envelope.
+        data: 128 bytes.
+        path: Leaf's sibling first.
+    """
+
+    position: int
+    data: bytes
+    path: Path
+
+
+@dataclass(frozen=True, slots=True)
+class SignedReceipt:
+    """A record with its proof. Do not rely on it before `verify`.
+
+    Attributes:
+        leaf: Of its envelope.
+        leaf_index: Place of the envelope in the log, from 0.
+        log_path: From the leaf to the checkpoint's root.
+        record_index: Place of the record in its envelope.
+        record: 128 bytes, and 128 more for each CONT behind it.
+        record_path: From the record to the header's root.
+        result: 16 bytes.
+        result_path: From the result to the leaf's results root.
+        effects: Those that are shown, in order.
+        effect_count: Effects of the whole envelope.
+        checkpoint: Signed by one node or more.
+    """
+
+    leaf: Leaf
+    leaf_index: int
+    log_path: Path
+    record_index: int
+    record: bytes
+    record_path: Path
+    result: bytes
+    result_path: Path
+    effects: tuple[ProvedEffect, ...]
+    effect_count: int
+    checkpoint: Note
+
+    @property
+    def sequence(self) -> SequenceNumber:
+        """Sequence number of the record."""
+        return SequenceNumber(self.leaf.first_sequence + self.record_index)
+
+    @property
+    def timestamp_ns(self) -> TimestampNs:
+        """Timestamp of the record."""
+        return TimestampNs(self.leaf.timestamp_ns + self.record_index)
+
+    @property
+    def header(self) -> Header:
+        """The signed header of its envelope.
+
+        Raises:
+            MalformedError: It is none.
+        """
+        return Header.decode(self.leaf.header)
+
+    @property
+    def outcome(self) -> Result:
+        """The record's result."""
+        return Result.decode(self.result)
+
+    def decoded_effects(self) -> tuple[Effect, ...]:
+        """Returns the effects that are shown."""
+        return tuple(Effect.decode(effect.data) for effect in self.effects)
+
+    def with_checkpoint(self, note: Note) -> Self:
+        """Returns the receipt with other signatures of the same checkpoint.
+
+        Raises:
+            FieldError: The note is about another one.
+        """
+        if note.text != self.checkpoint.text:
+            raise FieldError("the note is about another checkpoint")
+        return replace(self, checkpoint=note)
+
+    def encode(self) -> str:
+        """Returns the file's text."""
+        head, conts = self.record[: limits.RECORD_BYTES], self.record[limits.RECORD_BYTES :]
+        cont_count = len(conts) // limits.RECORD_BYTES
+        counts = (self.record_index, len(self.effects), self.effect_count)
+        extra = [
+            _EXTRA.pack(MAGIC, FORMAT_VERSION, cont_count, *counts),
+            self.leaf.encode(),
+            head,
+            conts,
+            *self.record_path,
+            self.result,
+            *self.result_path,
+        ]
+        for effect in self.effects:
+            extra += [_POSITION.pack(effect.position), effect.data, *effect.path]
+        lines = [
+            FIRST_LINE,
+            f"extra {to_base64(b''.join(extra))}",
+            f"index {self.leaf_index}",
+            *(to_base64(step) for step in self.log_path),
+        ]
+        return "\n".join(lines) + "\n\n" + self.checkpoint.encode()
+
+    @classmethod
+    def parse(cls, text: str) -> Self:
+        """Reads a receipt's shape; says nothing about what it claims.
+
+        Raises:
+            ProofError: It is none.
+        """
+        proof, separator, note = text.partition("\n\n")
+        lines = proof.split("\n")
+        if not separator or len(lines) < 3 or lines[0] != FIRST_LINE:
+            raise ProofError(f"a receipt begins with {FIRST_LINE}, an extra line and an index")
+        extra, index = (
+            _value(line, name) for line, name in zip(lines[1:3], ("extra", "index"), strict=True)
+        )
+        try:
+            receipt = cls._read(
+                _Bytes(base64.b64decode(extra, validate=True)),
+                int(index),
+                tuple(base64.b64decode(line, validate=True) for line in lines[3:]),
+                Note.parse(note),
+            )
+        except ProofError:
+            raise
+        except (LedgerError, ValueError) as error:
+            raise ProofError(f"no receipt: {error}") from error
+        if receipt.encode() != text:
+            raise ProofError("a receipt is written in one way only")
+        return receipt
+
+    @classmethod
+    def _read(cls, extra: "_Bytes", leaf_index: int, log_path: Path, checkpoint: Note) -> Self:
+        magic, version, cont_count, record_index, shown, effect_count = _EXTRA.unpack(
+            extra.take(_EXTRA.size)
+        )
+        if magic != MAGIC or version != FORMAT_VERSION:
+            raise ProofError("the extra line is not that of a receipt")
+        if cont_count > limits.MAX_CONT_COUNT or shown > limits.MAX_PROVED_EFFECTS:
+            raise ProofError("more CONTs or effects than a record can have")
+        leaf = Leaf.decode(extra.take(limits.LEAF_BYTES))
+        steps = merkle.path_length(record_index, leaf.record_count)
+        record = extra.take(limits.RECORD_BYTES * (1 + cont_count))
+        record_path = extra.path(steps)
+        result, result_path = extra.take(limits.RESULT_BYTES), extra.path(steps)
+        effects = tuple(extra.effect(effect_count) for _ in range(shown))
+        if extra.left:
+            raise ProofError(f"{extra.left} bytes follow the last effect")
+        return cls(
+            leaf,
+            leaf_index,
+            log_path,
+            record_index,
+            record,
+            record_path,
+            result,
+            result_path,
+            effects,
+            effect_count,
+            checkpoint,
+        )
+
+    def verify(self, genesis: Genesis, roster: Roster | None = None) -> Endorsement:
+        """Checks everything that the receipt claims.
+
+        Args:
+            genesis: Of the ledger, from a source that the reader trusts.
+            roster: The nodes that may sign; None for those of the genesis.
+
+        Returns:
+            The nodes that signed the checkpoint; its `require` checks that they are enough.
+
+        Raises:
+            ProofError: Something is not as it says.
+        """
+        self._check_record(genesis)
+        self._check_outcome()
+        endorsement = checkpoints.check(self.checkpoint, genesis, roster)
+        tree = endorsement.checkpoint
+        leaf_hash = self.leaf.leaf_hash()
+        merkle.verify_inclusion(leaf_hash, self.leaf_index, tree.size, self.log_path, tree.root)
+        return endorsement
+
+    def _check_record(self, genesis: Genesis) -> None:
+        try:
+            header = self.header
+        except LedgerError as error:
+            raise ProofError(f"the leaf has no header: {error}") from error
+        if header.ledger_id != genesis.ledger_id:
+            raise ProofError("the envelope is for another ledger")
+        if header.record_count != self.leaf.record_count:
+            raise ProofError("leaf and header name different counts of records")
+        signed = SIGNATURE_DOMAIN + self.leaf.header
+        if not keys.is_valid_signature(header.signer, signed, self.leaf.signature):
+            raise ProofError("the envelope's signature is not good")
+        head, conts = self.record[: limits.RECORD_BYTES], self.record[limits.RECORD_BYTES :]
+        self._prove(head, self.record_path, header.records_root)
+        if int.from_bytes(head[:2], "little") == Kind.CONT:
+            raise ProofError("a CONT proves nothing without its head")
+        if int.from_bytes(head[4:6], "little") * limits.RECORD_BYTES != len(conts):
+            raise ProofError("the record has another count of CONTs")
+        if conts and head[slice(*CONT_HASH_RANGE)] != cont.cont_hash(conts):
+            raise ProofError("the CONTs are not those that the record names")
+
+    def _check_outcome(self) -> None:
+        self._prove(self.result, self.result_path, self.leaf.results_root)
+        # Nothing else ties the count to the leaf when no effect is shown.
+        if (self.effect_count == 0) != (self.leaf.effects_root == merkle.EMPTY_ROOT):
+            raise ProofError("the envelope has another count of effects")
+        last = -1
+        for effect in self.effects:
+            if int.from_bytes(effect.data[_EFFECT_INDEX], "little") != self.record_index:
+                raise ProofError("an effect is that of another record")
+            if effect.position <= last:
+                raise ProofError("an effect is shown twice, or out of its order")
+            last = effect.position
+            merkle.verify_inclusion(
+                merkle.leaf_hash(effect.data),
+                effect.position,
+                self.effect_count,
+                effect.path,
+                self.leaf.effects_root,
+            )
+
+    def _prove(self, data: bytes, path: Path, root: bytes) -> None:
+        leaf_hash = merkle.leaf_hash(data)
+        merkle.verify_inclusion(leaf_hash, self.record_index, self.leaf.record_count, path, root)
+
+
+class _Bytes:
+    """Bytes that are read from the front."""
+
+    def __init__(self, data: bytes) -> None:
+        self._data = data
+        self._at = 0
+
+    @property
+    def left(self) -> int:
+        return len(self._data) - self._at
+
+    def take(self, count: int) -> bytes:
+        """Returns the next bytes.
+
+        Raises:
+            ProofError: There are fewer.
+        """
+        if count > self.left:
+            raise ProofError("the extra line is cut off")
+        self._at += count
+        return self._data[self._at - count : self._at]
+
+    def path(self, steps: int) -> Path:
+        return tuple(self.take(limits.HASH_BYTES) for _ in range(steps))
+
+    def effect(self, effect_count: int) -> ProvedEffect:
+        (position,) = _POSITION.unpack(self.take(_POSITION.size))
+        data = self.take(limits.EFFECT_BYTES)
+        return ProvedEffect(position, data, self.path(merkle.path_length(position, effect_count)))
+
+
+def _value(line: str, name: str) -> str:
+    """Returns what stands behind a line's first word.
+
+    Raises:
+        ProofError: The first word is another.
+    """
+    found, separator, value = line.partition(" ")
+    if found != name or not separator:
+        raise ProofError(f"the line {line[:80]!r} does not begin with {name}")
+    return value

@@ -1,0 +1,115 @@
+"""Room for new keys: the caps on keys, and how those that have ended make room for others.
+
+The cap bounds keys that can sign. Ended ones are remembered while there is room, so that a REVOKE
+of a stolen key finds what replaced it. Since version 3 they then go, and leave only what keeps them
+from being registered again. What a thief with an OWNER key adds takes room only until the owner has
+revoked it. Source: docs/semantics.md section 3, KEY.
+"""
+
+from tallystick_ledger.codes import Code
+from tallystick_ledger.ids import NO_KEY, PrincipalId, TimestampNs
+from tallystick_ledger.limits import (
+    ENDED_KEYS_FACTOR,
+    KEY_MEMORY_NS,
+    LINE_KEYS_DIVISOR,
+    MAX_KEY_SEARCHES,
+    MIN_LINE_KEYS,
+)
+from tallystick_ledger.records import LimitTarget
+from tallystick_ledger.spec.key_chains import chain_of, is_active, keys_of, line_of
+from tallystick_ledger.spec.refusal import require
+from tallystick_ledger.spec.signer import Place
+from tallystick_ledger.spec.state import State
+from tallystick_ledger.state_rows import ForgottenKeyRow, KeyRow
+
+
+def room_for_key(
+    state: State, place: Place, principal: PrincipalId, *, by_owner: bool = True
+) -> KeyRow | None:
+    """Checks that there is room for a key.
+
+    Since version 2 keys that have ended take none from the OWNER, so that no other key fills it.
+    Since version 3 one line has only a part of it, so that no other key fills that of the rest.
+
+    Returns:
+        The key to `forget` if the record passes its other checks, too: one makes room for one, so
+        that no record costs much.
+
+    Raises:
+        Refused: CAP_EXCEEDED.
+    """
+    rules, cap = state.rules, state.genesis.caps.keys
+    count = state.key_count(principal)
+    if not rules.keys_end_for_good or not (by_owner or rules.keys_are_forgotten):
+        require(count < cap, Code.CAP_EXCEEDED)
+        return None
+    if by_owner:
+        keys = state.keys.members(principal)
+        active = count - sum(not is_active(row, place.timestamp_ns) for row in keys)
+        require(active < cap, Code.CAP_EXCEEDED)
+    cap_of_all = cap * (ENDED_KEYS_FACTOR if by_owner else ENDED_KEYS_FACTOR - 1)
+    cap_of_line = max(MIN_LINE_KEYS, cap // LINE_KEYS_DIVISOR)
+    line = [] if by_owner else keys_of(state, line_of(state, place.signing_key))
+    if count < cap_of_all and len(line) < cap_of_line:
+        return None
+    searches = state.key_searches.get(principal, 0)
+    require(rules.keys_are_forgotten and searches < MAX_KEY_SEARCHES, Code.CAP_EXCEEDED)
+    state.key_searches[principal] = searches + 1  # also if the envelope is undone
+    spare = _spare(state, principal, place.timestamp_ns)
+    require(count - len(spare) < cap_of_all, Code.CAP_EXCEEDED)
+    require(len([row for row in line if row not in spare]) < cap_of_line, Code.CAP_EXCEEDED)
+    return _oldest(state, principal, spare)
+
+
+def _spare(state: State, principal: PrincipalId, timestamp_ns: TimestampNs) -> list[KeyRow]:
+    """Returns the keys that have ended and take no room.
+
+    Those of a line take none as soon as neither it nor a line under it has a key that can sign: a
+    REVOKE would find nothing there. While it has, its first key stays, and the others for a week.
+    """
+    keys = state.keys.members(principal)
+    active = [key for key in keys if is_active(key, timestamp_ns)]
+    living = {line for key in active for line in chain_of(state, key.key)}
+    pending = state.recoveries.get(principal)
+    kept = {NO_KEY if pending is None else pending.recovery_key, *living}
+    return [
+        key
+        for key in keys
+        if key not in active
+        and key.key not in kept
+        and (
+            line_of(state, key.key) not in living
+            or _ended_ns(state, key) + KEY_MEMORY_NS < timestamp_ns
+        )
+    ]
+
+
+def _oldest(state: State, principal: PrincipalId, spare: list[KeyRow]) -> KeyRow | None:
+    """Returns the first registered of the keys that no other one's line goes by."""
+    rows = [state.lines.get(key.key) for key in state.keys.members(principal)]
+    needed = {row.line for row in rows if row is not None and row.line != row.key}
+    needed |= {row.parent for row in rows if row is not None}
+    free = (key for key in spare if key.key not in needed)
+    return min(free, key=lambda key: (key.registered_at, key.key), default=None)
+
+
+def _ended_ns(state: State, key: KeyRow) -> int:
+    """Returns when a key has ended; version 2 did not say when a key was revoked."""
+    third = state.third_version
+    if third is not None and 0 < key.revoked_at < third.since:
+        return third.since_ns
+    return key.until_ns
+
+
+def forget(state: State, key: KeyRow | None) -> None:
+    """Forgets a key, if there is one to forget, with its limits; it is never registered again."""
+    if key is None:
+        return
+    for limit in state.limits.members(key.principal):
+        if limit.target is LimitTarget.KEY and limit.subject == key.key:
+            state.limits.remove(limit.limit_key)
+    if key.key in state.lines:
+        state.lines.remove(key.key)
+    state.keys.remove(key.key)
+    row = ForgottenKeyRow.of(key.key)
+    state.forgotten_keys.put(row.half, row)

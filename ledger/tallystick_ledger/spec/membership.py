@@ -1,0 +1,280 @@
+"""NODE, MEMBERS, QUORUM and AUTHORITY: who runs the ledger, and who decides about it.
+
+Operators order what the nodes are to be. The leader takes the ledger there, from one configuration
+to the next, each of which differs from the one before by one node. So a majority of one always
+has a node in common with a majority of the next. Source: docs/semantics.md, "Nodes".
+"""
+
+from dataclasses import replace
+
+from tallystick_ledger.codes import Code
+from tallystick_ledger.governance.membership import Roster
+from tallystick_ledger.ids import SequenceNumber, TimestampNs, node_principal
+from tallystick_ledger.limits import (
+    MAX_AUTHORITIES,
+    MAX_KNOWN_NODES,
+    MAX_LIVING_NODES,
+    MAX_NODES,
+)
+from tallystick_ledger.records import (
+    Authority,
+    AuthorityOperation,
+    Members,
+    Node,
+    NodeDetails,
+    NodeKeys,
+    NodeOperation,
+    NodeRole,
+    PrincipalType,
+    Quorum,
+    Scope,
+)
+from tallystick_ledger.results import Effect
+from tallystick_ledger.signing.keys import is_acceptable_key, is_valid_signature, possession_bytes
+from tallystick_ledger.spec import proposals
+from tallystick_ledger.spec.key_chains import revoke
+from tallystick_ledger.spec.refusal import found, require
+from tallystick_ledger.spec.signer import Place, check_key_and_scope
+from tallystick_ledger.spec.state import State
+from tallystick_ledger.state_rows import (
+    AuthorityRow,
+    KeyRow,
+    KeyStatus,
+    NodeRow,
+    PrincipalRow,
+    QuorumRow,
+)
+
+
+def found_nodes(state: State) -> None:
+    """Enters the nodes of the genesis, before the first block of rules that let nodes change."""
+    for listed in Roster.from_genesis(state.genesis).members.values():
+        keys = NodeKeys(listed.transport_identity, listed.ledger_key, listed.cosigner_key)
+        row = NodeRow.new(listed.raft_id, NodeRole.VOTER, keys)
+        state.nodes.put(row.raft_id, row)
+
+
+def node(state: State, place: Place, record: Node) -> list[Effect]:
+    """Changes what a node is to be.
+
+    Raises:
+        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; what `node_invite`, `node_change`,
+            `node_promote` or `node_remove` lists; CAP_EXCEEDED.
+        Awaited: More operators have to sign.
+    """
+    check_key_and_scope(state, place, record)
+    operation = {
+        NodeOperation.INVITE: node_invite,
+        NodeOperation.CHANGE: node_change,
+        NodeOperation.PROMOTE: node_promote,
+        NodeOperation.REMOVE: node_remove,
+    }[record.operation]
+    row = operation(state, record)
+    proposals.agree(state, place)
+
+    _put(state, place, replace(row, ordered_at=place.sequence_number))
+    return []
+
+
+def node_invite(state: State, record: Node) -> NodeRow:
+    """Returns the row of a new node.
+
+    Raises:
+        Refused: NODE_EXISTS, also if it has gone; what `_check_new` lists; NODE_UNPROVED;
+            CAP_EXCEEDED, nodes that there are or were, or voters.
+    """
+    require(record.raft_id not in state.nodes, Code.NODE_EXISTS)
+    details = _check_new(state, record)
+    _check_proofs(state, record.raft_id, details)
+    living = len(state.nodes) - state.nodes.count(NodeRole.GONE)
+    has_room = living < MAX_LIVING_NODES and len(state.nodes) < MAX_KNOWN_NODES
+    require(has_room, Code.CAP_EXCEEDED)
+    wish = record.role or NodeRole.LEARNER
+    _check_voters(state, wish)
+    return NodeRow(
+        raft_id=record.raft_id,
+        ordered_at=SequenceNumber(0),
+        number=0,
+        role=NodeRole.INVITED,
+        wish=wish,
+        keys=details.keys,
+        next_keys=details.keys,
+        addresses=details.addresses,
+    )
+
+
+def node_change(state: State, record: Node) -> NodeRow:
+    """Gives a node other keys, which a member has from the next configuration on, or addresses.
+
+    Raises:
+        Refused: NODE_NOT_FOUND; what `_check_new` lists; NODE_STATE, it has gone or is to go;
+            NODE_UNPROVED; CAP_EXCEEDED, ledger keys of the node.
+    """
+    old = found(state.nodes.get(record.raft_id), Code.NODE_NOT_FOUND)
+    details = _check_new(state, record)
+    require(old.wish is not NodeRole.GONE, Code.NODE_STATE)
+    _check_proofs(state, record.raft_id, details)
+    principal = node_principal(state.ledger_id, old.raft_id)
+    require(state.keys.count(principal) < state.genesis.caps.keys, Code.CAP_EXCEEDED)
+    keys = details.keys if old.role is NodeRole.INVITED else old.keys
+    return replace(old, keys=keys, next_keys=details.keys, addresses=details.addresses)
+
+
+def node_promote(state: State, record: Node) -> NodeRow:
+    """Lets a node vote, once it has caught up.
+
+    Raises:
+        Refused: NODE_NOT_FOUND; NODE_STATE, it is no learner, or may vote already; CAP_EXCEEDED,
+            voters.
+    """
+    old = found(state.nodes.get(record.raft_id), Code.NODE_NOT_FOUND)
+    require(old.wish is NodeRole.LEARNER, Code.NODE_STATE)
+    _check_voters(state, NodeRole.VOTER)
+    return replace(old, wish=NodeRole.VOTER)
+
+
+def node_remove(state: State, record: Node) -> NodeRow:
+    """Ends a node's part for good, at once if it is no member yet.
+
+    Raises:
+        Refused: NODE_NOT_FOUND; NODE_STATE, it has gone or is to go, or no other node is to vote.
+    """
+    old = found(state.nodes.get(record.raft_id), Code.NODE_NOT_FOUND)
+    is_last = old.wish is NodeRole.VOTER and _wished_voters(state) == 1
+    require(old.wish is not NodeRole.GONE and not is_last, Code.NODE_STATE)
+    role = NodeRole.GONE if old.role is NodeRole.INVITED else old.role
+    return replace(old, role=role, wish=NodeRole.GONE, next_keys=old.keys)
+
+
+def _check_new(state: State, record: Node) -> NodeDetails:
+    """Checks that nobody else has or had the keys, and returns what comes with the record.
+
+    Raises:
+        Refused: NODE_EXISTS, another node has or had one; KEY_EXISTS, the ledger key is or was
+            somebody else's.
+    """
+    details = found(record.details, Code.CONT_NOT_ALLOWED)  # the record's shape says that it is
+    keys = details.keys
+    named = {keys.transport_identity, keys.ledger_key, keys.cosigner_key}
+    own = state.nodes.get(record.raft_id)
+    for other in state.nodes:
+        for theirs in (other.keys, other.next_keys):
+            known = {theirs.transport_identity, theirs.ledger_key, theirs.cosigner_key}
+            require(other is own or not named & known, Code.NODE_EXISTS)
+    is_own = own is not None and keys.ledger_key in _ledger_keys(own)
+    require(is_own or not state.knows_key(keys.ledger_key), Code.KEY_EXISTS)
+    return details
+
+
+def _check_proofs(state: State, raft_id: int, details: NodeDetails) -> None:
+    """Checks that who has the keys wants them to be this node's; raises Refused (NODE_UNPROVED)."""
+    principal = node_principal(state.ledger_id, raft_id)
+    for key, proof in (
+        (details.keys.ledger_key, details.ledger_possession),
+        (details.keys.cosigner_key, details.cosigner_possession),
+    ):
+        message = possession_bytes(state.ledger_id, principal, key)
+        is_proved = is_acceptable_key(key) and is_valid_signature(key, message, proof)
+        require(is_proved, Code.NODE_UNPROVED)
+
+
+def _wished_voters(state: State) -> int:
+    return sum(row.wish is NodeRole.VOTER for row in state.nodes)
+
+
+def _check_voters(state: State, wish: NodeRole) -> None:
+    """Raises Refused (CAP_EXCEEDED) if there is no room for one more voter."""
+    has_room = wish is not NodeRole.VOTER or _wished_voters(state) < MAX_NODES
+    require(has_room, Code.CAP_EXCEEDED)
+
+
+def members(state: State, place: Place, record: Members) -> list[Effect]:
+    """Makes the next configuration, if it follows from the present one and the operators' wishes.
+
+    Raises:
+        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; NODE_NOT_FOUND; NODE_STATE, the signer does
+            not vote, the block has other records, or this is not the next step of the node.
+    """
+    check_key_and_scope(state, place, record)
+    old = found(state.nodes.get(record.raft_id), Code.NODE_NOT_FOUND)
+    signer = state.nodes.find(place.principal)
+    may_sign = signer is not None and signer.role is NodeRole.VOTER
+    require(may_sign and state.block_record_count == 1, Code.NODE_STATE)
+    number = 1 + max(row.number for row in state.nodes)
+    require(record in old.steps(number), Code.NODE_STATE)
+    before, after = old.role is NodeRole.VOTER, record.role is NodeRole.VOTER
+    voters = state.nodes.count(NodeRole.VOTER) - before + after
+    require(1 <= voters <= MAX_NODES, Code.NODE_STATE)
+
+    new = replace(old, number=record.number, role=record.role, keys=record.keys)
+    _put(state, place, new)
+    return []
+
+
+def _ledger_keys(row: NodeRow) -> set[bytes]:
+    """Returns the keys by which a node signs records: the old one until it has the next."""
+    gone = row.role is NodeRole.GONE
+    return set() if gone else {row.keys.ledger_key, row.next_keys.ledger_key}
+
+
+def _put(state: State, place: Place, row: NodeRow) -> None:
+    """Writes a node's row; its principal has those ledger keys that the row names."""
+    principal, valid = node_principal(state.ledger_id, row.raft_id), _ledger_keys(row)
+    if principal not in state.principals:
+        registered = PrincipalRow(principal, PrincipalType.NODE, place.sequence_number)
+        state.principals.put(principal, registered)
+    for old in state.keys.members(principal):
+        if old.status is KeyStatus.ACTIVE and old.key not in valid:
+            revoke(state, old, place.sequence_number, place.timestamp_ns)
+    for key in (row.keys.ledger_key, row.next_keys.ledger_key):
+        if key in valid and key not in state.keys:
+            new = KeyRow(
+                key=key,
+                principal=principal,
+                scope=Scope.NODE,
+                status=KeyStatus.ACTIVE,
+                registered_at=place.sequence_number,
+                until_ns=TimestampNs(0),
+                revoked_at=SequenceNumber(0),
+            )
+            state.keys.put(key, new)
+    state.nodes.put(row.raft_id, row)
+
+
+def quorum(state: State, place: Place, record: Quorum) -> list[Effect]:
+    """Changes how many operators decide, from the next record on.
+
+    Raises:
+        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; LAST_OWNER_KEY, there are fewer operators;
+            CAP_EXCEEDED.
+        Awaited: More operators have to sign.
+    """
+    check_key_and_scope(state, place, record)
+    require(record.quorum <= len(proposals.operators(state)), Code.LAST_OWNER_KEY)
+    proposals.agree(state, place)
+
+    state.quorum.put(None, QuorumRow(record.quorum, place.sequence_number))
+    return []
+
+
+def authority(state: State, place: Place, record: Authority) -> list[Effect]:
+    """Adds a TLS authority, or ends one.
+
+    Raises:
+        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; AUTHORITY_STATE, it is there already, or is
+            not; CAP_EXCEEDED.
+        Awaited: More operators have to sign.
+    """
+    check_key_and_scope(state, place, record)
+    adds = record.operation is AuthorityOperation.ADD
+    is_there = record.certificate_hash in state.authorities
+    require(adds is not is_there, Code.AUTHORITY_STATE)
+    require(not adds or len(state.authorities) < MAX_AUTHORITIES, Code.CAP_EXCEEDED)
+    proposals.agree(state, place)
+
+    if adds:
+        row = AuthorityRow(record.certificate_hash, place.sequence_number)
+        state.authorities.put(record.certificate_hash, row)
+    else:
+        state.authorities.remove(record.certificate_hash)
+    return []

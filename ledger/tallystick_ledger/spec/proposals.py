@@ -1,0 +1,196 @@
+"""What operators decide together: orders that wait for a quorum, and the change to newer rules.
+
+An order is a record about the ledger itself, such as a KEY that adds an AUDIT key. It passes all
+its checks each time that an operator signs it, and does what it says at the signature that
+completes the quorum. Source: docs/semantics.md, "Orders" and "Rules versions".
+"""
+
+import hashlib
+from dataclasses import replace
+from typing import Final
+
+from tallystick_ledger.codes import Code
+from tallystick_ledger.encoding.block import Block
+from tallystick_ledger.encoding.validation import is_upgrade
+from tallystick_ledger.errors import RecordError
+from tallystick_ledger.ids import NO_KEY, PrincipalId, PublicKey, SequenceNumber, TimestampNs
+from tallystick_ledger.limits import MAX_ORDERS, MAX_U64
+from tallystick_ledger.records import (
+    PrincipalType,
+    ReferenceWindow,
+    Scope,
+    Suspend,
+    SuspendOperation,
+    Upgrade,
+    decode,
+)
+from tallystick_ledger.records.upgrade import Approval, approval_bytes
+from tallystick_ledger.results import Effect
+from tallystick_ledger.rules import THIRD, Rules
+from tallystick_ledger.signing.keys import is_valid_signature
+from tallystick_ledger.spec.accounts import check_ordinary
+from tallystick_ledger.spec.refusal import Awaited, found, require
+from tallystick_ledger.spec.signer import Place, check_key_and_scope
+from tallystick_ledger.spec.state import State
+from tallystick_ledger.state_rows import (
+    AccountFlags,
+    ChangeOverRow,
+    KeyStatus,
+    OrderRow,
+    ReferenceWindowRow,
+    RulesRow,
+)
+
+ORDER_DOMAIN: Final = b"tallystick/order/v1\0"
+
+
+def agree(state: State, place: Place) -> None:
+    """Signs an order, after all its checks; returns if that completes the quorum.
+
+    Raises:
+        Refused: CAP_EXCEEDED, this operator has proposed as many orders as may wait.
+        Awaited: More operators have to sign the same record.
+    """
+    if not state.rules.operators_agree:
+        return
+    quorum = quorum_of(state)
+    digest = hashlib.sha256(ORDER_DOMAIN + place.head).digest()
+    row = state.orders.find(digest)
+    if row is None:
+        if quorum == 1:
+            return
+        mine = state.orders.count(place.principal)
+        require(mine < MAX_ORDERS, Code.CAP_EXCEEDED)
+        row = OrderRow(place.sequence_number, place.timestamp_ns, digest, ())
+    present = operators(state)
+    still = (each for each in row.signers if each in present)
+    signers = tuple(dict.fromkeys((*still, place.principal)))
+    if len(signers) < quorum:
+        state.orders.put(row.proposed_at, replace(row, signers=signers))
+        raise Awaited(quorum - len(signers))
+    if row.signers:
+        state.orders.remove(row.proposed_at)
+
+
+def quorum_of(state: State) -> int:
+    """Returns how many operators decide: by an order, or else by the genesis."""
+    row = state.quorum.get(None)
+    return state.genesis.operator_quorum if row is None else row.quorum
+
+
+def operators(state: State, without: PublicKey = NO_KEY) -> set[PrincipalId]:
+    """Returns who could sign orders, also without one of the keys. Operators' keys have no end."""
+    return {
+        key.principal
+        for principal in state.principals.members(PrincipalType.OPERATOR)
+        for key in state.keys.members(principal.principal)
+        if key.scope is Scope.OPERATE and key.status is KeyStatus.ACTIVE and key.key != without
+    }
+
+
+def is_let_in(state: State, block: Block) -> bool:
+    """Whether a block may be the first that names the next version of the rules."""
+    operators, quorum = state.genesis.operators, state.genesis.operator_quorum
+    is_next = block.header.rules_version == state.log_version + 1
+    return is_next and is_upgrade(block, state.ledger_id, operators, quorum)
+
+
+def change_over(state: State, block: Block) -> None:
+    """Makes the rules apply that a block names, from its first record on.
+
+    Since version 3 only if enough operators in office agree; until then the older rules go on.
+    """
+    header = block.header
+    if header.rules_version != state.log_version:
+        state.change_over = RulesRow(header.rules_version, header.first_sequence)
+    if header.rules_version < THIRD:
+        state.rules = Rules.of(header.rules_version)
+        return
+    since = _agreed_at(state, block)
+    if since is not None:
+        state.rules = Rules.of(header.rules_version)
+        state.third_version = ChangeOverRow(since, header.timestamp_ns)
+
+
+def _agreed_at(state: State, block: Block) -> SequenceNumber | None:
+    """Returns where an envelope begins with an UPGRADE to which enough operators agree."""
+    sequence_number = block.header.first_sequence
+    for envelope in block.envelopes:
+        try:
+            record = decode(next(envelope.heads()).data)
+        except RecordError:
+            record = None
+        if isinstance(record, Upgrade) and record.version == block.header.rules_version:
+            agreeing = {_agrees(state, record, each) for each in record.approvals} - {None}
+            if len(agreeing) >= quorum_of(state):
+                return sequence_number
+        sequence_number = SequenceNumber(sequence_number + envelope.header.record_count)
+    return None
+
+
+def _agrees(state: State, record: Upgrade, approval: Approval) -> PrincipalId | None:
+    """Returns who has approved, if an operator in office has."""
+    key = state.keys.get(approval.key)
+    if key is None or key.scope is not Scope.OPERATE or key.status is not KeyStatus.ACTIVE:
+        return None
+    message = approval_bytes(state.ledger_id, record.version)
+    is_good = is_valid_signature(approval.key, message, approval.signature)
+    return key.principal if is_good else None
+
+
+def suspend(state: State, place: Place, record: Suspend) -> list[Effect]:
+    """Stops an account, or lets it go on, whoever owns it; its owner can do neither.
+
+    Raises:
+        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; ACCOUNT_NOT_FOUND; ISSUANCE_ACCOUNT,
+            GRANT_ACCOUNT, ACCOUNT_CLOSED; ACCOUNT_STATE, it is so already; CAP_EXCEEDED.
+        Awaited: More operators have to sign.
+    """
+    check_key_and_scope(state, place, record)
+    account = found(state.accounts.get(record.account), Code.ACCOUNT_NOT_FOUND)
+    check_ordinary(account)
+    require(not account.flags & AccountFlags.CLOSED, Code.ACCOUNT_CLOSED)
+    stops = record.operation is SuspendOperation.SUSPEND
+    is_suspended = bool(account.flags & AccountFlags.SUSPENDED)
+    require(stops is not is_suspended, Code.ACCOUNT_STATE)
+    agree(state, place)
+
+    state.put_account(replace(account, flags=account.flags ^ AccountFlags.SUSPENDED))
+    return []
+
+
+def reference_window(state: State, place: Place, record: ReferenceWindow) -> list[Effect]:
+    """Changes for how long references are remembered; none that was promised longer goes sooner.
+
+    Raises:
+        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; CAP_EXCEEDED.
+        Awaited: More operators have to sign.
+    """
+    check_key_and_scope(state, place, record)
+    agree(state, place)
+
+    before, now_ns = state.remembering(), place.timestamp_ns
+    promised_until_ns = max(before.former_until_ns, now_ns + before.window_ns)
+    row = ReferenceWindowRow(
+        window_ns=record.window_ns,
+        former_ns=max(before.at(now_ns), record.window_ns),
+        former_until_ns=TimestampNs(min(promised_until_ns, MAX_U64)),
+        cap=record.cap,
+    )
+    state.reference_window.put(None, row)
+    return []
+
+
+def upgrade(state: State, place: Place, record: Upgrade) -> list[Effect]:
+    """States that the ledger has changed over, which its block did.
+
+    Raises:
+        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; RULES_STATE, it did so before, or too few
+            operators in office agree.
+    """
+    check_key_and_scope(state, place, record)
+    row = state.third_version or state.change_over
+    is_in_force = state.rules.version == state.log_version
+    is_here = row is not None and row.since == place.sequence_number
+    require(is_in_force and is_here, Code.RULES_STATE)
+    return []

@@ -1,0 +1,222 @@
+"""PostgreSQL: a primary with synchronous standbys, driven by its own `pgbench`.
+
+All talk through sockets in a directory of their own, which costs less than the loopback and lets in
+nobody else.
+
+PostgreSQL refuses to run as root, as which many containers run everything. Its programs then run as
+the user `postgres`, which its packages create.
+"""
+
+import math
+import os
+import pwd
+import re
+import shutil
+import signal
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, ExitStack, contextmanager
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Final, Self
+
+from tallystick_cluster.traffic import quantiles
+from tallystick_loadtests.baselines.peer import Figures, version_in
+from tallystick_loadtests.baselines.programs import (
+    ANSWER_TIMEOUT_S,
+    Programs,
+    Server,
+    environment_without,
+    wait_until,
+)
+from tallystick_loadtests.baselines.sql import MANY, ONE, SCHEMA
+from tallystick_loadtests.errors import PeerFailedError, PeerMissingError
+from tallystick_loadtests.profiles import SHAPES, Profile
+
+PROGRAMS: Final = ("initdb", "pg_basebackup", "pgbench", "postgres", "psql")
+# Debian keeps them out of PATH, one directory for each version.
+DEBIAN: Final = Path("/usr/lib/postgresql")
+USER: Final = "postgres"
+# Part of a socket's name; nothing listens on the network.
+PORT: Final = "5432"
+US_PER_MS: Final = 1_000
+
+SETTINGS: Final = {
+    "listen_addresses": "",
+    "fsync": "on",
+    "synchronous_commit": "on",
+    # What a server of this size would be given; a checkpoint would fall into some runs only.
+    "shared_buffers": "1GB",
+    "max_wal_size": "8GB",
+    "checkpoint_timeout": "15min",
+}
+_SYNCHRONOUS: Final = "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'sync'"
+_RATE: Final = re.compile(r"^tps = ([\d.]+)", re.MULTILINE)
+_FAILED: Final = re.compile(r"^number of failed transactions: ([1-9].*)", re.MULTILINE)
+
+
+class Postgres:
+    """An installed PostgreSQL; made by `find`."""
+
+    profiles = (Profile.LONE, Profile.CALLERS, Profile.BULK)
+
+    def __init__(self, binaries: Path, user: pwd.struct_passwd | None, version: str) -> None:
+        self.title = f"PostgreSQL {version}"
+        self._binaries = binaries
+        self._user = user
+
+    @classmethod
+    def find(cls, directory: Path) -> Self:
+        """Looks for a directory with all its programs on PATH, then where Debian has them.
+
+        Args:
+            directory: Below which all runs will be.
+
+        Raises:
+            PeerMissingError: There is none, or no user that may run them there.
+        """
+        versions = sorted(DEBIAN.glob("*/bin"), key=lambda path: _number(path.parent), reverse=True)
+        places = [*map(Path, os.get_exec_path()), *versions]
+        binaries = next((place for place in places if _has_all(place)), None)
+        if binaries is None:
+            raise PeerMissingError(
+                f"found no directory with {', '.join(PROGRAMS)} on PATH or in {DEBIAN}/*/bin. "
+                "Install PostgreSQL, on Debian and Ubuntu with: apt install postgresql"
+            )
+        programs = Programs(directory, environment_without("PG"), _user_besides_root())
+        try:
+            programs.run("test", "-x", directory)
+        except PeerFailedError as error:
+            raise PeerMissingError(
+                f"PostgreSQL refuses to run as root, and the user {USER} cannot reach {directory}: "
+                "choose another place with --dir"
+            ) from error
+        version = version_in(programs.run(binaries / "postgres", "--version"))
+        return cls(binaries, programs.user, version)
+
+    def measure(self, profile: Profile, directory: Path, *, nodes: int, seconds: float) -> Figures:
+        """One run on new servers, as many as are a majority of the ledger's nodes; see `Peer`."""
+        # The path of a socket may have a hundred characters, which `directory` may need for itself.
+        with TemporaryDirectory(prefix="tallystick-") as sockets:
+            connection = {"PGHOST": sockets, "PGPORT": PORT, "PGUSER": USER, "PGDATABASE": USER}
+            programs = Programs(directory, environment_without("PG") | connection, self._user)
+            programs.give(directory)
+            programs.give(Path(sockets))
+            with self._servers(programs, standbys=nodes // 2):
+                self._query(programs, SCHEMA)
+                return self._load(programs, profile, seconds)
+
+    def _load(self, programs: Programs, profile: Profile, seconds: float) -> Figures:
+        shape = SHAPES[profile]
+        script = programs.write("load.sql", MANY if profile is Profile.BULK else ONE)
+        output = programs.run(
+            self._binaries / "pgbench",
+            "--no-vacuum",
+            "--protocol=prepared",
+            f"--file={script}",
+            f"--define=accounts={shape.parties * shape.accounts_each}",
+            f"--define=transfers={shape.transfers_per_message}",
+            f"--client={shape.window}",
+            f"--jobs={min(shape.window, os.cpu_count() or 1)}",
+            f"--time={math.ceil(seconds)}",
+            "--log",
+            "--log-prefix=latencies",
+            timeout_s=2 * seconds + ANSWER_TIMEOUT_S,
+        )
+        logs = "".join(path.read_text() for path in programs.directory.glob("latencies.*"))
+        return parse(output, logs, shape.transfers_per_message)
+
+    @contextmanager
+    def _servers(self, programs: Programs, *, standbys: int) -> Iterator[None]:
+        """A primary whose commits wait for all of its standbys."""
+        primary = programs.directory / "primary"
+        making = (f"--username={USER}", "--auth=trust", "--encoding=UTF8", "--no-locale")
+        self._run(programs, "initdb", f"--pgdata={primary}", "--no-sync", *making)
+        with ExitStack() as stack:
+            waited_for = f"{standbys} (*)" if standbys else ""
+            servers = [stack.enter_context(self._server(programs, primary, 0, waited_for))]
+            wait_until(lambda: self._says(programs, "SELECT 1", "1"), servers)
+            for number in range(1, standbys + 1):
+                data = programs.directory / f"standby{number}"
+                copying = ("--write-recovery-conf", "--checkpoint=fast", "--no-sync")
+                self._run(programs, "pg_basebackup", f"--pgdata={data}", *copying)
+                servers.append(stack.enter_context(self._server(programs, data, number, "")))
+            wait_until(lambda: self._says(programs, _SYNCHRONOUS, str(standbys)), servers)
+            yield
+
+    def _server(
+        self, programs: Programs, data: Path, number: int, waited_for: str
+    ) -> AbstractContextManager[Server]:
+        settings = SETTINGS | {
+            "unix_socket_directories": programs.environment["PGHOST"],
+            "port": str(int(PORT) + number),
+            "synchronous_standby_names": waited_for,
+        }
+        options = [f"--{name}={value}" for name, value in settings.items()]
+        # SIGQUIT is its "immediate shutdown": no checkpoint for data that are thrown away.
+        return programs.serving(
+            data.name, self._binaries / "postgres", "-D", data, *options, stop=signal.SIGQUIT
+        )
+
+    def _run(self, programs: Programs, name: str, *options: str) -> str:
+        return programs.run(self._binaries / name, *options)
+
+    def _query(self, programs: Programs, sql: str) -> str:
+        """What the primary answers to one or more statements, as plain text."""
+        options = ("--no-psqlrc", "--quiet", "--no-align", "--tuples-only", "--set=ON_ERROR_STOP=1")
+        return self._run(programs, "psql", *options, f"--command={sql}").strip()
+
+    def _says(self, programs: Programs, sql: str, answer: str) -> bool:
+        try:
+            return self._query(programs, sql) == answer
+        except PeerFailedError:
+            return False
+
+
+def _has_all(directory: Path) -> bool:
+    return all(shutil.which(name, path=str(directory)) for name in PROGRAMS)
+
+
+def _number(version: Path) -> float:
+    """Of a directory called after a version: 9.6, 15."""
+    try:
+        return float(version.name)
+    except ValueError:
+        return 0.0
+
+
+def _user_besides_root() -> pwd.struct_passwd | None:
+    """The user that runs PostgreSQL: None for that of this process, unless that is root.
+
+    Raises:
+        PeerMissingError: It is root, and there is no other.
+    """
+    if os.geteuid() != 0:
+        return None
+    try:
+        return pwd.getpwnam(USER)
+    except KeyError as error:
+        raise PeerMissingError(
+            f"PostgreSQL refuses to run as root, and there is no user {USER} to run it as. Run the "
+            f"benchmark as another user, or create that one: useradd --system {USER}"
+        ) from error
+
+
+def parse(output: str, logs: str, transfers_each: int) -> Figures:
+    """Reads what pgbench printed, and its log of transactions.
+
+    Args:
+        output: With the rate; older versions print one with and then one without connecting.
+        logs: A line a transaction; the third word is how many microseconds it took.
+        transfers_each: In a transaction.
+
+    Raises:
+        PeerFailedError: Transactions failed, or none was made.
+    """
+    if failed := _FAILED.search(output):
+        raise PeerFailedError(f"pgbench reports failed transactions: {failed[1]}")
+    rates = _RATE.findall(output)
+    latencies_ms = [int(line.split()[2]) / US_PER_MS for line in logs.splitlines()]
+    if not rates or not latencies_ms:
+        raise PeerFailedError(f"pgbench made no transaction: {output[-500:]}")
+    found = quantiles(latencies_ms)
+    return Figures(round(float(rates[-1]) * transfers_each, 1), found["p50"], found["p99"])

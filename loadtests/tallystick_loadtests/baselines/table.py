@@ -1,0 +1,42 @@
+"""The comparison as a table in Markdown, so that it can be pasted into a page as it is."""
+
+from dataclasses import astuple
+
+from rich import box
+from rich.console import Console
+from rich.table import Table
+
+from tallystick_loadtests.baselines.comparison import Comparisons
+from tallystick_loadtests.baselines.peer import Figures
+from tallystick_loadtests.machine import processor
+
+
+def print_comparisons(found: Comparisons, console: Console) -> None:
+    """Three rows for each comparison, and below them the machine that it was made on."""
+    table = Table("profile", "system", box=box.MARKDOWN)
+    for name in ("transfers/s", "p50 ms", "p99 ms"):
+        table.add_column(name, justify="right")
+    for each in found.comparisons:
+        figures = each.medians
+        table.add_row(each.profile, f"Tallystick, {found.nodes} nodes", *_cells(figures["ledger"]))
+        table.add_row("", each.beside, *_cells(figures["peer"]))
+        table.add_row("", "ratio", *(f"{value:.2f}" for value in astuple(figures["ratio"])))
+    console.print(table)
+    machine = found.machine
+    console.print(
+        f"Medians; runs of each in turn: {len(found.comparisons[0].pairs)}, of {found.seconds:g} s."
+        f" {processor()}: one thread verifies {machine.verify_per_s:,.0f} signatures/s, the disk "
+        f"syncs {machine.fdatasync_per_s:,.0f} times/s.",
+        highlight=False,
+    )
+    for each in found.comparisons:
+        if each.per_verification is not None:
+            console.print(
+                f"{each.profile} beside {each.beside}: {each.per_verification} transfers in the "
+                "time that one verification takes.",
+                highlight=False,
+            )
+
+
+def _cells(figures: Figures) -> tuple[str, ...]:
+    return (f"{figures.transfers_per_s:,.0f}", f"{figures.p50_ms:.2f}", f"{figures.p99_ms:.2f}")

@@ -1,0 +1,1 @@
+"""Node administration: join, key backup and rotation, recovery, repair and audit."""

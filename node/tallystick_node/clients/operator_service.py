@@ -1,0 +1,166 @@
+"""ListReads, ListOperatorActs, GetOrders, NameLost: what operators and auditors look at and say.
+
+For operators and auditors. Each node lists reads from its own trail, without asking the others: it
+has to answer also when it is the last one left. What operators did is in the ledger, and the same
+on all nodes. Statuses are those of `ledger`.
+"""
+
+from dataclasses import dataclass
+from typing import Final
+
+import grpc
+import structlog
+
+from tallystick_ledger.encoding.envelope import Envelope
+from tallystick_ledger.limits import ID_BYTES, KEY_BYTES, MAX_OPERATORS
+from tallystick_ledger.state_rows import OrderRow
+from tallystick_node.clients import access
+from tallystick_node.clients.authentication import Caller, RawContext, abort
+from tallystick_node.clients.lost_nodes import LostNodes
+from tallystick_node.clients.read_service import ReadService, Work, envelope_message, wait_for_state
+from tallystick_node.limits import (
+    DEFAULT_PAGE_RECORDS,
+    MAX_PAGE_ACTS,
+    MAX_PAGE_BYTES,
+    MAX_PAGE_READS,
+)
+from tallystick_node.reading.audit_log import ReadTrail
+from tallystick_node.reading.shared_threads import SharedThreads
+from tallystick_node.storage import Store
+from tallystick_node.storage.audit_log import Wanted
+from tallystick_proto.v1 import ledger_pb2 as pb
+
+_log = structlog.get_logger(__name__)
+_INVALID: Final = grpc.StatusCode.INVALID_ARGUMENT
+_NOBODY: Final = bytes(ID_BYTES)
+
+
+@dataclass(frozen=True, kw_only=True)
+class OversightService(ReadService):
+    """The RPCs for those who look after the ledger."""
+
+    trail: ReadTrail
+    store: Store
+    lookups: SharedThreads
+    raft_id: int
+    lost_nodes: LostNodes
+
+    def methods(self) -> dict[str, Work]:
+        """Returns the methods by RPC name."""
+        return {
+            "ListReads": self.list_reads,
+            "ListOperatorActs": self.list_operator_acts,
+            "GetOrders": self.get_orders,
+            "NameLost": self.name_lost,
+        }
+
+    async def list_reads(
+        self, request: pb.ListReadsRequest, caller: Caller, context: RawContext
+    ) -> pb.ListReadsResponse:
+        """A page of this node's trail."""
+        if len(request.about) not in (0, ID_BYTES) or len(request.key) not in (0, KEY_BYTES):
+            await abort(context, _INVALID, "an id has 16 bytes, a public key has 32")
+        if request.page_size > MAX_PAGE_READS:
+            await abort(context, _INVALID, f"at most {MAX_PAGE_READS} reads a page")
+        access.require_overseer(caller.reader())
+        page = await self.trail.page(
+            Wanted(
+                about=request.about,
+                key=request.key,
+                since_ns=request.since_ns,
+                until_ns=request.until_ns,
+                oldest_first=request.oldest_first,
+                behind=request.behind,
+                limit=request.page_size or DEFAULT_PAGE_RECORDS,
+            )
+        )
+        reads = [
+            pb.AuditRead(
+                number=each.number,
+                timestamp_ns=each.at_ns,
+                key=each.key,
+                method=each.method,
+                asked=each.asked,
+                concerned=each.concerned,
+                concerns_more=each.concerns_more,
+                answered=each.answered,
+            )
+            for each in page.reads
+        ]
+        return pb.ListReadsResponse(
+            reads=reads, complete_since_ns=page.complete_since_ns, raft_id=self.raft_id
+        )
+
+    async def list_operator_acts(
+        self, request: pb.ListOperatorActsRequest, caller: Caller, context: RawContext
+    ) -> pb.ListOperatorActsResponse:
+        """A page of the envelopes that operators have signed."""
+        if request.page_size > MAX_PAGE_ACTS:
+            await abort(context, _INVALID, f"at most {MAX_PAGE_ACTS} envelopes a page")
+        await wait_for_state(self.reads, request.options, context)
+        reader = caller.reader()
+        access.require_overseer(reader)
+        end = self.reads.next_sequence
+        return await self.lookups.run(reader.principal, lambda: self._acts(request, end))
+
+    def _acts(self, request: pb.ListOperatorActsRequest, end: int) -> pb.ListOperatorActsResponse:
+        """Reads a page from the log; it ends early where envelopes are large."""
+        low, high, limit = 1, end, request.page_size or MAX_PAGE_ACTS
+        if request.behind and request.oldest_first:
+            low = request.behind + 1
+        elif request.behind:
+            high = min(request.behind, end)
+        rows = self.store.operators_envelopes(
+            low, high, limit + 1, newest_first=not request.oldest_first
+        )
+        answer = pb.ListOperatorActsResponse(next_sequence=end)
+        size_bytes = 0
+        for count, (sequence, place) in enumerate(rows, start=1):
+            found = self.reads.find(sequence)
+            if found is not None:
+                answer.acts.add(operator=place, envelope=envelope_message(found, end))
+                size_bytes += len(found.envelope) + len(found.results) + len(found.effects)
+            if count < len(rows) and (count == limit or size_bytes >= MAX_PAGE_BYTES):
+                answer.behind = sequence
+                break
+        return answer
+
+    async def get_orders(
+        self, request: pb.GetOrdersRequest, caller: Caller, context: RawContext
+    ) -> pb.GetOrdersResponse:
+        """What waits for more operators."""
+        await wait_for_state(self.reads, request.options, context)
+        reader = caller.reader()
+        access.require_overseer(reader)
+        return await self.lookups.run(reader.principal, self._orders)
+
+    def _orders(self) -> pb.GetOrdersResponse:
+        """Takes the records that wait from the log: the state has only their hashes."""
+        answer = pb.GetOrdersResponse(
+            next_sequence=self.reads.next_sequence,
+            operator_quorum=self.kernel.status().operator_quorum,
+        )
+        for row in OrderRow.split(self.kernel.orders()):
+            number = OrderRow.decode(row).proposed_at
+            found = self.reads.find(number)
+            if found is not None:
+                envelope = Envelope.parse(found.envelope)
+                record = envelope.record_with_conts(number - found.first_sequence)
+                answer.orders.add(row=row, record=bytes(record))
+        return answer
+
+    async def name_lost(
+        self, request: pb.NameLostRequest, caller: Caller, context: RawContext
+    ) -> pb.NameLostResponse:
+        """Hears which nodes newer rules need not wait for."""
+        del caller
+        version, raft_ids = request.rules_version, sorted(set(request.raft_ids))
+        if len(request.approvals) > MAX_OPERATORS:
+            await abort(context, _INVALID, f"a ledger has at most {MAX_OPERATORS} operators")
+        why_not = await self.lookups.run(
+            _NOBODY, lambda: self.lost_nodes.name(self.kernel, version, raft_ids, request.approvals)
+        )
+        if why_not:
+            await abort(context, _INVALID, why_not)
+        _log.warning("operators call nodes lost", nodes=raft_ids, rules_version=version)
+        return pb.NameLostResponse()

@@ -1,0 +1,117 @@
+"""What the services for reads share: their base, checking ids, waiting for a state."""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any, Final, TypeAlias, TypeVar
+
+import grpc
+from tallystick_core import Kernel
+
+from tallystick_ledger.limits import ID_BYTES
+from tallystick_node.clients.access import Sight
+from tallystick_node.clients.authentication import (
+    Authenticator,
+    Caller,
+    Handler,
+    RawContext,
+    abort,
+)
+from tallystick_node.errors import NodeError, NoQuorumError, NotLeaderError
+from tallystick_node.limits import READ_TIMEOUT_S
+from tallystick_node.reading.reads import FoundEnvelope, Reads, ReadTimeoutError
+from tallystick_proto.transport import wire
+from tallystick_proto.v1 import ledger_pb2 as pb
+
+Answer = TypeVar("Answer")
+Work: TypeAlias = Callable[..., Any]
+
+_RPCS: Final = pb.DESCRIPTOR.services_by_name["Ledger"].methods_by_name
+
+
+@dataclass(frozen=True)
+class ReadService:
+    """Serves the RPCs of ledger.proto that `methods` lists. A node has one of each subclass.
+
+    Attributes:
+        reads: Waits for state and finds envelopes.
+        authenticator: Finds out who asks.
+        kernel: The state.
+    """
+
+    reads: Reads
+    authenticator: Authenticator
+    kernel: Kernel
+
+    def methods(self) -> dict[str, Work]:
+        """Returns the method that serves each of this service's read RPCs, by RPC name."""
+        raise NotImplementedError
+
+    def handlers(self) -> dict[str, Handler]:
+        """Returns an authenticating gRPC handler for each of `methods`."""
+        found = {}
+        for name, work in self.methods().items():
+            rpc, authenticator = _RPCS[name], self.authenticator
+            wrap = authenticator.unary_stream if rpc.server_streaming else authenticator.unary
+            found[name] = wrap(f"/{wire.SERVICE}/{name}", getattr(pb, rpc.input_type.name), work)
+        return found
+
+    def handler(self) -> grpc.GenericRpcHandler:
+        """The RPCs for ``Server.add_generic_rpc_handlers``."""
+        return grpc.method_handlers_generic_handler(wire.SERVICE, self.handlers())
+
+    async def read(
+        self,
+        options: pb.ReadOptions,
+        caller: Caller,
+        context: RawContext,
+        row_count: int,
+        read: Callable[[Sight], Answer],
+    ) -> tuple[Answer, int]:
+        """Reads once the state is recent enough. Also returns its next sequence number.
+
+        The key is looked up in the state that is read: it may be revoked while a read waits.
+        """
+        await wait_for_state(self.reads, options, context)
+        return await self.reads.of_one_state(
+            caller.reader().principal,
+            row_count,
+            lambda: read(Sight(self.kernel, caller.reader())),
+        )
+
+
+async def wait_for_state(reads: Reads, options: pb.ReadOptions, context: RawContext) -> None:
+    """Returns once the state is what a read's options ask for; ends the call if it cannot be."""
+    try:
+        await reads.wait_for_state(
+            stale=options.stale,
+            at_least_sequence=options.at_least_sequence,
+            timeout_s=READ_TIMEOUT_S,
+        )
+    except NotLeaderError as error:
+        await abort(context, grpc.StatusCode.FAILED_PRECONDITION, str(error))
+    except (NoQuorumError, ReadTimeoutError) as error:
+        await abort(context, grpc.StatusCode.UNAVAILABLE, str(error))
+    except NodeError as error:
+        await abort(context, grpc.StatusCode.INTERNAL, str(error))
+
+
+async def check_ids(ids: bytes, limit: int, context: RawContext) -> None:
+    """Ends the call unless these are ids back to back: at least one, at most `limit`."""
+    if len(ids) % ID_BYTES or not ids:
+        await abort(context, grpc.StatusCode.INVALID_ARGUMENT, "ids are 16 bytes each")
+    if len(ids) > limit * ID_BYTES:
+        await abort(context, grpc.StatusCode.INVALID_ARGUMENT, f"at most {limit} ids a call")
+
+
+def envelope_message(found: FoundEnvelope, next_sequence: int) -> pb.GetEnvelopeResponse:
+    """An envelope that was found, for whoever may read it."""
+    return pb.GetEnvelopeResponse(
+        presence=pb.GetEnvelopeResponse.FOUND,
+        envelope=found.envelope,
+        first_sequence=found.first_sequence,
+        timestamp_ns=found.timestamp_ns,
+        results=found.results,
+        effects=found.effects,
+        next_sequence=next_sequence,
+        code=found.code,
+    )

@@ -1,0 +1,102 @@
+"""The dialled end of a link: a hello, then frames (wire.py)."""
+
+import asyncio
+import ssl
+from collections.abc import Awaitable, Callable, Coroutine
+
+from tallystick_node.peers.direct_connections import Link
+from tallystick_node.peers.inbound_streams import Inlet, OpenLanes, Taken
+from tallystick_node.peers.wire import (
+    HELLO,
+    LANES,
+    NOTE_ANSWER,
+    REFUSAL,
+    SIZE_BYTES,
+    VITALS_ANSWER,
+    Hello,
+    PeerRefusalError,
+    Refusal,
+)
+
+
+class AcceptedLink:
+    """Belongs to the event loop.
+
+    Attributes:
+        link: this end.
+        admitted: set once the other end has been let in.
+    """
+
+    def __init__(
+        self,
+        open_lanes: OpenLanes,
+        inlet: Inlet,
+        vitals: Callable[[], bytes],
+        signed: Callable[[int], Awaitable[bytes]],
+    ) -> None:
+        """Make it for a link that is about to open.
+
+        Args:
+            open_lanes: knows who may have a lane.
+            inlet: takes the frames.
+            vitals: says how this node is.
+            signed: returns a signed checkpoint of the log with this size.
+        """
+        self.link = Link(self._take)
+        self.admitted = asyncio.Event()
+        self._open_lanes = open_lanes
+        self._inlet = inlet
+        self._vitals = vitals
+        self._signed = signed
+        self._signing: asyncio.Task[None] | None = None
+        self._peer = 0
+        self._task: asyncio.Task[None] | None = None
+
+    def _take(self, message: bytes) -> None:
+        if not self._peer:
+            if self._task is None:
+                self._start(self._greet(message))
+            else:
+                self._refuse(Refusal.BAD_FRAME, "frames come after the answer to a hello")
+        elif not message:
+            self.link.send(VITALS_ANSWER + self._vitals())
+        elif len(message) == SIZE_BYTES:
+            if self._signing is None or self._signing.done():  # an honest peer asks once at a time
+                self._signing = asyncio.get_running_loop().create_task(self._sign(message))
+        else:
+            taken = self._inlet.take(self._peer, message)
+            if taken is Taken.REFUSED:
+                self._refuse(Refusal.BAD_FRAME, "no honest peer sends this")
+            elif taken is Taken.FULL:
+                self.link.pause()
+                self._start(self._wait_for_room())
+
+    async def _greet(self, message: bytes) -> None:
+        lane, hello = LANES.get(message[:1]), Hello.decode(message[1:])
+        certificate = ssl.DER_cert_to_PEM_cert(self.link.certificate).encode("ascii")
+        try:
+            peer = await self._open_lanes.admit(certificate, hello)
+            if lane is None:
+                raise PeerRefusalError(Refusal.BAD_FRAME, "there is no such lane")
+        except PeerRefusalError as error:
+            self._refuse(error.refusal, error.detail)
+            return
+        self.admitted.set()
+        self._open_lanes.open(peer, lane, certificate, self.link.close)
+        self.link.send(HELLO + self._open_lanes.hello.encode())
+        self._peer = peer
+
+    async def _sign(self, size: bytes) -> None:
+        note = await self._signed(int.from_bytes(size, "little"))
+        self.link.send(NOTE_ANSWER + size + note)
+
+    async def _wait_for_room(self) -> None:
+        await self._inlet.room(self._peer)
+        self.link.resume()
+
+    def _start(self, work: Coroutine[None, None, None]) -> None:
+        self._task = asyncio.get_running_loop().create_task(work)
+
+    def _refuse(self, refusal: str, detail: str) -> None:
+        self.link.send(REFUSAL + f"{refusal}\n{detail}".encode())
+        self.link.close()

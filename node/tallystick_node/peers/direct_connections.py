@@ -1,0 +1,342 @@
+"""Links between nodes: messages over plain TLS, as wire.py describes them.
+
+`Link` is one end of an open link, whoever dialled. `dial` opens one; port.py takes
+them.
+"""
+
+import asyncio
+import socket
+import ssl
+from collections import deque
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final, NoReturn, cast
+
+from tallystick_ledger.signing.peer_handshake import PREFACE
+from tallystick_node.limits import (
+    KEEPALIVE_MS,
+    KEEPALIVE_TIMEOUT_MS,
+    LINK_ANSWER_S,
+    MAX_FRAME_BYTES,
+    NEXT_ADDRESS_S,
+    SILENT_LINK_S,
+)
+from tallystick_node.peers.certificates import LinkCertificates
+from tallystick_node.peers.identity import node_name, transport_identity
+from tallystick_node.peers.tls import secure
+from tallystick_node.peers.wire import (
+    HELLO,
+    NOTE_ANSWER,
+    REFUSAL,
+    SIZE_BYTES,
+    VITALS_ANSWER,
+    Hello,
+    PeerRefusalError,
+)
+from tallystick_proto.transport.framing import LENGTH_BYTES, Cutter
+
+if TYPE_CHECKING:
+    from tallystick_proto.transport.tls import SecureTransport
+
+_MS: Final = 1000
+_SENT_AT_ONCE: Final = 64 * 1024  # copying more costs more than another write
+_HUNG_UP: Final = "the peer hung up"
+_MAX_PORT: Final = 65_535
+
+
+class NoLinksError(Exception):
+    """Who answers knows no links."""
+
+
+class Link(asyncio.Protocol):
+    """One end of a link. Belongs to the event loop.
+
+    Attributes:
+        ended: done when the link is; with what broke it, or None.
+    """
+
+    def __init__(
+        self, on_message: Callable[[bytes], None], most_bytes: int = MAX_FRAME_BYTES
+    ) -> None:
+        """Make it; `secure` gives it its connection.
+
+        Args:
+            on_message: called with each message, in order.
+            most_bytes: of a message; with a longer one it ends.
+        """
+        self.ended: asyncio.Future[Exception | None] = asyncio.get_running_loop().create_future()
+        self._on_message = on_message
+        self._cutter = Cutter(most_bytes)
+        self._transport: SecureTransport | None = None
+
+    @property
+    def certificate(self) -> bytes:
+        """The other end's certificate, DER."""
+        return self._transport.certificate if self._transport else b""
+
+    @property
+    def waiting_bytes(self) -> int:
+        """What was sent and has not left."""
+        return self._transport.get_write_buffer_size() if self._transport else 0
+
+    @property
+    def is_receiving(self) -> bool:
+        """Whether part of a message has come."""
+        return self._cutter.is_receiving
+
+    def send(self, message: bytes) -> None:
+        """Send a message; nothing if the link has ended."""
+        if self._transport is not None and not self.ended.done():
+            size = len(message).to_bytes(LENGTH_BYTES, "little")
+            if len(message) < _SENT_AT_ONCE:
+                self._transport.write(size + message)
+            else:
+                self._transport.write(size)
+                self._transport.write(message)
+
+    def pause(self) -> None:
+        """Read nothing more, so that the other end has to wait."""
+        if self._transport is not None:
+            self._transport.pause_reading()
+
+    def resume(self) -> None:
+        """Read again."""
+        if self._transport is not None:
+            self._transport.resume_reading()
+
+    def close(self) -> None:
+        """End it once everything has left."""
+        if self._transport is not None:
+            self._transport.close()
+
+    # What its transport calls.
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """TLS has begun."""
+        self._transport = cast("SecureTransport", transport)
+
+    def data_received(self, data: bytes) -> None:
+        """Hands out the messages that are whole."""
+        for message in self._cutter.cut(data):
+            if self._transport is not None and self._transport.is_closing():
+                return
+            self._on_message(message)
+        if self._cutter.is_broken:
+            self.close()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        """Says that it is over."""
+        if not self.ended.done():
+            self.ended.set_result(exc)
+
+
+class DialledLink:
+    """The dialling end of a link: frames go out, answers come in.
+
+    Attributes:
+        send: a frame.
+    """
+
+    def __init__(self) -> None:
+        self._link = Link(self._take)
+        self.send = self._link.send
+        self._hello: asyncio.Future[bytes | None] = asyncio.get_running_loop().create_future()
+        self._refusal: PeerRefusalError | None = None
+        self._asked: deque[tuple[asyncio.Future[bytes | None], float]] = deque()
+        self._notes: dict[bytes, asyncio.Future[bytes | None]] = {}
+
+    async def open(
+        self, connection: socket.socket, certificates: LinkCertificates, peer: int
+    ) -> None:
+        """Begin TLS on a connection whose other end knows links.
+
+        Raises:
+            ssl.SSLError, OSError: it failed.
+        """
+        await secure(connection, self._link, certificates.dialling(), node_name(peer))
+        self._link.ended.add_done_callback(self._end)
+
+    async def greet(self, lane: bytes, hello: Hello) -> Hello | None:
+        """Say who this is, and hear who answers; None if that makes no sense.
+
+        Raises:
+            PeerRefusalError: this node is not taken.
+            ssl.SSLError, OSError: the link broke.
+        """
+        self._link.send(lane + hello.encode())
+        answer = await self._hello
+        if answer is None:
+            await self.until_ended()
+        return Hello.decode(answer)
+
+    @property
+    def identity(self) -> bytes:
+        """The transport identity of who answers; nothing if its certificate makes no sense."""
+        certificate = ssl.DER_cert_to_PEM_cert(self._link.certificate).encode("ascii")
+        try:
+            return transport_identity(certificate)
+        except ValueError:
+            return b""
+
+    @property
+    def waiting_bytes(self) -> int:
+        """What was sent and has not left."""
+        return self._link.waiting_bytes
+
+    async def ask_vitals(self) -> bytes | None:
+        """What the peer says of its clock and disk; None if the link ends before that.
+
+        It ends if the peer has not answered for long: a process that was stopped keeps its
+        connections.
+        """
+        loop = asyncio.get_running_loop()
+        answer: asyncio.Future[bytes | None] = loop.create_future()
+        self._asked.append((answer, loop.time()))
+        if loop.time() - self._asked[0][1] > SILENT_LINK_S:
+            self._link.close()
+        self._link.send(b"")
+        return await answer
+
+    async def ask_note(self, size: int) -> bytes | None:
+        """A checkpoint of the log with this size that the peer has; None if the link ends."""
+        key = size.to_bytes(SIZE_BYTES, "little")
+        answer = self._notes.setdefault(key, asyncio.get_running_loop().create_future())
+        self._link.send(key)
+        return await asyncio.shield(answer)
+
+    async def until_ended(self) -> NoReturn:
+        """Wait for the end of the link, and raise what ended it.
+
+        Raises:
+            PeerRefusalError: the peer refused this node or a frame of it.
+            ssl.SSLError, OSError: the link broke, or the peer ended it.
+        """
+        error = await asyncio.shield(self._link.ended)
+        raise self._refusal or error or ConnectionResetError(_HUNG_UP)
+
+    def close(self) -> None:
+        """End it."""
+        self._link.close()
+
+    def _take(self, message: bytes) -> None:
+        kind, body = message[:1], message[1:]
+        if kind == HELLO and not self._hello.done():
+            self._hello.set_result(body)
+        elif kind == VITALS_ANSWER and self._asked:
+            asked, _ = self._asked.popleft()
+            if not asked.done():
+                asked.set_result(body)
+        elif kind == NOTE_ANSWER:
+            note = self._notes.pop(body[:SIZE_BYTES], None)
+            if note is not None and not note.done():
+                note.set_result(body[SIZE_BYTES:])
+        elif kind == REFUSAL:
+            refusal, _, detail = body.decode(errors="replace").partition("\n")
+            self._refusal = PeerRefusalError(refusal, detail)
+            self._link.close()
+
+    def _end(self, _: "asyncio.Future[Exception | None]") -> None:
+        for future in (self._hello, *(asked for asked, _ in self._asked), *self._notes.values()):
+            if not future.done():
+                future.set_result(None)
+
+
+async def dial(
+    certificates: LinkCertificates, peer: int, address: str, proof: bytes
+) -> DialledLink:
+    """Open a link to the peer port of a node, host:port.
+
+    Args:
+        certificates: what is shown.
+        peer: who has to answer.
+        address: where.
+        proof: shows at once who dials (handshake.py).
+
+    Raises:
+        NoLinksError: who answers there takes no link.
+        ssl.SSLError, OSError: nobody answers, or TLS failed.
+    """
+    connection = await _connect(address)
+    try:
+        await _introduce(connection, proof)
+        link = DialledLink()
+        await link.open(connection, certificates, peer)
+    except BaseException:
+        connection.close()
+        raise
+    return link
+
+
+async def _introduce(connection: socket.socket, proof: bytes) -> None:
+    """Raises NoLinksError unless the other end takes a link."""
+    loop = asyncio.get_running_loop()
+    try:
+        async with asyncio.timeout(LINK_ANSWER_S):
+            await loop.sock_sendall(connection, proof)
+            answer = await loop.sock_recv(connection, len(PREFACE))
+    except (ConnectionError, TimeoutError) as error:
+        raise NoLinksError from error
+    if answer != PREFACE:
+        raise NoLinksError
+
+
+async def _connect(address: str) -> socket.socket:
+    """A connection to host:port, by whichever of its addresses answers first (RFC 8305).
+
+    Raises:
+        OSError: none does.
+    """
+    host, _, port = address.rpartition(":")
+    loop = asyncio.get_running_loop()
+    try:
+        if int(port) > _MAX_PORT:
+            raise ValueError("there is no such port")
+        found = await loop.getaddrinfo(host.strip("[]"), int(port), type=socket.SOCK_STREAM)
+    except ValueError as bad:  # the ledger takes any text for an address: no node may end by it
+        raise OSError(f"{address!r} is no address") from bad
+    untried = [(family, where) for family, _, _, _, where in found]
+    trying: set[asyncio.Task[socket.socket]] = set()
+    error: BaseException | None = None
+    try:
+        while untried or trying:
+            if untried:
+                trying.add(loop.create_task(_connect_to(*untried.pop(0))))
+            wait_s = NEXT_ADDRESS_S if untried else None
+            done, _ = await asyncio.wait(
+                trying, timeout=wait_s, return_when=asyncio.FIRST_COMPLETED
+            )
+            for task in done:
+                trying.remove(task)
+                error = task.exception()
+                if error is None:
+                    return task.result()
+    finally:
+        for task in trying:
+            if not task.cancel() and task.exception() is None:
+                task.result().close()  # two answered at once
+    raise error or OSError(f"{host} has no address")
+
+
+async def _connect_to(family: int, where: tuple[str | int | bytes, ...]) -> socket.socket:
+    connection = socket.socket(family, socket.SOCK_STREAM)
+    try:
+        connection.setblocking(False)
+        await asyncio.get_running_loop().sock_connect(connection, where)
+    except BaseException:
+        connection.close()
+        raise
+    keep_alive(connection)
+    return connection
+
+
+def keep_alive(connection: socket.socket) -> None:
+    """Have the system end a connection whose other end is gone."""
+    connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    for name, value in (
+        ("TCP_KEEPIDLE", KEEPALIVE_MS // _MS),
+        ("TCP_KEEPINTVL", KEEPALIVE_TIMEOUT_MS // _MS),
+        ("TCP_KEEPCNT", 1),
+        # A keepalive is not sent while something unacknowledged is under way.
+        ("TCP_USER_TIMEOUT", KEEPALIVE_MS + KEEPALIVE_TIMEOUT_MS),
+    ):
+        if hasattr(socket, name):  # not everywhere
+            connection.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)

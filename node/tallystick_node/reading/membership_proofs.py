@@ -1,0 +1,266 @@
+"""Collects what proves who the nodes of the ledger were, while those that can say so are there.
+
+Theory of operation
+-------------------
+Each MEMBERS and AUTHORITY gets a receipt whose checkpoint a majority of the voters *before* it has
+cosigned (docs/format.md section 19). All nodes do the same work, each for itself:
+
+1. The receipt comes from the own log, with the log tree as it was behind the record's block.
+2. The others are asked for their signature of this very tree. Who has the whole proof answers with
+   all its signatures, so a node that was away gets what it has missed, from whoever is left.
+3. The proof is kept once it is enough, and the next step's turn comes.
+
+A node that leaves goes on until a majority of those who stay has the proof of its removal
+(`Fitness`, `StepRows.proved_until`): nobody else may be able to sign in its place.
+
+Nothing here trusts a peer: a signature counts if the key of a voter of that time has made it.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field, replace
+from functools import cached_property, partial
+from pathlib import Path
+from typing import Final
+
+import structlog
+from cryptography import x509
+from cryptography.hazmat.primitives.serialization import Encoding
+
+from tallystick_ledger.errors import LedgerError
+from tallystick_ledger.genesis import Genesis
+from tallystick_ledger.governance.members_file import History, MembersFile, file_name
+from tallystick_ledger.governance.membership import Roster
+from tallystick_ledger.limits import ID_BYTES
+from tallystick_ledger.proofs import checkpoints
+from tallystick_ledger.proofs.checkpoints import Checkpoint
+from tallystick_ledger.proofs.notes import Note
+from tallystick_ledger.proofs.receipts import SignedReceipt
+from tallystick_ledger.records import decode
+from tallystick_node.admin import previous_keys
+from tallystick_node.directory_sync import replace_file
+from tallystick_node.errors import DamagedLogError
+from tallystick_node.limits import MEMBERS_CHECK_S, STEP_PAGE_BYTES
+from tallystick_node.reading.proofs import NoSuchTreeError, NotReachedError, Proofs
+from tallystick_node.reading.reads import Reads
+from tallystick_node.storage import Store
+from tallystick_node.storage.membership_changes import Step
+
+_log = structlog.get_logger(__name__)
+
+_NO_ACCOUNT: Final = bytes(ID_BYTES)
+# A follower has what this node has applied after one more message of the leader.
+_ASK_TIMES: Final = 5
+_ASK_AGAIN_S: Final = 0.1
+
+
+@dataclass(kw_only=True, eq=False)
+class ProvedSteps:
+    """Proves the steps of one node's log.
+
+    Attributes:
+        directory: The node's; has the members file for people, and for a node made from a back-up.
+        genesis: Of the ledger.
+        authorities: The TLS authorities that this node trusts now, PEM.
+        store: Where steps and proofs are.
+        reads: Finds the records.
+        proofs: Signs for this node.
+        roster: Who the nodes are now.
+        ask: Asks one of them for a signed checkpoint of this size; nothing if it does not answer.
+    """
+
+    directory: Path
+    genesis: Genesis
+    authorities: Callable[[], bytes]
+    store: Store
+    reads: Reads
+    proofs: Proofs
+    roster: Callable[[], Roster]
+    ask: Callable[[int, int], Awaitable[bytes | None]]
+    _known: tuple[int, History] = field(init=False)
+    _shown: Note | None = field(default=None, init=False)  # the newest `for_everybody`
+
+    def __post_init__(self) -> None:
+        """Begins with the genesis."""
+        self._known = 0, History.from_genesis(self.genesis)
+
+    async def run(self) -> None:
+        """Looks about once a second whether a step lacks its proof."""
+        await self._forget_former_keys()
+        while True:
+            is_new = False
+            while len(self.store.proved_steps) < len(self.store.steps) and await self.prove_next():
+                is_new = True
+            if is_new:
+                text = self.file.encode().encode()
+                await self.proofs.run(None, lambda: replace_file(self._path, text))  # noqa: B023
+                await self._forget_former_keys()
+            await asyncio.sleep(MEMBERS_CHECK_S)
+
+    async def _forget_former_keys(self) -> None:
+        proved = self.history.newest
+        await self.proofs.run(None, lambda: previous_keys.forget(self.directory, proved))
+
+    async def prove_next(self) -> bool:
+        """Proves the first step that has no proof; returns whether there are signatures enough."""
+        step, before = self.store.steps[len(self.store.proved_steps)], self.history.newest
+        roster = replace(before, members={each: before.members[each] for each in before.voters})
+        try:
+            receipt = await self._receipt(step)
+        except (NotReachedError, DamagedLogError) as error:
+            _log.warning("a change of the nodes cannot be proved", why=str(error))
+            return False
+        own = checkpoints.without_strangers(receipt.checkpoint, self.genesis, roster)
+        peers = self.roster().known
+        answers = await asyncio.gather(*(self.ask(peer, step.size) for peer in peers))
+        answers.append(self._kept.get(step.size))
+        notes = [own, *filter(None, (self._read(each, own, roster) for each in answers))]
+        notes += await self.proofs.run(None, lambda: self._by_former_keys(receipt, roster))
+        merged = checkpoints.merged(notes)
+        signers = self._signers(merged, roster)
+        if len(signers) < roster.majority:
+            return False
+        receipt = receipt.with_checkpoint(merged)
+        await self.proofs.run(None, lambda: self.store.write_proof(receipt.encode()))
+        _log.info("a change of the nodes is proved", size=step.size, cosigners=sorted(signers))
+        return True
+
+    async def signed(self, size: int) -> bytes:
+        """What a peer gets that asks for a signed checkpoint; nothing if this node has none."""
+        try:
+            for step in self.store.proved_steps:
+                if step.size == size:
+                    return self._proof_of(step).checkpoint.encode().encode()
+            for step in self.store.steps[len(self.store.proved_steps) :][:1]:
+                if step.size == size:  # the peer may have taken new keys early, too
+                    before, receipt = self.history.newest, await self._receipt(step)
+                    sign = partial(self._by_former_keys, receipt, before)
+                    if notes := await self.proofs.run(None, sign):
+                        return checkpoints.merged(notes).encode().encode()
+            return (await self.proofs.checkpoint(size)).encode().encode()
+        except (NotReachedError, NoSuchTreeError, DamagedLogError):
+            return b""
+
+    async def for_everybody(self, note: Note) -> Note:
+        """Adds signatures of nodes of the genesis to one that this node has made.
+
+        Released SDKs know no other nodes and keys, and refuse what only a node signs that joined
+        later. The others may apply the end of the log a moment after this node.
+        """
+        genesis = Roster.from_genesis(self.genesis)
+        own = checkpoints.without_strangers(note, self.genesis, genesis)
+        first = genesis.members.keys() & self.roster().members.keys()
+        if own.signatures or not first:
+            return note
+        if self._shown is not None and self._shown.text == note.text:
+            return self._shown
+        size = Checkpoint.parse(note.text).size
+        for _ in range(_ASK_TIMES):
+            answers = await asyncio.gather(*(self.ask(peer, size) for peer in first))
+            found = filter(None, (self._read(each, own, genesis) for each in answers))
+            merged = checkpoints.merged([note, *found])
+            if len(merged.signatures) > len(note.signatures):
+                self._shown = merged
+                return self._shown
+            await asyncio.sleep(_ASK_AGAIN_S)
+        return note
+
+    def page(self, behind: int) -> list[str]:
+        """Receipts of the steps behind so many, as many as an answer may have."""
+        found: list[str] = []
+        room = STEP_PAGE_BYTES
+        for step in self.store.proved_steps[behind:]:
+            text = self.store.proof_of(step) or ""
+            room -= len(text)
+            if room < 0 and found:
+                break
+            found.append(text)
+        return found
+
+    @property
+    def file(self) -> MembersFile:
+        """All that is proved, and where the nodes are."""
+        steps = tuple(map(self._proof_of, self.store.proved_steps))
+        return MembersFile(self.genesis, steps, self.addresses, self.certificates)
+
+    @property
+    def addresses(self) -> dict[int, str]:
+        """Where the nodes are that the ledger has now."""
+        nodes = self.roster().members.values()
+        return {node.raft_id: node.addresses for node in nodes if node.client_address}
+
+    @property
+    def certificates(self) -> tuple[bytes, ...]:
+        """Those of the TLS authorities that operators have named, as far as this node has them."""
+        history = self.history
+        known = x509.load_pem_x509_certificates(self.authorities()) if history.authorities else []
+        return history.named(each.public_bytes(Encoding.DER) for each in known)
+
+    @property
+    def _path(self) -> Path:
+        return self.directory / file_name(self.genesis.ledger_id)
+
+    @cached_property
+    def _kept(self) -> dict[int, bytes]:
+        """Signed checkpoints in the file that a back-up has left here, by size."""
+        if not self._path.exists():
+            return {}
+        try:
+            steps = MembersFile.parse(self._path.read_text(encoding="utf-8")).steps
+        except ValueError as error:
+            _log.warning("the members file is damaged", path=str(self._path), why=str(error))
+            return {}
+        return {
+            Checkpoint.parse(step.checkpoint.text).size: step.checkpoint.encode().encode()
+            for step in steps
+        }
+
+    @property
+    def history(self) -> History:
+        """Who ran the ledger, as far as it is proved. This node's own log says so."""
+        count, history = self._known
+        for step in self.store.proved_steps[count:]:
+            receipt = self._proof_of(step)
+            size = receipt.leaf_index + 1
+            history = history.after(decode(receipt.record), receipt.sequence, size)
+            count += 1
+        self._known = count, history
+        return history
+
+    def _by_former_keys(self, receipt: SignedReceipt, roster: Roster) -> list[Note]:
+        """The receipt's tree, signed with keys that this node had when these were the nodes."""
+        tree = Checkpoint.parse(receipt.checkpoint.text)
+        time_ns = self.store.tree_time_ns(tree.size) or receipt.timestamp_ns
+        return [
+            checkpoints.sign(self.genesis, node, (own, cosigner), (tree.size, tree.root), time_ns)
+            for node, own, cosigner in previous_keys.as_before(self.directory, roster)
+        ]
+
+    def _proof_of(self, step: Step) -> SignedReceipt:
+        return SignedReceipt.parse(self.store.proof_of(step) or "")
+
+    async def _receipt(self, step: Step) -> SignedReceipt:
+        found = await self.proofs.run(None, lambda: self.reads.find(step.sequence))
+        if found is None:
+            raise NotReachedError(f"record {step.sequence} is not there yet")
+        return await self.proofs.receipt(found, step.sequence, _NO_ACCOUNT, size=step.size)
+
+    def _read(self, answer: bytes | None, own: Note, roster: Roster) -> Note | None:
+        """A peer's signatures of the same tree; None if it has no good ones."""
+        if not answer:
+            return None
+        try:
+            note = Note.parse(answer.decode())
+            note = checkpoints.without_strangers(note, self.genesis, roster)
+            if note.text != own.text:
+                raise LedgerError("it has signed another log")
+            self._signers(note, roster)
+        except (LedgerError, ValueError) as error:
+            _log.warning("a peer signs a change of the nodes in a wrong way", why=str(error))
+            return None
+        return note
+
+    def _signers(self, note: Note, roster: Roster) -> frozenset[int]:
+        if not note.signatures:
+            return frozenset()
+        return checkpoints.check(note, self.genesis, roster).cosigners

@@ -1,0 +1,106 @@
+"""Which envelopes the operators have signed: an index, since they are few among all others.
+
+Applying a block looks for the operators' principals among the ids that it consumed. A store that
+was written before there was this index gets it from its index of ids, at its next start. Family
+`operators`:
+
+| key | value |
+|---|---|
+| 0 ‖ first sequence number of an envelope | place of its operator in the genesis, from 1; else 0 |
+| 1 | nothing; all that was applied is in the index |
+"""
+
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from rocksdict import WriteBatch
+
+from tallystick_ledger.limits import ID_BYTES
+from tallystick_node.fatal_errors import fatal
+from tallystick_node.storage.database import Database
+from tallystick_node.storage.rows import index_key, index_of_key
+
+_ENVELOPE: Final = b"\x00"
+_COMPLETE: Final = b"\x01"
+# A row of consumed ids (derived.py): envelope id, principal, first sequence number.
+_ID_ROW_BYTES: Final = 40
+_PRINCIPAL: Final = 16
+_SEQUENCE: Final = slice(32, 40)
+
+
+class OperatorRows:
+    """The index of a store. Writes belong to the apply thread; reads to any."""
+
+    def __init__(self, database: Database) -> None:
+        self._database = database
+        self._operators: dict[bytes, int] = {}  # their places, by principal
+
+    def index_operators(self, principals: Sequence[bytes]) -> None:
+        """Has the index kept from now on, and made where there is none. Fatal if that fails.
+
+        Args:
+            principals: Of the operators, in the order of the genesis.
+        """
+        self._operators = {each: place for place, each in enumerate(principals, start=1)}
+        if self._database.operators.get(_COMPLETE) is not None:
+            return
+        try:
+            batch = self._database.batch()
+            cursor = self._database.ids.cursor()
+            cursor.seek(b"\x00")
+            while cursor.valid():
+                self.put_operators(batch, cursor.value())
+                cursor.next()
+            batch.put(_COMPLETE, b"", self._database.handles["operators"])
+            self._database.write(batch)
+        except BaseException as error:  # noqa: BLE001 - nothing that fails here may be survived
+            fatal("operators: index", error)
+
+    def operators_are(self, principals: bytes) -> None:
+        """Has the index kept for those, too, that joined after the genesis.
+
+        Args:
+            principals: 16 bytes for each operator.
+        """
+        if len(principals) != ID_BYTES * len(self._operators):
+            for start in range(0, len(principals), ID_BYTES):
+                self._operators.setdefault(principals[start : start + ID_BYTES], 0)
+
+    def put_operators(self, batch: WriteBatch, ids: bytes) -> None:
+        """Adds the operators' envelopes to a batch.
+
+        Args:
+            batch: What is written for their block.
+            ids: As `write_applied` takes them.
+        """
+        for principal, place in self._operators.items():
+            for row in _rows_of(ids, principal):
+                key = _ENVELOPE + row[_SEQUENCE]
+                batch.put(key, bytes((place,)), self._database.handles["operators"])
+
+    def operators_envelopes(
+        self, low: int, high: int, limit: int, *, newest_first: bool
+    ) -> list[tuple[int, int]]:
+        """First sequence number and operator's place of envelopes within [low, high)."""
+        cursor = self._database.operators.cursor()
+        if newest_first:
+            cursor.seek_for_prev(_ENVELOPE + index_key(high - 1))
+        else:
+            cursor.seek(_ENVELOPE + index_key(low))
+        found: list[tuple[int, int]] = []
+        while len(found) < limit and cursor.valid() and cursor.key()[:1] == _ENVELOPE:
+            sequence = index_of_key(cursor.key()[1:])
+            if not low <= sequence < high:
+                break
+            found.append((sequence, cursor.value()[0]))
+            (cursor.prev if newest_first else cursor.next)()
+        return found
+
+
+def _rows_of(ids: bytes, principal: bytes) -> Iterator[bytes]:
+    """The rows of a principal."""
+    at = ids.find(principal)
+    while at >= 0:
+        if at % _ID_ROW_BYTES == _PRINCIPAL:
+            yield ids[at - _PRINCIPAL : at - _PRINCIPAL + _ID_ROW_BYTES]
+        at = ids.find(principal, at + 1)

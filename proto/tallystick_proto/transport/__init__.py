@@ -1,0 +1,1 @@
+"""Hand-written transport code: TLS, message framing and the encoding of Submit messages."""

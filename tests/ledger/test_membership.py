@@ -1,0 +1,55 @@
+"""Who the nodes of a ledger are, and how many of them decide."""
+
+from dataclasses import astuple, replace
+
+import pytest
+from tests.ledger.receipt_samples import GENESIS
+
+from tallystick_ledger.errors import FieldError
+from tallystick_ledger.genesis import Genesis, GenesisNode
+from tallystick_ledger.governance.membership import Roster
+from tallystick_ledger.limits import MAX_LIVING_NODES
+from tallystick_ledger.records import NodeKeys, NodeRole
+from tallystick_ledger.signing.keys import SigningKey
+from tallystick_ledger.state_rows import NodeRow
+
+
+def genesis_with(raft_ids: list[int]) -> Genesis:
+    keys = {raft_id: SigningKey(bytes([raft_id]) * 32).public_key for raft_id in raft_ids}
+    nodes = [GenesisNode(raft_id, bytes(32), key, key) for raft_id, key in keys.items()]
+    return replace(GENESIS, nodes=nodes)
+
+
+def test_the_first_roster_is_that_of_the_genesis() -> None:
+    genesis = genesis_with([9, 2, 4])
+    roster = Roster.from_genesis(genesis)
+    assert [astuple(each)[:4] for each in roster.members.values()] == [
+        astuple(each) for each in genesis.nodes
+    ]
+    assert list(roster.members) == [2, 4, 9]
+    assert roster.voters == {2, 4, 9}
+
+
+@pytest.mark.parametrize(("count", "majority"), [(1, 1), (2, 2), (3, 2), (4, 3), (5, 3), (9, 5)])
+def test_a_majority_decides(count: int, majority: int) -> None:
+    raft_ids = list(range(1, count + 1))
+    roster = Roster.from_genesis(genesis_with(raft_ids))
+    assert roster.majority == majority
+    assert roster.can_lose(raft_ids[majority:])
+    assert not roster.can_lose(raft_ids[majority - 1 :])
+
+
+def test_strangers_are_no_loss() -> None:
+    assert Roster.from_genesis(genesis_with([1, 2, 3])).can_lose([3, 7, 8])
+
+
+def test_nobody_names_more_nodes_than_a_ledger_can_have() -> None:
+    """One hostile node says who has joined, and the others dial all of them."""
+    genesis, key = genesis_with([1]), SigningKey(bytes(32)).public_key
+    keys = NodeKeys(bytes(32), key, key)
+    rows = [NodeRow.new(each, NodeRole.VOTER, keys).encode() for each in range(1, 34)]
+    gone = NodeRow.new(99, NodeRole.GONE, keys).encode()
+    most = b"".join(rows[:MAX_LIVING_NODES]) + gone
+    assert len(Roster.from_rows(genesis, most).members) == MAX_LIVING_NODES
+    with pytest.raises(FieldError, match="at most 32 nodes"):
+        Roster.from_rows(genesis, b"".join(rows))

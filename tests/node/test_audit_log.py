@@ -1,0 +1,133 @@
+"""The trail of reads with AUDIT keys: what it finds, what it drops, and a full disk."""
+
+import asyncio
+import sqlite3
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import pytest
+import pytest_asyncio
+
+from tallystick_ledger.ids import PublicKey
+from tallystick_node.errors import UntracedError
+from tallystick_node.reading import audit_log as read_trail
+from tallystick_node.reading.audit_log import ReadTrail
+from tallystick_node.storage.audit_log import AuditRead, TrailFile, Wanted
+
+KEY, OTHER_KEY = PublicKey(b"K" * 32), PublicKey(b"O" * 32)
+ALICE, BOB = b"A" * 16, b"B" * 16
+
+
+def read(at_ns: int, *concerned: bytes, key: PublicKey = KEY, more: bool = False) -> AuditRead:
+    return AuditRead(at_ns, key, "GetAccounts", "ids=…", b"".join(concerned), more, True)
+
+
+def times(file: TrailFile, wanted: Wanted) -> list[int]:
+    return [each.at_ns for each in file.page(wanted).reads]
+
+
+def test_reads_are_found_by_whom_they_concern_by_key_and_by_time(tmp_path: Path) -> None:
+    path = tmp_path / "reads.sqlite"
+    file = TrailFile(path, 5)
+    file.append([read(10, ALICE), read(20, BOB, ALICE), read(30, BOB), read(40, BOB, more=True)])
+    file.append([read(50, ALICE, key=OTHER_KEY)])
+    file.close()
+    file = TrailFile(path, 99)  # as after a restart
+    assert times(file, Wanted()) == [50, 40, 30, 20, 10]
+    assert times(file, Wanted(about=ALICE)) == [50, 40, 20, 10]  # 40 may have been about her
+    assert times(file, Wanted(about=ALICE, key=KEY, oldest_first=True)) == [10, 20, 40]
+    assert times(file, Wanted(since_ns=20, until_ns=40)) == [30, 20]
+    newest = file.page(Wanted(limit=2))
+    assert times(file, Wanted(behind=newest.reads[-1].number)) == [30, 20, 10]
+    assert times(file, Wanted(behind=2, oldest_first=True)) == [30, 40, 50]
+    assert newest.complete_since_ns == 5
+    assert newest.reads[1].concerned == BOB
+    assert path.stat().st_mode & 0o077 == 0
+
+
+def test_the_oldest_reads_go_and_the_trail_says_so(tmp_path: Path) -> None:
+    file = TrailFile(tmp_path / "reads.sqlite", 0, max_bytes=200_000)
+    for start in range(0, 5_000, 100):
+        file.append([read(start + each, ALICE) for each in range(100)])
+    page = file.page(Wanted(oldest_first=True, limit=10_000))
+    kept = [each.at_ns for each in page.reads]
+    assert kept == [*range(kept[0], 5_000)]
+    assert 500 < len(kept) < 4_000
+    assert page.complete_since_ns == kept[0]
+    file.close()
+    assert (tmp_path / "reads.sqlite").stat().st_size < 300_000
+
+
+class Disk:
+    """Says whether there is room."""
+
+    has_room = True
+
+    def __call__(self) -> bool:
+        return self.has_room
+
+
+@pytest_asyncio.fixture
+async def trail(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[ReadTrail]:
+    monkeypatch.setattr(read_trail, "TRAIL_INTERVAL_S", 0.01)
+    made = ReadTrail(tmp_path / "reads.sqlite", Disk())
+    yield made
+    await made.stop()
+
+
+async def test_a_page_has_every_read_that_was_noted_before(trail: ReadTrail) -> None:
+    for at_ns in range(50):
+        trail.note(read(at_ns))
+        assert len((await trail.page(Wanted())).reads) == at_ns + 1
+
+
+async def test_what_is_queued_is_written_at_the_end(tmp_path: Path) -> None:
+    trail = ReadTrail(tmp_path / "reads.sqlite", Disk())
+    for at_ns in range(50):
+        trail.note(read(at_ns))
+    await trail.stop()
+    assert len(times(TrailFile(tmp_path / "reads.sqlite", 0), Wanted())) == 50
+
+
+async def test_nothing_is_noted_without_room(tmp_path: Path) -> None:
+    disk = Disk()
+    trail = ReadTrail(tmp_path / "reads.sqlite", disk)
+    disk.has_room = False
+    with pytest.raises(UntracedError, match="its disk is full; ask another node"):
+        trail.note(read(1))
+    disk.has_room = True
+    trail.note(read(2))
+    await trail.stop()
+
+
+async def test_a_file_that_fails_gets_what_it_missed_once_it_works(
+    trail: ReadTrail, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fail(*_: object) -> None:
+        raise sqlite3.OperationalError("database or disk is full")
+
+    with monkeypatch.context() as broken:
+        broken.setattr(TrailFile, "append", fail)
+        trail.note(read(1))
+        await trail.page(Wanted())
+        with pytest.raises(UntracedError, match="disk is full"):
+            trail.note(read(2))
+    while True:
+        try:
+            trail.note(read(3))
+            break
+        except UntracedError:
+            await asyncio.sleep(0.01)
+    found = await trail.page(Wanted(oldest_first=True))
+    assert [each.at_ns for each in found.reads] == [1, 3]
+
+
+async def test_a_damaged_file_is_set_aside(tmp_path: Path) -> None:
+    path = tmp_path / "reads.sqlite"
+    path.write_bytes(b"no database" * 1_000)
+    trail = ReadTrail(path, Disk())
+    assert (await trail.page(Wanted())).complete_since_ns > 0
+    trail.note(read(1))
+    await trail.stop()
+    assert times(TrailFile(path, 0), Wanted()) == [1]
+    assert (tmp_path / "reads.sqlite.damaged").read_bytes().startswith(b"no database")

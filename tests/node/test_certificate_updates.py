@@ -1,0 +1,146 @@
+"""Which certificates a node takes from whoever brings them."""
+
+import ssl
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any, cast
+
+import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.serialization import Encoding
+from tests.node.test_joining import AUTHORITY, INVITATION, PLACE
+
+from tallystick_cluster import pki
+from tallystick_cluster.certificates import Nodes
+from tallystick_cluster.commands.join import _make
+from tallystick_cluster.errors import ClusterError
+from tallystick_node.clients.certificates_service import CertificatesService
+from tallystick_node.directory_sync import replace_file
+from tallystick_node.peers.certificate_updates import Offers
+from tallystick_node.peers.certificates import current_certificate, trusted_authorities
+from tallystick_node.peers.identity import NodeIdentity
+from tallystick_proto.v1.ledger_pb2 import OfferCertificatesRequest
+
+DAY_NS = 24 * 3600 * 1_000_000_000
+HOSTS = ("node4.example",)
+
+
+@pytest.fixture
+def now_ns() -> int:
+    """Certificates of today are valid by the machine's own clock."""
+    certificate = x509.load_pem_x509_certificate(AUTHORITY.certificate_pem)
+    return int(certificate.not_valid_before_utc.timestamp() * 1e9) + DAY_NS
+
+
+@pytest.fixture
+def identity(tmp_path: Path, now_ns: int) -> NodeIdentity:
+    directory = tmp_path / "node-4"
+    asked = _make(INVITATION, directory, PLACE).certificate
+    first = pki.grant_certificate(AUTHORITY, 4, asked, now_ns=now_ns, names=HOSTS)
+    replace_file(directory / "identity" / "node.pem", first)
+    return NodeIdentity.load(directory, 4)
+
+
+def der(pem: bytes) -> bytes:
+    return x509.load_pem_x509_certificate(pem).public_bytes(Encoding.DER)
+
+
+def hash_of(pem: bytes) -> bytes:
+    return x509.load_pem_x509_certificate(pem).fingerprint(SHA256())
+
+
+def test_a_newer_certificate_for_the_same_key_is_taken(identity: NodeIdentity, now_ns: int) -> None:
+    newer = pki.replace_certificate(AUTHORITY, identity.certificate_pem, 4, now_ns=now_ns + DAY_NS)
+    offers = Offers(identity)
+    assert offers.take([der(newer), der(newer)], ()) == 2
+    assert current_certificate(identity) == newer
+    assert offers.take([der(identity.certificate_pem)], ()) == 0  # nobody takes it back
+
+
+@pytest.mark.parametrize(
+    "make",
+    [
+        lambda now, own: pki.grant_certificate(
+            pki.make_ca(now_ns=now), 4, own, now_ns=now, names=HOSTS
+        ),
+        lambda now, _: (
+            pki.issue_node_certificate(AUTHORITY, 4, now_ns=now, names=HOSTS).certificate_pem
+        ),
+        lambda now, _: pki.make_ca(now_ns=now).certificate_pem,
+    ],
+    ids=["by another authority", "for another key", "an authority that nobody has named"],
+)
+def test_a_stranger_changes_nothing(
+    identity: NodeIdentity, now_ns: int, tmp_path: Path, make: Callable[[int, bytes], bytes]
+) -> None:
+    own = _make(INVITATION, tmp_path / "other", PLACE).certificate
+    offered = make(now_ns + DAY_NS, own)
+    assert Offers(identity).take([der(offered), b"", b"nothing"], ()) == 0
+    assert current_certificate(identity) == identity.certificate_pem
+    assert trusted_authorities(identity) == identity.ca_pem
+
+
+def test_hosts_stay_as_they_are(identity: NodeIdentity, now_ns: int) -> None:
+    """Else whoever has the authority's key could keep clients from the node, or send them there."""
+    for hosts in ((), (*HOSTS, "node1.example")):
+        other = pki.renew_node_certificate(
+            AUTHORITY, identity.certificate_pem, now_ns=now_ns + DAY_NS, names=hosts
+        )
+        assert Offers(identity).take([der(other)], ()) == 0
+
+
+def test_an_authority_comes_and_goes_by_order(identity: NodeIdentity, now_ns: int) -> None:
+    second = pki.make_ca(now_ns=now_ns)
+    offers, new, old = Offers(identity), second.certificate_pem, AUTHORITY.certificate_pem
+    by_second = pki.replace_certificate(second, identity.certificate_pem, 4, now_ns=now_ns + DAY_NS)
+    assert offers.take([der(by_second)], ()) == 0
+    assert offers.take([der(new)], {hash_of(new)}) == 1
+    assert trusted_authorities(identity) == old + new
+    assert offers.take([der(by_second)], ()) == 1
+    offers.drop({hash_of(old)})
+    assert trusted_authorities(identity) == new
+    offers.drop({hash_of(new)})  # nobody could connect any more
+    assert trusted_authorities(identity) == new
+
+
+def test_nobody_has_the_hosts_of_others_renewed(
+    identity: NodeIdentity, now_ns: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A node's operator makes a certificate that names them, and waits for the next renewal."""
+    member = replace(identity.member, client_address="node4.example:7401")
+    nodes = Nodes(AUTHORITY.certificate_pem, (member,))
+    own, shown = pki.make_ca(now_ns=now_ns), identity.certificate_pem
+    false = pki.renew_node_certificate(
+        own,
+        pki.replace_certificate(own, shown, 4, now_ns=now_ns),
+        now_ns=now_ns,
+        names=(*HOSTS, "node1.example"),
+    )
+    monkeypatch.setattr(ssl, "get_server_certificate", lambda *_, **__: shown.decode())
+    assert nodes.certificate_of(member) == shown
+    monkeypatch.setattr(ssl, "get_server_certificate", lambda *_, **__: false.decode())
+    with pytest.raises(ClusterError, match="no known authority"):
+        nodes.certificate_of(member)
+
+
+async def test_hosts_take_turns_with_what_they_bring() -> None:
+    """Whoever may connect can have a node check certificates without end."""
+    parties: list[str] = []
+
+    async def run(party: str, work: Callable[[], int]) -> int:
+        parties.append(party)
+        return work()
+
+    service = CertificatesService(
+        *[cast("Any", None)] * 3,
+        offers=cast("Any", SimpleNamespace(take=lambda offered, _: len(offered))),
+        proofs=cast("Any", SimpleNamespace(run=run)),
+        named=tuple,
+    )
+    context = cast("Any", SimpleNamespace(peer=lambda: "ipv4:10.0.0.9:4711"))
+    request = OfferCertificatesRequest(certificates=[b"one"])
+    assert (await service.offer_certificates(request, cast("Any", None), context)).taken == 1
+    assert parties == ["ipv4:10.0.0.9"]

@@ -1,0 +1,119 @@
+"""When a running node takes its next keys, and that it never has half of them."""
+
+import shutil
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from tests.node.test_joining import AUTHORITY, GENESIS, INVITATION, NOW_NS, PLACE, ROSTER
+
+from tallystick_cluster import pki
+from tallystick_cluster.commands.join import _certify, _make, make_keys
+from tallystick_ledger.governance.membership import Roster
+from tallystick_ledger.records import Members, NodeOperation, NodeRole
+from tallystick_node.admin import key_backup, previous_keys
+from tallystick_node.admin.join import JOINING_FILE, Joining, complete
+from tallystick_node.admin.key_rotation import NEXT_DIRECTORY, Known, adopt, new_table, settle
+from tallystick_node.peers.identity import NodeIdentity
+
+
+@pytest.fixture
+def node(tmp_path: Path) -> Path:
+    """Node 4, whose next keys an operator has certified."""
+    pki.write_ca(tmp_path / "authority", AUTHORITY)
+    directory = tmp_path / "node-4"
+    first = _make(INVITATION, directory, PLACE)
+    save(directory, certified(tmp_path, first))
+    complete(directory)
+    file = make_keys(INVITATION, directory / NEXT_DIRECTORY, PLACE, NodeOperation.CHANGE)
+    save(directory / NEXT_DIRECTORY, certified(tmp_path, file))
+    return directory
+
+
+def certified(place: Path, file: Joining) -> Joining:
+    certificate = _certify(file, place / "authority", AUTHORITY.certificate_pem)
+    return replace(file, certificate=certificate)
+
+
+def save(directory: Path, file: Joining) -> None:
+    (directory / JOINING_FILE).write_text(file.text)
+
+
+def next_keys(node: Path) -> Joining:
+    return Joining.parse((node / NEXT_DIRECTORY / JOINING_FILE).read_text())
+
+
+def known(node: Path, *, has_keys: bool, is_proved: bool = True, refusals: int = 0) -> Known:
+    """A ledger that has given the node these keys, or not yet; up to three others refuse it."""
+    keys = next_keys(node).details.keys
+    if not has_keys:
+        keys = replace(keys, transport_identity=b"o" * 32)
+    joined = ROSTER.after(Members(NodeRole.VOTER, 4, 1, keys))
+    return Known(4, joined, is_proved, is_unknown=refusals > 1, is_refused=refusals > 0)
+
+
+def keys_of(node: Path) -> bytes:
+    return NodeIdentity.load(node, 4).member.transport_identity
+
+
+def test_a_node_waits_for_the_ledger(node: Path) -> None:
+    """With keys that the others do not know it would be alone."""
+    assert not new_table(node, known(node, has_keys=False))
+    assert not new_table(node, known(node, has_keys=True, is_proved=False))
+    assert not new_table(node, known(node, has_keys=False, refusals=1))
+    for now in (
+        known(node, has_keys=True),
+        known(node, has_keys=False, refusals=2),
+        known(node, has_keys=True, is_proved=False, refusals=1),  # it would wait for ever
+    ):
+        table = new_table(node, now)
+        found = Roster.from_rows(GENESIS, table).members[4]
+        assert found.transport_identity == next_keys(node).details.keys.transport_identity
+
+
+def test_former_keys_stay_until_the_new_ones_are_proved(node: Path) -> None:
+    former, now = NodeIdentity.load(node, 4).member, known(node, has_keys=True)
+    before = Roster({4: former})
+    adopt(node, new_table(node, now))
+    assert (node / previous_keys.FORMER_FILE).stat().st_mode & 0o077 == 0
+    previous_keys.forget(node, before)
+    assert [each for each, *_ in previous_keys.as_before(node, before)] == [former]
+    assert not previous_keys.as_before(node, now.roster)
+    previous_keys.forget(node, now.roster)
+    assert not (node / previous_keys.FORMER_FILE).exists()
+
+
+def test_a_node_takes_only_what_an_operator_has_certified(node: Path) -> None:
+    now, good = known(node, has_keys=True), next_keys(node)
+    other = pki.make_ca(now_ns=NOW_NS)
+    own = pki.ask_for_certificate(4, authorities=b"", now_ns=NOW_NS)
+    forged = pki.grant_certificate(other, 4, own.certificate_pem, now_ns=NOW_NS, names=())
+    for file in (replace(good, certificate=forged), replace(good, raft_id=5)):
+        save(node / NEXT_DIRECTORY, file)
+        assert not new_table(node, now)
+    (node / NEXT_DIRECTORY / JOINING_FILE).write_text("half of a fi")
+    assert not new_table(node, now)
+    save(node / NEXT_DIRECTORY, good)
+    assert new_table(node, now)
+
+
+@pytest.mark.parametrize("after", range(len(key_backup.KEPT_FILES)))
+def test_a_crash_leaves_no_mixture(node: Path, monkeypatch: pytest.MonkeyPatch, after: int) -> None:
+    """However many files were replaced by then."""
+    before, wanted = keys_of(node), next_keys(node).details.keys.transport_identity
+    table = new_table(node, known(node, has_keys=True))
+
+    def crash(source: Path, target: Path) -> None:
+        for name in key_backup.KEPT_FILES[:after]:
+            if (source / name).exists():
+                shutil.copy(source / name, target / name)
+        raise KeyboardInterrupt
+
+    with monkeypatch.context() as patch:
+        patch.setattr("tallystick_node.admin.key_rotation.replace_kept", crash)
+        with pytest.raises(KeyboardInterrupt):
+            adopt(node, table)
+    settle(node)
+    settle(node)
+    assert keys_of(node) == wanted != before
+    assert not (node / NEXT_DIRECTORY).exists()

@@ -1,0 +1,48 @@
+"""What consensus knows of members that change; whole ledgers do it in tests/simulator."""
+
+import pytest
+from tests.node.consensus_tools import block
+
+from tallystick_node.consensus.chain import Chain, ChainTip, changes_members
+from tallystick_node.consensus.membership import Farewell
+
+HEADER_BYTES = 64
+FIRST_KIND = 320
+
+
+def members_block(tip: ChainTip, *, kind: int = 0x0A02, records: int = 1) -> bytes:
+    payload = bytearray(block(tip, records=records).ljust(448, b"\0"))
+    payload[FIRST_KIND : FIRST_KIND + 2] = kind.to_bytes(2, "little")
+    return bytes(payload)
+
+
+def test_a_change_stands_alone_in_its_block() -> None:
+    tip = ChainTip(1, 1)
+    assert changes_members(members_block(tip))
+    assert not changes_members(members_block(tip, records=2))
+    assert not changes_members(members_block(tip, kind=0x0A01))
+    assert not changes_members(b"")
+    assert not changes_members(block(tip))
+
+
+def test_the_chain_knows_which_changes_are_not_applied() -> None:
+    chain = Chain(0, 0, ChainTip(1, 1))
+    assert chain.next_change == 0
+    for index in (1, 2, 3):
+        payload = block(chain.tip) if index == 1 else members_block(chain.tip)
+        chain.extend([(index, 1, payload)])
+    assert chain.next_change == 2
+    chain.raise_floor(2)
+    assert chain.next_change == 3
+    chain.extend([(3, 2, b"")])  # by the next leader, which does not know of it
+    assert chain.next_change == 0
+
+
+@pytest.mark.parametrize(("removed_by", "is_over"), [(10, True), (11, False)])
+def test_a_node_may_leave_when_a_majority_knows(removed_by: int, is_over: bool) -> None:
+    farewell = Farewell(removed_by, {1, 2, 3}, majority=2)
+    farewell.heard(1, 20)
+    farewell.heard(4, 20)  # does not vote
+    assert not farewell.is_over
+    farewell.heard(2, 10)
+    assert farewell.is_over is is_over

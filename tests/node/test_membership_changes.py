@@ -1,0 +1,104 @@
+"""When the leader lets nodes learn, vote and leave, and who ends because it has left."""
+
+from dataclasses import dataclass, field
+from types import SimpleNamespace
+
+import pytest
+
+from tallystick_cluster.terms import Terms
+from tallystick_ledger.genesis import GenesisNode
+from tallystick_ledger.governance.membership import Roster
+from tallystick_ledger.ids import SequenceNumber
+from tallystick_ledger.records import Members, NodeKeys, NodeRole
+from tallystick_ledger.signing.keys import SigningKey
+from tallystick_ledger.state_rows import NodeRow
+from tallystick_node.peers.inbound_streams import OpenLanes
+from tallystick_node.peers.wire import PeerRefusalError, Refusal
+from tallystick_node.writing.membership_changes import NextMembers
+
+INVITED, LEARNER, VOTER, GONE = NodeRole
+
+
+@dataclass
+class Others:
+    """What is known of them."""
+
+    keeping_up: set[int] = field(default_factory=set)
+    answering: set[int] = field(default_factory=set)
+
+    def keeps_up(self, peer: int) -> bool:
+        return peer in self.keeping_up
+
+    def answers(self, peer: int) -> bool:
+        return peer in self.answering
+
+
+def roster(**nodes: tuple[NodeRole, NodeRole]) -> Roster:
+    """From role and wish of each node, such as `n1`."""
+    operator, key = (SigningKey(bytes([number]) * 32).public_key for number in (1, 2))
+    genesis = Terms().genesis(bytes(32), [GenesisNode(1, bytes(32), key, key)], operator)
+    rows = [
+        NodeRow(int(name[1:]), SequenceNumber(0), 0, role, wish, keys, keys, "n:1 n:2").encode()
+        for name, (role, wish) in nodes.items()
+        for keys in (NodeKeys(*_keys(int(name[1:]))),)
+    ]
+    return Roster.from_rows(genesis, b"".join(rows))
+
+
+def _keys(raft_id: int) -> tuple[bytes, bytes, bytes]:
+    return bytes([raft_id, 1] * 16), bytes([raft_id, 2] * 16), bytes([raft_id, 3] * 16)
+
+
+def step(members: Roster, others: Others) -> tuple[int, NodeRole] | None:
+    """What node 1 writes as leader."""
+    writer = NextMembers(
+        raft_id=1,
+        roster=lambda: members,
+        proposer=SimpleNamespace(may_change_members=True),
+        witness=others,
+        submit=_never,
+    )
+    found = writer.next_step()
+    return None if found is None else (found.raft_id, found.role)
+
+
+async def _never(_: Members) -> None:
+    raise AssertionError("nothing is sent here")
+
+
+def test_a_learner_votes_once_it_keeps_up() -> None:
+    members, others = roster(n1=(VOTER, VOTER), n4=(INVITED, VOTER)), Others()
+    assert step(members, others) == (4, LEARNER)
+    members = roster(n1=(VOTER, VOTER), n4=(LEARNER, VOTER))
+    assert step(members, others) is None
+    others.keeping_up.add(4)
+    assert step(members, others) == (4, VOTER)
+    assert step(roster(n1=(VOTER, VOTER), n4=(LEARNER, LEARNER)), others) is None
+
+
+def test_a_voter_leaves_only_while_the_rest_can_decide() -> None:
+    members = roster(n1=(VOTER, VOTER), n2=(VOTER, GONE), n3=(VOTER, VOTER))
+    others = Others(answering={2})
+    assert step(members, others) is None, "1 could decide nothing alone"
+    others.answering.add(3)
+    assert step(members, others) == (2, GONE)
+    leader_leaves = roster(n1=(VOTER, GONE), n2=(VOTER, VOTER), n3=(VOTER, VOTER))
+    assert step(leader_leaves, others) == (1, GONE)
+    assert step(leader_leaves, Others(answering={2})) is None
+
+
+def test_a_newcomer_comes_before_another_leaves() -> None:
+    members = roster(n1=(VOTER, VOTER), n2=(VOTER, GONE), n3=(VOTER, VOTER), n4=(LEARNER, VOTER))
+    assert step(members, Others({4}, {2, 3, 4})) == (4, VOTER)
+
+
+def test_one_that_left_is_told_so(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("tallystick_node.peers.inbound_streams.transport_identity", lambda key: key)
+    members = roster(n1=(VOTER, VOTER), n2=(GONE, GONE), n3=(INVITED, VOTER))
+    lanes = OpenLanes((), SimpleNamespace(hello=None), None)  # type: ignore[arg-type]
+    lanes.change_members(members.peers(1).values(), members.gone)
+    assert lanes.identify(_keys(3)[0]) == 3
+    for raft_id, refusal in ((2, Refusal.GONE), (5, Refusal.UNKNOWN_PEER)):
+        with pytest.raises(PeerRefusalError) as refused:
+            lanes.identify(_keys(raft_id)[0])
+        assert refused.value.refusal == refusal

@@ -1,0 +1,264 @@
+"""Nodes collect the proof of who they were, take no liar's word for it, and hand it out."""
+
+import asyncio
+import hashlib
+import time
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import grpc
+import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives.serialization import Encoding
+from grpc import aio
+from tests.differential.raw_orders import LEARNER
+from tests.ledger.test_members_file import Ledger
+from tests.node.history_tools import client_of, node_at
+from tests.node.store_tools import new_store, reopen
+from tests.node.test_sealer import until
+
+from tallystick_cluster.layout import ClusterLayout, create_cluster
+from tallystick_ledger.genesis import Genesis
+from tallystick_ledger.governance.members_file import MembersFile, file_name
+from tallystick_ledger.proofs import checkpoints
+from tallystick_ledger.proofs.notes import Note
+from tallystick_ledger.proofs.receipts import SignedReceipt
+from tallystick_ledger.records import (
+    Authority,
+    AuthorityOperation,
+    Node,
+    NodeDetails,
+    NodeOperation,
+    NodeRole,
+)
+from tallystick_ledger.signing.keys import SigningKey
+from tallystick_node.admin.previous_keys import FORMER_FILE
+from tallystick_node.peers.identity import COSIGNER_SEED_FILE
+from tallystick_node.reading import membership_proofs
+from tallystick_node.reading.membership_proofs import ProvedSteps
+from tallystick_node.storage import Store
+from tallystick_node.storage.membership_changes import Step
+from tallystick_proto.transport import wire
+from tallystick_proto.v1 import ledger_pb2 as pb
+
+
+@dataclass
+class OwnProofs:
+    """What a node proves of its own log."""
+
+    own: SignedReceipt
+
+    async def run(self, party: object, work: Callable[[], Any]) -> Any:
+        del party
+        return work()
+
+    async def receipt(self, *_: object, size: int) -> SignedReceipt:
+        assert size == self.own.leaf_index + 1
+        return self.own
+
+
+class World:
+    """Node 1 has applied that node 4 learns, and asks the others for their signatures."""
+
+    def __init__(self, directory: Path, own: tuple[int, ...] = (1,)) -> None:
+        self.ledger = Ledger()
+        self.ledger.invite(4)
+        self.receipt = self.ledger.step(LEARNER, 4, 1, by=own)
+        self.size = self.receipt.leaf_index + 1
+        self.directory = directory
+        self.store = new_store(directory / "store")
+        note(self.store, Step(self.receipt.sequence, 7, self.size))
+        self.answers: dict[int, bytes] = {}
+
+    @property
+    def steps(self) -> ProvedSteps:
+        async def ask(peer: int, size: int) -> bytes | None:
+            assert size == self.size
+            return self.answers.get(peer)
+
+        return ProvedSteps(
+            directory=self.directory,
+            authorities=bytes,
+            genesis=self.ledger.genesis,
+            store=self.store,
+            reads=SimpleNamespace(find=lambda _: True),  # type: ignore[arg-type]
+            proofs=OwnProofs(self.receipt),  # type: ignore[arg-type]
+            roster=self.roster,  # type: ignore[arg-type]
+            ask=ask,
+        )
+
+    def roster(self) -> SimpleNamespace:
+        return SimpleNamespace(known=(1, 2, 3, 4))
+
+    def signed(self, *by: int) -> bytes:
+        return self.ledger.checkpoint(by).encode().encode()
+
+
+def note(store: Store, step: Step) -> None:
+    batch = store._database.batch()
+    store.put_steps(batch, [step])
+    store._database.write(batch)
+
+
+async def test_a_majority_of_the_former_voters_proves_a_step(tmp_path: Path) -> None:
+    world = World(tmp_path)
+    steps, store = world.steps, world.store
+    assert not await steps.prove_next()
+    assert store.proved_until(100) == 6, "who has left is needed until this step is proved"
+    world.answers = {2: b"", 4: world.signed(4)}
+    assert not await steps.prove_next(), "the newcomer does not vouch for itself"
+    world.answers[3] = world.signed(3)
+    assert await steps.prove_next()
+    assert store.proved_until(100) == 100
+    proved = await steps.signed(world.size)
+    store = world.store = reopen(store, tmp_path / "store")
+    note(store, store.steps[0])  # as a replay does
+    assert store.proved_steps == store.steps == [Step(world.receipt.sequence, 7, world.size)]
+    assert await world.steps.signed(world.size) == proved
+    (receipt,) = map(SignedReceipt.parse, world.steps.page(0))
+    MembersFile(world.ledger.genesis, (receipt,)).verify(world.ledger.genesis)
+    assert world.steps.page(1) == []
+    store.close()
+
+
+async def test_a_node_with_new_keys_signs_with_its_former_ones(tmp_path: Path) -> None:
+    world = World(tmp_path, own=(4,))  # keys that no node had before the step
+    world.answers[2] = world.signed(2)
+    assert not await world.steps.prove_next()
+    before, path = world.ledger.nodes[1], tmp_path / FORMER_FILE
+    path.parent.mkdir()
+    path.write_bytes(before.ledger.seed + before.cosigner.seed)
+    assert await world.steps.prove_next()
+    (receipt,) = map(SignedReceipt.parse, world.steps.page(0))
+    MembersFile(world.ledger.genesis, (receipt,)).verify(world.ledger.genesis)
+    world.store.close()
+
+
+async def test_two_nodes_with_new_keys_prove_a_step_together(tmp_path: Path) -> None:
+    first, second = worlds = [World(tmp_path / name, own=(4,)) for name in "ab"]
+    for raft_id, world in enumerate(worlds, 1):
+        before, path = world.ledger.nodes[raft_id], world.directory / FORMER_FILE
+        path.parent.mkdir()
+        path.write_bytes(before.ledger.seed + before.cosigner.seed)
+    first.answers[2] = await second.steps.signed(second.size)
+    assert await first.steps.prove_next()
+    for world in worlds:
+        world.store.close()
+
+
+async def test_former_keys_go_if_the_change_was_proved_before_the_start(tmp_path: Path) -> None:
+    """That is the rule: a node waits for the proof before it takes its new keys."""
+    world, path = World(tmp_path), tmp_path / FORMER_FILE
+    world.answers[2] = world.signed(2)
+    assert await world.steps.prove_next()
+    path.parent.mkdir()
+    path.write_bytes(bytes(64))
+    path.with_name(COSIGNER_SEED_FILE).write_bytes(world.ledger.nodes[1].cosigner.seed)
+    running = asyncio.create_task(world.steps.run())
+    await asyncio.sleep(0)  # nothing here has to wait
+    running.cancel()
+    assert not path.exists()
+    world.store.close()
+
+
+async def test_a_peer_that_lies_changes_nothing(tmp_path: Path) -> None:
+    world = World(tmp_path)
+    steps, genesis = world.steps, world.ledger.genesis
+    honest = Note.parse(world.signed(2).decode())
+    other_log = Ledger()
+    other_log.invite(4)
+    other_log.invite(5)
+    forged = replace(honest.signatures[1], blob=bytes(len(honest.signatures[1].blob)))
+    for lie in (
+        b"\xff",
+        b"no note",
+        other_log.checkpoint((2, 3)).encode().encode(),
+        Note(honest.text, (honest.signatures[0], forged)).encode().encode(),
+        Note(honest.text, honest.signatures[:1]).encode().encode(),  # published, not cosigned
+    ):
+        world.answers = {2: lie, 4: lie}
+        assert not await steps.prove_next()
+    world.answers[3] = world.signed(3)
+    assert await steps.prove_next(), "and does not keep the others from proving it"
+    (receipt,) = map(SignedReceipt.parse, steps.page(0))
+    assert receipt.verify(genesis).cosigners == {1, 3}
+    world.store.close()
+
+
+async def test_a_node_that_was_away_gets_the_proof_from_whoever_has_it(tmp_path: Path) -> None:
+    """The nodes that signed have gone, and this one was none of them."""
+    world = World(tmp_path, own=(4,))
+    world.answers = {4: world.signed(1, 2, 3)}
+    assert await world.steps.prove_next()
+    world.store.close()
+
+
+async def test_what_a_newcomer_signs_counts_for_released_sdks(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """They judge by the genesis, which has no node 4."""
+    monkeypatch.setattr(membership_proofs, "_ASK_AGAIN_S", 0.0)
+    world = World(tmp_path)
+    steps, genesis = world.steps, world.ledger.genesis
+    steps.roster = lambda: SimpleNamespace(members={2: None, 4: None})  # type: ignore[assignment]
+    own, known = (Note.parse(world.signed(each).decode()) for each in (4, 1))
+    assert await steps.for_everybody(known) == known
+    assert await steps.for_everybody(own) == own, "it does not wait for ever"
+    world.answers = {1: world.signed(1), 2: world.signed(2)}
+    shown = await steps.for_everybody(own)
+    assert checkpoints.check(shown, genesis).cosigners == {2}
+    assert set(own.signatures) < set(shown.signatures)
+
+
+async def test_a_node_made_from_a_back_up_has_the_proof_from_there(tmp_path: Path) -> None:
+    """Nobody is left who could sign, and who is makes nothing of a damaged file."""
+    world = World(tmp_path, own=(4,))
+    path = tmp_path / file_name(world.ledger.genesis.ledger_id)
+    path.write_text("damaged")
+    assert not await world.steps.prove_next()
+    signed = world.receipt.with_checkpoint(world.ledger.checkpoint((1, 2)))
+    path.write_text(MembersFile(world.ledger.genesis, (signed,)).encode())
+    assert await world.steps.prove_next()
+    world.store.close()
+
+
+@pytest.fixture
+def layout(tmp_path: Path) -> ClusterLayout:
+    return create_cluster(tmp_path / "cluster", node_count=1, now_ns=time.time_ns())
+
+
+async def members_of(layout: ClusterLayout, behind: int = 0) -> pb.GetMembersResponse:
+    """What anybody is told who connects."""
+    credentials = grpc.ssl_channel_credentials(layout.ca_pem)
+    async with aio.secure_channel(layout.endpoints[0], credentials) as channel:
+        call: aio.UnaryUnaryMultiCallable[bytes, bytes]
+        call = channel.unary_unary(f"/{wire.SERVICE}/GetMembers")
+        request = pb.GetMembersRequest(behind=behind).SerializeToString()
+        return pb.GetMembersResponse.FromString(await call(request, timeout=20))
+
+
+async def test_a_node_hands_out_the_members_file(layout: ClusterLayout) -> None:
+    genesis, home = Genesis.decode(layout.genesis), layout.node_directory(1)
+    certificate = x509.load_pem_x509_certificate(layout.ca_pem).public_bytes(Encoding.DER)
+    keys = SigningKey(b"4" * 32), SigningKey(b"5" * 32)
+    details = NodeDetails.prove(genesis.ledger_id, 2, b"t" * 32, keys, "two:1 two:2")
+    async with node_at(home) as node, client_of(layout) as client:
+        before = await members_of(layout)
+        assert (before.step_count, list(before.steps)) == (0, [])
+        assert before.addresses[1].endswith(f" {layout.endpoints[0]}")
+        await client.send(Authority(AuthorityOperation.ADD, hashlib.sha256(certificate).digest()))
+        await client.send(Node(NodeOperation.INVITE, 2, NodeRole.LEARNER, details))
+        await until(lambda: len(node.store.proved_steps) == 2)
+        found = await members_of(layout)
+    steps = tuple(map(SignedReceipt.parse, found.steps))
+    file = MembersFile(genesis, steps, dict(found.addresses), tuple(found.certificates))
+    history = file.verify(genesis)
+    assert (history.newest.voters, history.newest.learners) == ({1}, {2})
+    assert file.certificates == (certificate,)
+    assert file.addresses[2] == "two:1 two:2"
+    async with node_at(home):
+        assert list((await members_of(layout, behind=1)).steps) == list(found.steps)[1:]
+        assert not (await members_of(layout, behind=2**32 - 1)).steps

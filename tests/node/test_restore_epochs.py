@@ -1,0 +1,155 @@
+"""Which nodes end when a peer shows them that the ledger has gone on without them."""
+
+import time
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+import pytest
+
+from tallystick_cluster.layout import ClusterLayout, create_cluster
+from tallystick_ledger.governance import restore
+from tallystick_ledger.governance.membership import Roster
+from tallystick_ledger.governance.restore import Restoration
+from tallystick_ledger.proofs.checkpoints import origin_of
+from tallystick_ledger.proofs.notes import Note
+from tallystick_ledger.signing.keys import SigningKey
+from tallystick_node.errors import ReplacedError
+from tallystick_node.peers.health_probes import Vitals
+from tallystick_node.peers.identity import RESTORED_FILE, NodeIdentity, WrongStoreError
+from tallystick_node.peers.node_recovery import Operators
+from tallystick_node.peers.restore_epochs import (
+    REPLACED_FILE,
+    Lineage,
+    check_decided,
+    check_replaced,
+)
+from tallystick_node.peers.wire import Refusal
+
+DECIDED: Final = 1_000
+EVERYBODY: Final = Operators(lambda key: key, lambda: 1)
+# Started after the decision, with a log that ended before it.
+LATE: Final = Vitals(clock_ns=DECIDED + 1, log_time_ns=DECIDED, sync_ns=0)
+
+
+@pytest.fixture
+def layout(tmp_path: Path) -> ClusterLayout:
+    return create_cluster(tmp_path / "cluster", node_count=1, now_ns=time.time_ns())
+
+
+@pytest.fixture
+def identity(layout: ClusterLayout) -> NodeIdentity:
+    return NodeIdentity.load(layout.node_directory(1), 1)
+
+
+def lineage_of(
+    identity: NodeIdentity, start: Vitals = LATE, operators: Operators = EVERYBODY
+) -> Lineage:
+    return Lineage(identity, start, Roster.from_genesis(identity.genesis), operators)
+
+
+def decision(identity: NodeIdentity, key: SigningKey, *before: Note, at_ns: int = DECIDED) -> Note:
+    previous = restore.hash_of(before[-1]) if before else b""
+    text = Restoration(origin_of(identity.genesis), 5, bytes(32), 8, at_ns, previous).encode()
+    return restore.sign(text, identity.genesis, key)
+
+
+def test_an_old_node_ends_and_stays_down(layout: ClusterLayout, identity: NodeIdentity) -> None:
+    shown = restore.encode_all([decision(identity, layout.operator_key)])
+    home = layout.node_directory(1)
+    check_replaced(home)
+    assert lineage_of(identity).is_replaced(shown)
+    assert (home / REPLACED_FILE).read_text() == shown
+    with pytest.raises(ReplacedError, match="without this node"):
+        check_replaced(home)
+
+
+@pytest.mark.parametrize(
+    "living",
+    [
+        replace(LATE, clock_ns=DECIDED),  # it runs since before the decision
+        replace(LATE, log_time_ns=DECIDED + 1),  # its ledger has gone on after the decision
+    ],
+)
+def test_a_ledger_that_lives_does_not_end_by_somebodys_trial(
+    layout: ClusterLayout, identity: NodeIdentity, living: Vitals
+) -> None:
+    shown = restore.encode_all([decision(identity, layout.operator_key)])
+    lineage = lineage_of(identity, living)
+    assert not lineage.is_replaced(shown)
+    assert lineage.given_up_ns == DECIDED  # the leader moves log time past that
+    check_replaced(layout.node_directory(1))
+
+
+@pytest.mark.parametrize(
+    "operators",
+    [Operators(lambda _: None, lambda: 1), Operators(lambda key: key, lambda: 2)],
+    ids=["a key that was revoked", "fewer than decide today"],
+)
+def test_who_decided_once_does_not_decide_today(
+    layout: ClusterLayout, identity: NodeIdentity, operators: Operators
+) -> None:
+    """A node that was away does not end by it, and none begins by it."""
+    note = decision(identity, layout.operator_key)
+    lineage = lineage_of(identity, operators=operators)
+    assert not lineage.is_replaced(note.encode())
+    assert not lineage.given_up_ns
+    roster, restored = (
+        Roster.from_genesis(identity.genesis),
+        replace(identity, restorations=(note,)),
+    )
+    check_decided(restored, roster, EVERYBODY, 9)
+    check_decided(restored, roster, operators, 10)  # it has begun: others may decide since
+    with pytest.raises(WrongStoreError, match="operators in office: 1"):
+        check_decided(restored, roster, operators, 9)
+
+
+def test_former_keys_of_all_nodes_end_nobody(layout: ClusterLayout, identity: NodeIdentity) -> None:
+    """They were stolen, say, and operators have given the nodes others."""
+    text = decision(identity, layout.operator_key).text
+    shown = restore.sign_end(text, identity.genesis, 1, identity.ledger_key).encode()
+    nobody = Operators(lambda _: None, lambda: 1)
+    lineage = lineage_of(identity, operators=nobody)
+    lineage.change_members(replace(Roster.from_genesis(identity.genesis), number=1))
+    assert not lineage.is_replaced(shown)
+    assert lineage_of(identity, operators=nobody).is_replaced(shown)
+
+
+def test_a_peer_alone_ends_nobody(layout: ClusterLayout, identity: NodeIdentity) -> None:
+    good = decision(identity, layout.operator_key)
+    text = good.text
+    own = restore.sign_end(text, identity.genesis, 1, identity.ledger_key)
+    forged = replace(own.signatures[0], name=good.signatures[0].name)
+    for shown in ("", "nonsense", Note(text, (forged,)).encode(), text):
+        assert not lineage_of(identity).is_replaced(shown)
+    check_replaced(layout.node_directory(1))
+
+
+def test_a_restored_node_shows_the_decision_and_does_not_end_by_its_own(
+    layout: ClusterLayout, identity: NodeIdentity
+) -> None:
+    key = layout.operator_key
+    first = decision(identity, key)
+    second = decision(identity, key, first)
+    restored = replace(identity, restorations=(first,))
+    lineage = lineage_of(restored)
+    assert lineage.hello.ledger_id != lineage_of(identity).hello.ledger_id == identity.ledger_id
+    refusal = lineage.refusal()
+    assert (refusal.refusal, refusal.detail) == (Refusal.RESTORED, first.encode())
+    assert lineage_of(identity).refusal().refusal == Refusal.WRONG_LEDGER
+    other = decision(identity, key, at_ns=DECIDED - 1)
+    for shown in ([first], [other], [other, decision(identity, key, other)]):
+        assert not lineage.is_replaced(restore.encode_all(shown))
+    assert lineage.is_replaced(restore.encode_all([first, second]))
+
+
+def test_a_node_does_not_start_with_a_restoration_that_nobody_decided(
+    layout: ClusterLayout, identity: NodeIdentity
+) -> None:
+    path = layout.node_directory(1) / RESTORED_FILE
+    good = decision(identity, layout.operator_key)
+    path.write_text(good.encode())
+    assert NodeIdentity.load(layout.node_directory(1), 1).restorations == (good,)
+    path.write_text(good.encode().replace("\n5\n", "\n4\n"))
+    with pytest.raises(WrongStoreError, match="restores nothing"):
+        NodeIdentity.load(layout.node_directory(1), 1)

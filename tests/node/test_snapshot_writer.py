@@ -1,0 +1,98 @@
+"""Checkpoints are written while blocks are applied, and hold the state of their own place."""
+
+import asyncio
+import threading
+from pathlib import Path
+
+import pytest
+from tallystick_core import Checkpoint, Kernel
+from tests.core import ledger_world as world
+from tests.node.store_tools import new_store
+
+from tallystick_node.applying.apply import apply_entry
+from tallystick_node.applying.history_index import History
+from tallystick_node.applying.snapshot_writer import CheckpointWriter
+from tallystick_node.environment import THIS_MACHINE
+from tallystick_node.storage import Store
+
+GENESIS = world.GENESIS.encode()
+NEVER_BYTES = 1 << 60
+
+
+class Node:
+    """A kernel that applies ticks, and its saver."""
+
+    def __init__(self, directory: Path, checkpoint_every_bytes: int) -> None:
+        self.store = new_store(directory)
+        self.kernel = Kernel(GENESIS)
+        self.checkpoint_every_bytes = checkpoint_every_bytes
+        self.index = 0
+        self.start()
+
+    def start(self) -> None:
+        self.history = History(self.kernel, self.store)
+        self.saver = CheckpointWriter(
+            self.kernel, self.store, self.history, self.checkpoint_every_bytes, THIS_MACHINE
+        )
+
+    def tick(self, log_bytes: int) -> bytes:
+        """Applies one block; returns the digest of the state behind it."""
+        self.index += 1
+        status = self.kernel.status()
+        block = world.build(
+            world.tick(f"tick {self.index}"),
+            timestamp_ns=status.min_next_timestamp_ns,
+            first_sequence=status.next_sequence,
+        )
+        assert apply_entry(self.kernel, self.store, self.index, block) is not None
+        digest = self.kernel.state_digest()
+        self.saver.applied(self.index, log_bytes)
+        return digest
+
+    def stop(self) -> None:
+        asyncio.run(self.saver.stop(self.index))
+
+
+def saved(store: Store) -> tuple[int, bytes]:
+    """Place and digest of the newest checkpoint."""
+    found = store.load_checkpoint()
+    assert found is not None
+    return found[0], Kernel.restore(GENESIS, found[1]).state_digest()
+
+
+def test_blocks_are_applied_while_a_checkpoint_is_written(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node = Node(tmp_path, checkpoint_every_bytes=100)
+    may_write, write = threading.Event(), node.store.write_checkpoint
+
+    def write_later(index: int, state: bytes | Checkpoint) -> None:
+        may_write.wait()
+        write(index, state)
+
+    monkeypatch.setattr(node.store, "write_checkpoint", write_later)
+    node.tick(99)
+    digest = node.tick(1)
+    for _ in range(5):
+        assert node.tick(1) != digest
+    assert node.store.load_checkpoint() is None
+    may_write.set()
+    node.stop()
+    assert saved(node.store) == (2, digest)
+    node.store.close()
+
+
+def test_a_stop_saves_what_would_take_long_to_replay(tmp_path: Path) -> None:
+    node = Node(tmp_path, NEVER_BYTES)
+    digest = node.tick(100)
+    node.stop()
+    assert saved(node.store) == (1, digest)
+    node.start()
+    node.tick(100)  # less than its state has
+    node.stop()
+    assert saved(node.store) == (1, digest)
+    node.start()
+    digest = node.tick(1 << 20)
+    node.stop()
+    assert saved(node.store) == (3, digest)
+    node.store.close()

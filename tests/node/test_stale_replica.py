@@ -1,0 +1,60 @@
+"""Elections in which a node takes part that may have forgotten what it acknowledged."""
+
+import pytest
+from tests.node.consensus_tools import NODES, Net
+from tests.node.test_consensus import _frame
+
+from tallystick_node.consensus.actions import Role
+from tallystick_node.consensus.stale_replica import Doubt
+
+
+@pytest.fixture
+def net() -> Net:
+    return Net()
+
+
+def test_a_node_in_doubt_elects_nobody_who_may_lack_what_it_has_forgotten(net: Net) -> None:
+    """Node 1 has what 2 acknowledged; 2 was restored, and 3 was away."""
+    doubt = Doubt({1, 3})
+    net[2].shell.set_doubt(doubt)
+    net.cut_off = {1}
+    doubt.heard(3, 0, (0, 0))
+    net.tick(100)
+    assert Role.LEADER not in net.roles()
+    doubt.heard(1, 0, (0, 0))
+    assert net.elect(among=(2, 3)) in net.shells.values()
+
+
+def test_a_ledger_that_was_restored_as_a_whole_goes_on(net: Net) -> None:
+    """All nodes are copies; the one with the longest log has not reached the latest term."""
+    first = net.elect()
+    rest = net.others(first)
+    net.cut_off = {rest[0].raft_id}
+    first.propose()
+    net.settle()
+    net.cut_off = {first.raft_id, rest[1].raft_id}
+    frame = _frame(rest[1], rest[0], first.shell.term + 3, (0, 0), [])
+    rest[0].shell.receive(rest[1].raft_id, frame, net.now_ns)
+    net.settle()
+    ends = {each: (shell.shell.term, shell.shell.log_end) for each, shell in net.shells.items()}
+    assert ends[rest[0].raft_id][0] > ends[first.raft_id][0]
+    for each, shell in net.shells.items():
+        doubt = Doubt(set(NODES) - {each})
+        for peer in set(NODES) - {each}:
+            doubt.heard(peer, *ends[peer])
+        shell.shell.set_doubt(doubt)
+        shell.shell.unreachable(first.raft_id)
+    net.tick(40)  # whoever led has stepped down
+    net.cut_off = set()
+    assert net.elect().raft_id != rest[0].raft_id
+
+
+def test_a_follower_that_must_not_lead_votes_for_the_next_leader(net):
+    """It says nothing of its own, but its lease on the lost leader runs out like any other."""
+    leader = net.elect()
+    quiet, other = net.others(leader)
+    net.cut_off = {leader.raft_id}
+    for _ in range(100):
+        quiet.shell.fall_silent()
+        net.tick(1)
+    assert other.shell.role is Role.LEADER
