@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 from tests.client.test_cli import Run, run
-from tests.differential import raw
 from tests.differential.book import Book
+from tests.differential.builders import raw
 from tests.differential.engines import KernelEngine
 
 from tallystick_cluster.layout import create_cluster

@@ -11,7 +11,7 @@ from pathlib import Path
 import grpc
 import pytest
 from grpc import aio
-from tests.differential.raw_orders import LEARNER, authority
+from tests.differential.builders.raw_proposals import LEARNER, authority
 from tests.ledger.test_members_file import CERTIFICATE, OPERATORS, Ledger, Story, story
 
 from tallystick.environment import Environment

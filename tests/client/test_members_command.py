@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 from tests.client.whole_command import tallystick
-from tests.differential.raw_orders import LEARNER
+from tests.differential.builders.raw_proposals import LEARNER
 from tests.ledger.test_members_file import Ledger, Story, genesis_of, story
 
 from tallystick.profile import write_profile

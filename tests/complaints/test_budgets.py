@@ -1,7 +1,7 @@
 """C1 to C4: budgets overspent, or exhausted by phantoms, because truth is in two places."""
 
-from tests.differential import raw
 from tests.differential.book import SECOND_NS, Book
+from tests.differential.builders import raw
 from tests.differential.engines import KernelEngine, Outcome, SpecEngine
 
 from tallystick_ledger.codes import Code

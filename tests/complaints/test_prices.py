@@ -1,9 +1,9 @@
 """C5, C6, C16, C17: tokens counted twice, missing and changing prices, money that is a float."""
 
 import pytest
-from tests.differential import raw, raw_quotes
 from tests.differential.book import SECOND_NS, Book
-from tests.differential.cases_prices import MINUTE_NS, names_of, published_card
+from tests.differential.builders import raw, raw_quotes
+from tests.differential.cases.prices import MINUTE_NS, names_of, published_card
 
 from tallystick import errors
 from tallystick.building.draft import require_amount

@@ -3,8 +3,8 @@
 from collections import Counter
 
 from tests.client.statements.histories import random_ledger
-from tests.differential import raw
 from tests.differential.book import SECOND_NS, Book, Person
+from tests.differential.builders import raw
 from tests.differential.engines import KernelEngine
 
 from tallystick.statements.projection import Projection

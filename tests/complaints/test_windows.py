@@ -4,8 +4,8 @@ import itertools
 from datetime import UTC, datetime, timedelta
 from zoneinfo import ZoneInfo
 
-from tests.differential import raw
 from tests.differential.book import SECOND_NS, Book
+from tests.differential.builders import raw
 
 from tallystick.texts import zone_tables
 from tallystick_ledger.codes import Code

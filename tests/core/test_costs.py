@@ -5,8 +5,8 @@ Costs are compared with that of a TRANSFER in the same process, so that the mach
 
 import time
 
-from tests.differential import raw
 from tests.differential.book import Book
+from tests.differential.builders import raw
 from tests.differential.engines import KernelEngine
 
 from tallystick_ledger.limits import MAX_CARD_LINES, MAX_LINES_OF_PLACE

@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from tallystick_core import cut_conts, cut_records
 from tests.differential.engines import SpecEngine
-from tests.differential.generator import random_block
+from tests.differential.generators.blocks import random_block
 from tests.differential.population import World, first_block, random_genesis
 
 from tallystick_ledger.citations import Postings

@@ -1,10 +1,10 @@
 """Records of metering and mandates, for the table of who may sign what: `authority_table`."""
 
-from tests.differential import raw
 from tests.differential.authority_world import World
 from tests.differential.book import SECOND_NS
-from tests.differential.raw_crossing import bound, delivered
-from tests.differential.raw_mandated import mandated
+from tests.differential.builders import raw
+from tests.differential.builders.raw_cross_ledger import bound, delivered
+from tests.differential.builders.raw_mandated import mandated
 
 
 def mandate(w: World) -> bytes:

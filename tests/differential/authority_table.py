@@ -24,10 +24,16 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from tests.differential import authority_metering as made
-from tests.differential import raw, raw_grants, raw_quotes, raw_recovery
 from tests.differential.authority_world import World
 from tests.differential.book import SECOND_NS
-from tests.differential.raw_orders import SUSPEND, quorum, reference_window, suspend, upgrade
+from tests.differential.builders import raw, raw_grants, raw_quotes, raw_recovery
+from tests.differential.builders.raw_proposals import (
+    SUSPEND,
+    quorum,
+    reference_window,
+    suspend,
+    upgrade,
+)
 
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import LedgerId, PublicKey, joined_operator_principal

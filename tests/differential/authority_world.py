@@ -4,7 +4,6 @@ from dataclasses import dataclass, field
 from itertools import count
 from typing import TYPE_CHECKING, Final
 
-from tests.differential import raw, raw_exchange, raw_grants, raw_quotes, raw_recovery
 from tests.differential.book import (
     SECOND_NS,
     Book,
@@ -13,9 +12,10 @@ from tests.differential.book import (
     Person,
     genesis_for_tests,
 )
-from tests.differential.cases_prices import Draft, Names, draft_card
+from tests.differential.builders import raw, raw_exchange, raw_grants, raw_quotes, raw_recovery
+from tests.differential.builders.raw_proposals import VOTER, NewNode, authority, members
+from tests.differential.cases.prices import Draft, Names, draft_card
 from tests.differential.debts import Shop
-from tests.differential.raw_orders import VOTER, NewNode, authority, members
 
 from tallystick_ledger.codes import Code
 from tallystick_ledger.genesis import Caps

@@ -12,7 +12,7 @@ from functools import cache
 from itertools import accumulate, count
 from typing import Final, Self
 
-from tests.differential import raw, raw_exchange, raw_grants, raw_quotes
+from tests.differential.builders import raw, raw_exchange, raw_grants, raw_quotes
 from tests.differential.engines import Engine, Outcome
 
 from tallystick_ledger.codes import Code

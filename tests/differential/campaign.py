@@ -16,12 +16,12 @@ from dataclasses import dataclass, field, replace
 from random import Random
 from typing import Final
 
-from tests.differential import raw
+from tests.differential.builders import raw
+from tests.differential.builders.raw_proposals import upgrade
 from tests.differential.engines import Applier, Engine, KernelEngine, Outcome, SpecEngine
-from tests.differential.generator import random_block
+from tests.differential.generators.blocks import random_block
 from tests.differential.invariants import InvariantBrokenError, Invariants
 from tests.differential.population import World, first_block, random_genesis
-from tests.differential.raw_orders import upgrade
 
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.block import Block

@@ -7,7 +7,7 @@
   up by that, so the same envelope costs as much again and again;
 - *refused*: the same record many times over, of which all but the first may be refused.
 
-Each kind runs on a small ledger, and some also against the crowds of `crowds.py`.
+Each kind runs on a small ledger, and some also against the crowds of `worst_cases.py`.
 """
 
 from collections.abc import Callable, Collection, Iterator, Sequence
@@ -17,11 +17,12 @@ from itertools import accumulate
 from time import process_time
 from typing import Final
 
-from tests.differential import authority_metering, raw
+from tests.differential import authority_metering
 from tests.differential.authority_table import ROWS, Row
 from tests.differential.authority_world import SIGNERS, Signed, World
-from tests.differential.crowds import CROWDS, Meeting
+from tests.differential.builders import raw
 from tests.differential.engines import KernelEngine, citations_of
+from tests.differential.worst_cases import CROWDS, Meeting
 
 from tallystick_ledger.codes import Code
 from tallystick_ledger.limits import (

@@ -3,9 +3,9 @@
 from dataclasses import dataclass
 from typing import Final
 
-from tests.differential import raw
 from tests.differential.book import SECOND_NS, Book, Person
-from tests.differential.cases_prices import MINUTE_NS, Names, names_of, published_card
+from tests.differential.builders import raw
+from tests.differential.cases.prices import MINUTE_NS, Names, names_of, published_card
 
 LONG_NS: Final = 500 * SECOND_NS
 

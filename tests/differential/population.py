@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Final, TypeVar
 
-from tests.differential import raw, raw_grants
+from tests.differential.builders import raw, raw_grants
 
 from tallystick_ledger.citations import Citation, Postings
 from tallystick_ledger.genesis import Caps, Genesis, GenesisNode

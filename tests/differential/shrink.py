@@ -9,7 +9,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import TypeVar
 
-from tests.differential import raw
+from tests.differential.builders import raw
 from tests.differential.campaign import (
     DisagreementError,
     MakeEngine,

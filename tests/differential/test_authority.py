@@ -3,10 +3,10 @@
 from functools import cache
 
 import pytest
-from tests.differential import raw
 from tests.differential.authority import PAGE, page
 from tests.differential.authority_table import ROWS, Row
 from tests.differential.authority_world import SIGNERS, World
+from tests.differential.builders import raw
 from tests.differential.engines import ENGINES
 
 from tallystick_ledger.codes import Code

@@ -1,16 +1,16 @@
 """Random blocks on both engines: a short run every time, and the full campaign of 10,000 blocks.
 
 Each third of the full campaign also shows that it looks everywhere: each result code at least 5
-times, and 95 of 100 rules of a kind (test_order.py has each of them by name). A disagreement prints
-the command that shows it again.
+times, and 95 of 100 rules of a kind (rules/test_check_order.py has each of them by name). A
+disagreement prints the command that shows it again.
 """
 
 import pytest
-from tests.differential import raw
+from tests.differential.builders import raw
+from tests.differential.builders.raw import KEY, PRINCIPAL
+from tests.differential.builders.raw_proposals import SUSPEND_KIND, UPGRADE
 from tests.differential.campaign import CHANGING, Tally, run_seed
-from tests.differential.raw import KEY, PRINCIPAL
-from tests.differential.raw_orders import SUSPEND_KIND, UPGRADE
-from tests.differential.test_order import KINDS
+from tests.differential.rules.test_check_order import KINDS
 
 from tallystick_ledger.codes import Code
 from tallystick_ledger.results import Cause
@@ -32,18 +32,19 @@ KIND_NUMBERS = {
     if name in {kind.name.split()[0] for kind in KINDS}
 }
 # Needs a hold or channel that has paid all it can but goes on, of an account that is then emptied
-# and closed, within the life of the hold or channel: test_order.py has it.
+# and closed, within the life of the hold or channel: rules/test_check_order.py has it.
 _PAYING = (raw.EXTEND, raw.CAPTURE, raw.TOP_UP, raw.VOUCHER)
 TOO_RARE = {(kind, Code.ACCOUNT_CLOSED) for kind in _PAYING}
-# Need 64 cards of one principal, or 64 lines of one place: test_order.py has them.
+# Need 64 cards of one principal, or 64 lines of one place: rules/test_check_order.py has them.
 TOO_RARE |= {(kind, Code.CAP_EXCEEDED) for kind in (raw.CARD, raw.PRICE)}
 # Needs 1,024 mandates of one principal.
 TOO_RARE.add((raw.MANDATE, Code.CAP_EXCEEDED))
-# Needs 64 lists of one principal: test_order.py has it.
+# Needs 64 lists of one principal: rules/test_check_order.py has it.
 TOO_RARE.add((raw.LIST, Code.CAP_EXCEEDED))
 # Needs 2**128 burned in all, most of it on credit.
 TOO_RARE.add((raw.BURN, Code.AMOUNT_OVERFLOW))
-# Keys of nodes and operators do not end, and others sign these by mistake only: test_order.py.
+# Keys of nodes and operators do not end, and others sign these by mistake only:
+# rules/test_check_order.py.
 TOO_RARE |= {(kind, Code.KEY_EXPIRED) for kind in (raw.TICK, raw.UNIT, raw.PRINCIPAL)}
 
 # Take a block that cites more than 256 records, and one that nets more than it may:

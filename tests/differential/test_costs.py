@@ -4,9 +4,9 @@ from functools import partial
 from typing import Final
 
 import pytest
-from tests.differential import crowds
+from tests.differential import worst_cases
 from tests.differential.costs import Scale, costs
-from tests.differential.crowds import ALIKE, CROWDS
+from tests.differential.worst_cases import ALIKE, CROWDS
 
 from tallystick_ledger.records import Kind
 
@@ -34,21 +34,21 @@ RUNS: Final = 3
 
 
 def test_every_kind_says_what_it_meets() -> None:
-    """Whoever adds a kind says in crowds.py whether its cost grows with the ledger."""
+    """Whoever adds a kind says in worst_cases.py whether its cost grows with the ledger."""
     assert ALIKE.isdisjoint(CROWDS)
     assert ALIKE | CROWDS.keys() == set(Kind)
 
 
 def test_a_member_that_others_follow_costs_one_look_at_its_pairs() -> None:
     """With a look at all pairs for each of them it would be 10,000 times a TRANSFER."""
-    cost = Scale.of(2).of_crowd("FAIL", partial(crowds.fail, size=64))
+    cost = Scale.of(2).of_crowd("FAIL", partial(worst_cases.fail, size=64))
     assert cost.undone is not None
     assert cost.undone < 1_000
 
 
 def test_a_cut_off_costs_the_same_however_many_disputes_wait() -> None:
     """With a look at each of them it would be 10,000 times a TRANSFER."""
-    crowd = partial(crowds.window_close, size=8, disputes=5_120)
+    crowd = partial(worst_cases.window_close, size=8, disputes=5_120)
     cost = Scale.of(2).of_crowd("WINDOW_CLOSE", crowd)
     assert cost.undone is not None
     assert cost.undone < 500
@@ -57,7 +57,7 @@ def test_a_cut_off_costs_the_same_however_many_disputes_wait() -> None:
 @pytest.mark.thorough
 def test_disputes_for_which_nothing_is_left_cost_little() -> None:
     """If each of them were taken out by itself it would be 10,000 times a TRANSFER."""
-    crowd = partial(crowds.reopened, disputes=5_120)
+    crowd = partial(worst_cases.reopened, disputes=5_120)
     cost = Scale.of(2).of_crowd("WINDOW_CLOSE", crowd)
     assert cost.undone is not None
     assert cost.undone < 3_000

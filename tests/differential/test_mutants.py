@@ -9,21 +9,22 @@ from dataclasses import replace
 from functools import cache
 
 import pytest
-from tests.differential import campaign, schedules
+from tests.differential import campaign
 from tests.differential.campaign import DisagreementError
-from tests.differential.mutants_crossing import CROSSING_MUTANTS
-from tests.differential.mutants_debts import DEBT_MUTANTS
-from tests.differential.mutants_exchange import EXCHANGE_MUTANTS
-from tests.differential.mutants_grants import GRANT_MUTANTS
-from tests.differential.mutants_keys import KEY_MUTANTS
-from tests.differential.mutants_limits import LIMIT_MUTANTS
-from tests.differential.mutants_mandated_holds import MANDATED_HOLD_MUTANTS
-from tests.differential.mutants_netting import NETTING_MUTANTS
-from tests.differential.mutants_nodes import NODE_MUTANTS
-from tests.differential.mutants_prices import PRICE_MUTANTS
-from tests.differential.mutants_recovery import RECOVERY_MUTANTS
-from tests.differential.mutants_references import REFERENCE_MUTANTS
-from tests.differential.mutants_reprice import REPRICE_MUTANTS
+from tests.differential.mutants import schedules
+from tests.differential.mutants.cross_ledger import CROSSING_MUTANTS
+from tests.differential.mutants.debts import DEBT_MUTANTS
+from tests.differential.mutants.exchange import EXCHANGE_MUTANTS
+from tests.differential.mutants.grants import GRANT_MUTANTS
+from tests.differential.mutants.keys import KEY_MUTANTS
+from tests.differential.mutants.limits import LIMIT_MUTANTS
+from tests.differential.mutants.mandated_holds import MANDATED_HOLD_MUTANTS
+from tests.differential.mutants.membership import NODE_MUTANTS
+from tests.differential.mutants.netting import NETTING_MUTANTS
+from tests.differential.mutants.prices import PRICE_MUTANTS
+from tests.differential.mutants.recovery import RECOVERY_MUTANTS
+from tests.differential.mutants.references import REFERENCE_MUTANTS
+from tests.differential.mutants.reprice import REPRICE_MUTANTS
 from tests.differential.recording import Recording
 from tests.differential.shrink import shrink
 

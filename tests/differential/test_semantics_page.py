@@ -7,11 +7,11 @@ from pathlib import Path
 from typing import Final
 
 import pytest
-from tests.differential import raw, raw_exchange, raw_grants, raw_quotes, raw_recovery
 from tests.differential.book import SECOND_NS, Book, MakeEngine, Person
-from tests.differential.cases import SIGNER, KindCases
-from tests.differential.cases_prices import names_of
-from tests.differential.test_order import KINDS
+from tests.differential.builders import raw, raw_exchange, raw_grants, raw_quotes, raw_recovery
+from tests.differential.cases.catalog import SIGNER, KindCases
+from tests.differential.cases.prices import names_of
+from tests.differential.rules.test_check_order import KINDS
 
 from tallystick_ledger.codes import Code
 from tallystick_ledger.limits import MIN_NOTICE_NS
@@ -464,7 +464,7 @@ WITHOUT_CASE: Final = {
     ("UNIT", Code.ID_CONFLICT),
     ("RESERVE", Code.ID_CONFLICT),
     ("RESERVE", Code.AMOUNT_OVERFLOW),
-    # Of priced holds: test_order.py has their order.
+    # Of priced holds: rules/test_check_order.py has their order.
     ("RESERVE", Code.CARD_NOT_FOUND),
     ("RESERVE", Code.NOT_PROVIDER),
     ("RESERVE", Code.CARD_NOT_EFFECTIVE),
@@ -481,7 +481,8 @@ WITHOUT_CASE: Final = {
     ("CAPTURE", Code.PRICE_MISMATCH),
     ("RESERVE", Code.CLAIM_OPEN),
     ("CAPTURE", Code.CAP_EXCEEDED),  # of holds on debt
-    # Since version 2: test_consent.py, test_orders.py, test_change_over.py and the vectors.
+    # Since version 2: test_consent.py, rules/test_proposals.py, rules/test_upgrade.py and the
+    # vectors.
     ("JOIN", Code.NOT_ADMITTED),
     ("PAY_CLAIM PAY", Code.ZONE_HORIZON),
     ("PAY_CLAIM PAY", Code.LIMIT_EXCEEDED),
@@ -498,7 +499,7 @@ WITHOUT_CASE: Final = {
     ("PAY_CLAIM WAIVE", Code.LIMIT_EXCEEDED),
     *(("SUSPEND", code) for code in Code),
     *(("REFERENCE_WINDOW", code) for code in Code),
-    # test_nodes.py
+    # rules/test_membership.py
     *((kind, code) for kind in ("NODE", "MEMBERS", "QUORUM", "AUTHORITY") for code in Code),
     ("UPGRADE", Code.CONT_NOT_ALLOWED),
     ("UPGRADE", Code.RESERVED_NONZERO),
@@ -511,12 +512,15 @@ WITHOUT_CASE: Final = {
         for kind in ("REFUND", "DISPUTE_ANSWER", "REPRICE")
         for code in (Code.LIMIT_EXCEEDED, Code.ZONE_HORIZON)
     ),
-    ("PAY_CLAIM", Code.NOT_A_MEMBER),  # any account may pay; test_order.py has it of METER
+    (
+        "PAY_CLAIM",
+        Code.NOT_A_MEMBER,
+    ),  # any account may pay; rules/test_check_order.py has it of METER
     ("PAY_CLAIM PAY", Code.NOT_A_MEMBER),
     ("EXTEND", Code.AMOUNT_OVERFLOW),
     ("CARD", Code.ID_CONFLICT),
     ("MANDATE", Code.ID_CONFLICT),
-    # Under a mandate: test_order.py has their order.
+    # Under a mandate: rules/test_check_order.py has their order.
     ("METER", Code.MANDATE_NOT_FOUND),
     ("METER", Code.NOT_PAYEE),
     ("METER", Code.MANDATE_ENDED),
@@ -574,7 +578,7 @@ def codes_after_shape(kind: KindCases) -> list[Code]:
     return list(dict.fromkeys(rule.code for rule in kind.violations[first:]))
 
 
-# ACCOUNT's docstrings are spread over its operations; test_order.py has their order.
+# ACCOUNT's docstrings are spread over its operations; rules/test_check_order.py has their order.
 DOCUMENTED: Final = [kind for kind in KINDS if kind.name in RULES]
 
 

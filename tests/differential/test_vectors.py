@@ -6,9 +6,9 @@ from typing import Any, Final
 
 import pytest
 import tallystick_core
-from tests.differential import raw
 from tests.differential.book import MakeEngine
-from tests.differential.raw_orders import (
+from tests.differential.builders import raw
+from tests.differential.builders.raw_proposals import (
     AUTHORITY,
     MEMBERS,
     NODE_KIND,

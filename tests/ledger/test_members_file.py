@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 import pytest
-from tests.differential.raw_orders import (
+from tests.differential.builders.raw_proposals import (
     GONE,
     LEARNER,
     REMOVE,

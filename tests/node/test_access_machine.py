@@ -17,8 +17,8 @@ import pytest
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 from tests import stateful
-from tests.differential import raw
 from tests.differential.book import SECOND_NS, START_NS, Book
+from tests.differential.builders import raw
 from tests.differential.engines import KernelEngine
 
 from tallystick_ledger.codes import Code

@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 from tallystick_core import Kernel
-from tests.differential import raw
 from tests.differential.book import Book
+from tests.differential.builders import raw
 from tests.differential.debts import Shop
 from tests.differential.engines import Outcome, SpecEngine
 from tests.node.store_tools import append, new_store, reopen

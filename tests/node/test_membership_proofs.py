@@ -14,7 +14,7 @@ import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 from grpc import aio
-from tests.differential.raw_orders import LEARNER
+from tests.differential.builders.raw_proposals import LEARNER
 from tests.ledger.test_members_file import Ledger
 from tests.node.history_tools import client_of, node_at
 from tests.node.store_tools import new_store, reopen

@@ -10,7 +10,7 @@ from pathlib import Path
 from random import Random
 from typing import Final
 
-from tests.differential.generator import random_block
+from tests.differential.generators.blocks import random_block
 from tests.differential.population import World, first_block, random_genesis
 from tests.vectors import execution_story, execution_third
 from tests.vectors.fixed import Json

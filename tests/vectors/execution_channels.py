@@ -3,7 +3,7 @@
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
-from tests.differential import raw
+from tests.differential.builders import raw
 from tests.vectors import fixed
 from tests.vectors.fixed import OddSigner, key
 

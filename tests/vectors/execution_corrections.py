@@ -2,7 +2,7 @@
 
 from typing import TYPE_CHECKING, Final
 
-from tests.differential import raw
+from tests.differential.builders import raw
 
 from tallystick_ledger.limits import CORRECTION_WINDOW_NS, MAX_CITED_RECORDS
 

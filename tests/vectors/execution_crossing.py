@@ -2,8 +2,8 @@
 
 from typing import TYPE_CHECKING
 
-from tests.differential import raw, raw_grants
-from tests.differential.raw_crossing import bound, delivered, destination, returned
+from tests.differential.builders import raw, raw_grants
+from tests.differential.builders.raw_cross_ledger import bound, delivered, destination, returned
 from tests.vectors.fixed import key
 
 if TYPE_CHECKING:

@@ -2,7 +2,7 @@
 
 from typing import TYPE_CHECKING, Final
 
-from tests.differential import raw
+from tests.differential.builders import raw
 
 if TYPE_CHECKING:
     from tests.vectors.execution_story import Cast, Story

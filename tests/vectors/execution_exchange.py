@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from tests.differential import raw, raw_exchange
+from tests.differential.builders import raw, raw_exchange
 from tests.vectors.fixed import key
 
 from tallystick_ledger.signing.keys import SigningKey

@@ -2,7 +2,7 @@
 
 from typing import TYPE_CHECKING, Final
 
-from tests.differential import raw, raw_grants
+from tests.differential.builders import raw, raw_grants
 
 from tallystick_ledger.limits import MAX_GRANT_NS
 

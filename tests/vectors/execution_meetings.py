@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from tests.differential import raw, raw_grants
+from tests.differential.builders import raw, raw_grants
 from tests.vectors.execution_exchange import Counter
 from tests.vectors.fixed import key
 

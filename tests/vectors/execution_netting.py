@@ -2,7 +2,7 @@
 
 from typing import TYPE_CHECKING, Final
 
-from tests.differential import raw
+from tests.differential.builders import raw
 from tests.vectors.fixed import key
 
 from tallystick_ledger.ids import AccountId, UnitId

@@ -2,9 +2,9 @@
 
 from typing import TYPE_CHECKING
 
-from tests.differential import raw, raw_quotes
-from tests.differential.raw_mandated import mandated
-from tests.differential.raw_orders import (
+from tests.differential.builders import raw, raw_quotes
+from tests.differential.builders.raw_mandated import mandated
+from tests.differential.builders.raw_proposals import (
     GONE,
     INVITE,
     LEARNER,

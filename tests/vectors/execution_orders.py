@@ -2,8 +2,8 @@
 
 from typing import TYPE_CHECKING
 
-from tests.differential import raw
-from tests.differential.raw_orders import RESUME, SUSPEND, suspend, upgrade
+from tests.differential.builders import raw
+from tests.differential.builders.raw_proposals import RESUME, SUSPEND, suspend, upgrade
 from tests.vectors.fixed import key
 
 from tallystick_ledger.records.upgrade import Approval

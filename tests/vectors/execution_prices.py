@@ -5,7 +5,7 @@ The bank sells here. Its card counts one meter by day and by night, and a second
 
 from typing import TYPE_CHECKING, Final
 
-from tests.differential import raw
+from tests.differential.builders import raw
 from tests.vectors import execution_debts, execution_quotes, execution_reprice
 from tests.vectors.fixed import key
 

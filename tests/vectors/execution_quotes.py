@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from tests.differential import raw, raw_quotes
+from tests.differential.builders import raw, raw_quotes
 
 from tallystick_ledger.ids import AccountId, CardId
 

@@ -2,7 +2,7 @@
 
 from typing import TYPE_CHECKING, Final
 
-from tests.differential import raw, raw_recovery
+from tests.differential.builders import raw, raw_recovery
 from tests.vectors.fixed import key
 
 from tallystick_ledger.ids import PrincipalId

@@ -5,7 +5,7 @@ The bank has charged by its card, at 3 each of a meter, and asks for less afterw
 
 from typing import TYPE_CHECKING, Final
 
-from tests.differential import raw
+from tests.differential.builders import raw
 
 if TYPE_CHECKING:
     from tests.vectors.execution_story import Cast, Story

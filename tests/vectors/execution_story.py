@@ -7,7 +7,7 @@ of the ids are right, also where the records are nonsense.
 from collections.abc import Callable
 from typing import Final
 
-from tests.differential import raw
+from tests.differential.builders import raw
 from tests.vectors import (
     execution_channels,
     execution_corrections,

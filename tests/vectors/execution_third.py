@@ -6,9 +6,15 @@ This ledger begins with version 2, has two operators, and remembers holds for an
 from dataclasses import dataclass, replace
 from typing import Final, Self
 
-from tests.differential import raw, raw_grants, raw_quotes
-from tests.differential.raw_crossing import bound
-from tests.differential.raw_orders import RESUME, SUSPEND, reference_window, suspend, upgrade
+from tests.differential.builders import raw, raw_grants, raw_quotes
+from tests.differential.builders.raw_cross_ledger import bound
+from tests.differential.builders.raw_proposals import (
+    RESUME,
+    SUSPEND,
+    reference_window,
+    suspend,
+    upgrade,
+)
 from tests.vectors import execution_story
 from tests.vectors.execution_story import SECOND_NS, Cast, Story
 from tests.vectors.fixed import Json, key

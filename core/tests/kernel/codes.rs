@@ -360,7 +360,7 @@ fn every_result_code_is_given() {
     }
     // Since version 2 of the rules: `tests/vectors/execution.json` gives them.
     given.extend([Code::RulesState, Code::NotAdmitted]);
-    // Since version 3: `tests/differential/test_netting_bounds.py` gives it.
+    // Since version 3: `tests/differential/rules/test_netting_bounds.py` gives it.
     given.insert(Code::NettingFull);
     // Likewise: `tests/vectors/execution.json` gives them.
     given.extend([Code::NodeNotFound, Code::NodeExists, Code::NodeState]);

@@ -6,7 +6,7 @@ from functools import cache
 from random import Random
 
 from tests.differential.engines import SpecEngine
-from tests.differential.generator import random_block
+from tests.differential.generators.blocks import random_block
 from tests.differential.population import World, first_block, random_genesis
 
 from tallystick.reading.history import HistoryRecord

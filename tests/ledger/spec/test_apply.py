@@ -3,8 +3,8 @@
 from dataclasses import replace
 
 import pytest
-from tests.differential import raw
 from tests.differential.book import SECOND_NS, Book, genesis_for_tests
+from tests.differential.builders import raw
 from tests.differential.engines import SpecEngine
 
 from tallystick_ledger.codes import Code

@@ -1,0 +1,85 @@
+"""As `raw`, of what operators decide together."""
+
+from collections.abc import Sequence
+from typing import Final
+
+from tests.differential.builders.raw import head, u16, u64, with_conts
+
+from tallystick_ledger.ids import LedgerId, node_principal
+from tallystick_ledger.signing.keys import SigningKey, prove_possession
+
+UPGRADE: Final = 0x0C01
+SUSPEND_KIND: Final = 0x0C02
+REFERENCE_WINDOW: Final = 0x0C03
+NODE_KIND: Final = 0x0C04
+QUORUM: Final = 0x0C05
+AUTHORITY: Final = 0x0C06
+MEMBERS: Final = 0x0A02
+SUSPEND, RESUME = 1, 2
+INVITE, CHANGE, PROMOTE, REMOVE = 1, 2, 3, 4
+LEARNER, VOTER, GONE = 2, 3, 4
+
+
+def upgrade(version: int, approvals: Sequence[bytes]) -> bytes:
+    """An UPGRADE with a CONT for each approval."""
+    return with_conts(head(UPGRADE, 0, {6: u16(version)}), approvals)
+
+
+def suspend(operation: int, account: bytes, reference: bytes = b"12 C 345/26") -> bytes:
+    """A SUSPEND, which stops an account or lets it go on."""
+    return head(SUSPEND_KIND, 0, {6: u16(operation), 8: account, 24: reference})
+
+
+def reference_window(window_ns: int, cap: int = 1_000) -> bytes:
+    """A REFERENCE_WINDOW: for how long references are remembered, and how many."""
+    return head(REFERENCE_WINDOW, 0, {8: u64(window_ns), 16: cap.to_bytes(4, "little")})
+
+
+class NewNode:
+    """A node with keys that really sign: its id and `seed` make them, unless they are given."""
+
+    def __init__(
+        self, ledger_id: bytes, raft_id: int, seed: int = 0, signers: Sequence[SigningKey] = ()
+    ) -> None:
+        self.raft_id = raft_id
+        own = b"node" + seed.to_bytes(4, "big") + raft_id.to_bytes(8, "big")
+        made = [SigningKey(own + bytes([part]) * 16) for part in (1, 2)]
+        self.ledger, self.cosigner = signers or made
+        self.key = self.ledger.public_key
+        self.keys = own * 2 + self.key + self.cosigner.public_key
+        self.principal = node_principal(LedgerId(ledger_id), raft_id)
+        self.proofs = b"".join(
+            prove_possession(each, LedgerId(ledger_id), self.principal)
+            for each in (self.ledger, self.cosigner)
+        )
+
+    def invite(self, role: int = VOTER, addresses: bytes = b"n:1 n:2") -> bytes:
+        """The order that invites it."""
+        return node(INVITE, self.raft_id, role, self.keys + self.proofs + addresses)
+
+    def change(self, addresses: bytes = b"n:1 n:2") -> bytes:
+        """The order that gives these keys to the node that has its id."""
+        return node(CHANGE, self.raft_id, 0, self.keys + self.proofs + addresses)
+
+
+def node(operation: int, raft_id: int, role: int = 0, details: bytes = b"") -> bytes:
+    """A NODE, with 5 CONTs if there are details."""
+    record = head(NODE_KIND, 0, {6: bytes((operation, role)), 8: u16(raft_id)})
+    content = details.ljust(520, b"\0") if details else b""
+    return with_conts(record, [content[at : at + 104] for at in range(0, len(content), 104)])
+
+
+def members(role: int, raft_id: int, number: int, keys: bytes) -> bytes:
+    """A MEMBERS: the next configuration."""
+    parts = {6: bytes((role,)), 8: u16(raft_id), 12: number.to_bytes(4, "little"), 16: keys}
+    return head(MEMBERS, 0, parts)
+
+
+def quorum(count: int) -> bytes:
+    """A QUORUM: how many operators decide."""
+    return head(QUORUM, 0, {6: u16(count)})
+
+
+def authority(operation: int, certificate_hash: bytes) -> bytes:
+    """An AUTHORITY: a TLS authority that clients trust, or that ends."""
+    return head(AUTHORITY, 0, {6: u16(operation), 8: certificate_hash})

@@ -1,0 +1,169 @@
+"""The end and the revocation of a key hold for all that grew from it, since version 2."""
+
+from dataclasses import replace
+
+import pytest
+from tests.differential.book import SECOND_NS, Book, MakeEngine, genesis_for_tests
+from tests.differential.builders import raw, raw_recovery
+from tests.differential.engines import KernelEngine, SpecEngine
+
+from tallystick_ledger.codes import Code
+from tallystick_ledger.genesis import Caps
+from tallystick_ledger.limits import ENDED_KEYS_FACTOR
+from tallystick_ledger.state_rows import KeyRow, KeyStatus
+
+KEYS = 6
+ROTATING = (raw.OWNER, raw.SPEND, raw.METER_SCOPE, raw.PRICE_SCOPE, raw.CHANNEL_SCOPE)
+
+
+def ledger(engine: MakeEngine, rules_version: int = 2) -> Book:
+    caps = replace(Caps(), keys=KEYS)
+    return Book(engine, genesis_for_tests(caps, rules_version=rules_version))
+
+
+@pytest.fixture
+def book(engine: MakeEngine) -> Book:
+    return ledger(engine)
+
+
+def row(book: Book, key: bytes) -> KeyRow:
+    found = book.engine.key(key)
+    assert found is not None
+    return found
+
+
+def active(book: Book, *keys: bytes) -> list[bool]:
+    return [row(book, key).status is KeyStatus.ACTIVE for key in keys]
+
+
+def rotated(book: Book, until_ns: int = 0) -> bytes:
+    """A ROTATE of one of Alice's keys to a fresh one."""
+    return raw.key(raw.ROTATE, book.fresh_key(), book.alice.principal, until_ns=until_ns)
+
+
+def revoked(book: Book, key: bytes) -> bytes:
+    return raw.key(raw.REVOKE, key, book.alice.principal)
+
+
+def later(book: Book) -> int:
+    return book.now_ns + 10 * SECOND_NS
+
+
+@pytest.mark.parametrize("scope", ROTATING)
+def test_a_successor_ends_with_the_key_that_it_replaces(book: Book, scope: int) -> None:
+    end_ns = later(book)
+    first = book.add_key(book.alice, scope, end_ns)
+    second = book.rotate_key(first, end_ns - SECOND_NS)
+    third = book.rotate_key(second)
+    assert [row(book, key).until_ns for key in (second, third)] == [end_ns, end_ns]
+    assert book.codes(third, rotated(book), at_ns=end_ns) == [Code.KEY_EXPIRED]
+
+
+@pytest.mark.parametrize("scope", ROTATING)
+def test_a_key_is_replaced_once(book: Book, scope: int) -> None:
+    first = book.add_key(book.alice, scope)
+    second = book.rotate_key(first, later(book))
+    assert book.codes(first, rotated(book)) == [Code.KEY_STATE]
+    third = book.rotate_key(second, later(book))
+    book.revoke_key(book.alice, third)
+    assert book.codes(second, rotated(book)) == [Code.KEY_STATE], "also if the new one is gone"
+
+
+@pytest.mark.parametrize("scope", ROTATING)
+def test_a_thief_who_rotated_goes_with_the_stolen_key(book: Book, scope: int) -> None:
+    stolen, other = (book.add_key(book.alice, scope) for _ in range(2))
+    second = book.rotate_key(stolen)
+    third = book.rotate_key(second, later(book))
+    fourth = book.rotate_key(third)
+    assert active(book, stolen, second, third, fourth) == [False, True, False, True]
+    book.revoke_key(book.alice, stolen)
+    assert active(book, second, fourth, other) == [False, False, True]
+    assert book.codes(book.alice.key, revoked(book, stolen)) == [Code.KEY_STATE]
+
+
+def test_older_keys_of_a_line_stay(book: Book) -> None:
+    first = book.add_key(book.alice, raw.METER_SCOPE)
+    second = book.rotate_key(first, later(book))
+    third = book.rotate_key(second, later(book))
+    book.revoke_key(book.alice, second)
+    assert active(book, first, second, third) == [True, False, False]
+
+
+def test_an_owner_is_left(book: Book) -> None:
+    """What counts is who is left after the whole revocation."""
+    owner = book.alice.key
+    heir = book.rotate_key(owner, later(book))
+    assert book.codes(owner, revoked(book, owner)) == [Code.LAST_OWNER_KEY]
+    book.ok(heir, revoked(book, owner))
+    assert active(book, owner, heir) == [False, True], "who revokes an older key stays"
+
+
+@pytest.mark.parametrize("scope", [raw.READ, raw.AUDIT])
+def test_keys_that_only_read_can_only_end(book: Book, scope: int) -> None:
+    person = book.operator if scope == raw.AUDIT else book.alice
+    key = book.add_key(person, scope)
+    record = raw.key(raw.ROTATE, book.fresh_key(), person.principal)
+    assert book.codes(key, record) == [Code.SCOPE_DENIED]
+    book.ok(key, raw.key(raw.REVOKE, key, person.principal))
+
+
+def test_no_key_takes_the_owners_room(book: Book) -> None:
+    """Alice has her OWNER key, a RECOVERY key, and a SPEND key that a thief rotates."""
+    vault = book.add_key(book.alice, raw.RECOVERY)
+    spend = stolen = book.add_key(book.alice, raw.SPEND)
+    for _ in range(KEYS - 3):
+        spend = book.rotate_key(spend, later(book))
+    assert book.codes(spend, rotated(book)) == [Code.CAP_EXCEEDED]
+    assert book.codes(book.alice.key, rotated(book, later(book))) == [Code.CAP_EXCEEDED]
+    recover = raw_recovery.recover(book.fresh_key(), book.alice.principal)
+    assert book.codes(vault, recover) == [Code.OK]
+    book.revoke_key(book.alice, stolen)
+    book.add_key(book.alice, raw.SPEND, later(book))
+    heir = book.rotate_key(book.alice.key)
+    assert active(book, heir) == [True]
+
+
+def test_keys_that_ended_are_not_without_number(book: Book) -> None:
+    for _ in range(KEYS * ENDED_KEYS_FACTOR - 1):
+        end_ns = book.now_ns + 1_000
+        book.add_key(book.alice, raw.SPEND, end_ns)
+        book.now_ns = end_ns
+    added = raw.key(raw.ADD, book.fresh_key(), book.alice.principal, scope=raw.SPEND)
+    assert book.codes(book.alice.key, added, rotated(book)) == [Code.CAP_EXCEEDED] * 2
+
+
+def test_lines_of_other_keys_are_not_delegated(book: Book) -> None:
+    meter = book.rotate_key(book.add_key(book.alice, raw.METER_SCOPE))
+    spend = book.rotate_key(book.add_key(book.alice, raw.SPEND))
+    records = (raw.delegate(meter, spend), raw.delegate(spend, meter), raw.kill(meter))
+    assert book.codes(book.alice.key, *records) == [Code.KEY_NOT_FOUND] * 3
+
+
+def test_lines_outlive_a_checkpoint() -> None:
+    books = [ledger(make) for make in (SpecEngine, KernelEngine)]
+    for book in books:
+        first = book.add_key(book.alice, raw.METER_SCOPE)
+        second = book.rotate_key(first, later(book))
+        if isinstance(book.engine, KernelEngine):
+            assert book.engine.kernel.verify_invariants() == []
+            book.engine = book.engine.restarted()
+        book.revoke_key(book.alice, first)
+        assert active(book, second) == [False]
+    assert books[0].engine.digest() == books[1].engine.digest()
+
+
+def test_version_1_stays_as_it_was(engine: MakeEngine) -> None:
+    book = ledger(engine, rules_version=1)
+    end_ns = later(book)
+    for scope in (raw.METER_SCOPE, raw.READ):
+        first = book.add_key(book.alice, scope, end_ns)
+        second = book.rotate_key(first, end_ns)
+        assert row(book, second).until_ns == 0
+        book.revoke_key(book.alice, first)
+        assert active(book, second) == [True]
+        assert book.codes(book.alice.key, revoked(book, first)) == [Code.KEY_STATE]
+    third = book.rotate_key(second, end_ns)
+    assert book.codes(second, rotated(book)) == [Code.CAP_EXCEEDED]
+    for key in (second, third):
+        book.revoke_key(book.alice, key)
+    assert book.codes(book.alice.key, rotated(book)) == [Code.CAP_EXCEEDED]

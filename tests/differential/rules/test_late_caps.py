@@ -1,0 +1,83 @@
+"""A last CAPTURE comes late with overrun CAP, too, since version 3; limits tell what holds keep."""
+
+import pytest
+from tests.differential.book import SECOND_NS, START_AMOUNT, Book, MakeEngine, genesis_for_tests
+from tests.differential.builders import raw
+from tests.differential.debts import Shop
+
+from tallystick_ledger.codes import Code
+from tallystick_ledger.records import LimitTarget, LimitWindow
+from tallystick_ledger.results import LimitDetail
+
+RETENTION_NS = 3_600 * SECOND_NS
+
+
+def ledger(engine: MakeEngine, rules_version: int = 3) -> Book:
+    genesis = genesis_for_tests(rules_version=rules_version, hold_retention_ns=RETENTION_NS)
+    return Book(engine, genesis)
+
+
+def capped(shop: Shop, maximum: int) -> bytes:
+    """A hold of Alice's that bills its maximum at most, for 5 seconds."""
+    book = shop.book
+    accounts = book.alice.account, shop.provider.account
+    flat = raw.reserve(*accounts, maximum, book.now_ns + 5 * SECOND_NS)
+    terms = raw.terms(shop.card, shop.names.model, overrun=raw.CAP)
+    return book.ok(book.alice.key, raw.priced(flat, terms)).ids[0]
+
+
+@pytest.mark.parametrize("rules_version", [2, 3])
+def test_it_is_paid_as_long_as_the_hold_is_remembered(
+    engine: MakeEngine, rules_version: int
+) -> None:
+    book = ledger(engine, rules_version)
+    shop = Shop.of(book, book.bob)
+    first, second = (capped(shop, 100) for _ in range(2))
+    ends_ns = [book.hold(hold).expires_at_ns + RETENTION_NS for hold in (first, second)]
+    used = [shop.used(hold, 130, flags=raw.FINAL) for hold in (first, second)]
+    in_time = book.send(book.bob.key, used[0], at_ns=ends_ns[0] - 1)
+    expected = Code.OK if rules_version == 3 else Code.HOLD_EXPIRED
+    assert in_time.codes == [expected]
+    assert book.available(book.bob) == START_AMOUNT + (100 if rules_version == 3 else 0)
+    late = book.send(book.bob.key, used[1], at_ns=ends_ns[1])
+    assert late.codes == [Code.HOLD_EXPIRED]
+
+
+def test_what_the_account_lacks_is_owed(engine: MakeEngine) -> None:
+    book = ledger(engine)
+    shop = Shop.of(book, book.bob)
+    hold = capped(shop, 100)
+    book.now_ns += 6 * SECOND_NS
+    book.ok(book.alice.key, raw.transfer(book.alice.account, book.bob.account, START_AMOUNT - 30))
+    book.ok(book.bob.key, shop.used(hold, 130, flags=raw.FINAL))
+    (claim,) = book.engine.claims(book.alice.principal)
+    assert (claim.rest, book.available(book.alice)) == (70, 0)
+
+
+def test_a_limit_tells_what_may_come_back(engine: MakeEngine) -> None:
+    """While a hold is open, or may come late, what it counts may be given back."""
+    book = ledger(engine)
+    subject = book.alice.principal + bytes(16)
+    limit = raw.limit(LimitTarget.PRINCIPAL, LimitWindow.TOTAL, subject, book.usd, 100)
+    book.ok(book.alice.key, limit)
+    pay = [raw.transfer(book.alice.account, book.bob.account, amount) for amount in (30, 70, 71)]
+    book.ok(book.alice.key, pay[0])
+    hold = book.reserve(book.alice, book.bob, 60)
+    assert by_holds(book, pay[1], pay[2]) == [True, False]
+    book.ok(book.bob.key, raw.capture(hold, 60, flags=raw.FINAL))
+    assert by_holds(book, pay[1]) == [False]
+
+
+def by_holds(book: Book, *records: bytes) -> list[bool]:
+    receipt = book.send(book.alice.key, *records)
+    assert set(receipt.codes) == {Code.LIMIT_EXCEEDED}
+    return [LimitDetail.decode(result.detail).by_holds for result in receipt.results]
+
+
+def test_before_nobody_tells(engine: MakeEngine) -> None:
+    book = ledger(engine, 2)
+    subject = book.alice.principal + bytes(16)
+    limit = raw.limit(LimitTarget.PRINCIPAL, LimitWindow.TOTAL, subject, book.usd, 100)
+    book.ok(book.alice.key, limit)
+    book.reserve(book.alice, book.bob, 60)
+    assert by_holds(book, raw.transfer(book.alice.account, book.bob.account, 70)) == [False]
