@@ -135,7 +135,11 @@ GOOD: tuple[tuple[Rule, str, str], ...] = (
     (python_rules.node_floors, SHELL, "from tallystick_node.peers import identity\n"),
     (python_rules.one_environment, SDK, "x = environment.now_ns() - loop.time()\n"),
     (python_rules.one_environment, COMMAND, "x = time.time_ns()\n"),
-    (python_rules.nodes_by_roster, NODE, "x = Roster.from_genesis(genesis)\ny = layout.nodes\n"),
+    (
+        python_rules.nodes_by_roster,
+        NODE,
+        "x = Membership.from_genesis(genesis)\ny = layout.nodes\n",
+    ),
     (
         python_rules.nodes_by_roster,
         "ledger/tallystick_ledger/governance/membership.py",

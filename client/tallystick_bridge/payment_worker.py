@@ -103,7 +103,7 @@ class _Payment:
         return bool(self.done and self.destination and self.done.pays(self.destination))
 
 
-class Carrier:
+class PaymentWorker:
     """Carries the payments of one route."""
 
     def __init__(self, route: Route, metrics: RouteMetrics) -> None:

@@ -26,7 +26,7 @@ from tallystick_bridge import limits
 from tallystick_bridge.http_server import application
 from tallystick_bridge.ledgers import LOG, Ledger, retrying
 from tallystick_bridge.metrics import Metrics, RouteMetrics
-from tallystick_bridge.payment_worker import Carrier
+from tallystick_bridge.payment_worker import PaymentWorker
 from tallystick_bridge.refunds import Refunds
 from tallystick_bridge.routes import Route, check_accounts, open_route
 from tallystick_bridge.settings import Settings
@@ -109,7 +109,7 @@ class Agent:
                 route = self._routes[name] = await open_route(self.settings, name, ledgers)
         if len(self._routes) == len(self.settings.routes):
             self._all_open.set()
-        carrier = Carrier(route, metrics)
+        carrier = PaymentWorker(route, metrics)
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(carrier.find())
             tasks.create_task(carrier.carry())

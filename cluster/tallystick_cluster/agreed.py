@@ -16,7 +16,7 @@ from tallystick_cluster.errors import ClusterError
 from tallystick_cluster.statuses import POLL_S, all_statuses
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
-from tallystick_ledger.governance.membership import Member, Roster
+from tallystick_ledger.governance.membership import Member, Membership
 from tallystick_proto.v1.ledger_pb2 import GetStatusResponse
 
 # Nodes that have just applied a change, and others that are about to.
@@ -53,7 +53,7 @@ def _require_changeable(status: GetStatusResponse) -> None:
 
 def agreed_roster(
     genesis: Genesis, ca_pem: bytes, endpoints: Sequence[str], *, to_change: bool = False
-) -> Roster:
+) -> Membership:
     """Returns the nodes of a ledger, each with all addresses that any node says it has.
 
     Args:
@@ -88,7 +88,7 @@ def agreed_roster(
         time.sleep(POLL_S)
 
 
-def require_proof(client: Client, roster: Roster) -> None:
+def require_proof(client: Client, roster: Membership) -> None:
     """Requires that a majority of the nodes has signed that these are the members.
 
     Raises:
@@ -109,10 +109,10 @@ def require_proof(client: Client, roster: Roster) -> None:
         raise ClusterError("a node names other nodes than a majority has signed: find out why")
 
 
-def _said(genesis: Genesis, statuses: Sequence[GetStatusResponse]) -> Iterator[Roster]:
+def _said(genesis: Genesis, statuses: Sequence[GetStatusResponse]) -> Iterator[Membership]:
     for status in statuses:
         with suppress(LedgerError, ValueError):
-            yield Roster.from_rows(genesis, status.nodes)
+            yield Membership.from_rows(genesis, status.nodes)
 
 
 def _keys(nodes: Iterable[Member]) -> list[Member]:
@@ -123,7 +123,7 @@ def _keys(nodes: Iterable[Member]) -> list[Member]:
     ]
 
 
-def _reached(member: Member, said: Sequence[Roster]) -> Member:
+def _reached(member: Member, said: Sequence[Membership]) -> Member:
     """Returns a node with the addresses that others know, too."""
     known = [each.members[member.raft_id] for each in said if member.raft_id in each.members]
     more = dict.fromkeys(" ".join(each.addresses for each in known).split())

@@ -25,7 +25,7 @@ from tallystick_ledger.proofs.notes import Note
 from tallystick_node.backups.files import Backup, BackupError
 from tallystick_node.backups.writer import Writer
 from tallystick_node.directory_sync import replace_file
-from tallystick_node.throttle import Pace
+from tallystick_node.throttle import Throttle
 
 MIB: Final = 1024 * 1024
 ANSWER_WITHIN_S: Final = 5.0
@@ -36,7 +36,7 @@ def back_up(
     client: Client,
     backup: Backup,
     writer: Writer,
-    pace: Pace,
+    pace: Throttle,
     *,
     quorum: int | None = None,
     on_copied: Callable[[int, int], None] = lambda _, __: None,

@@ -45,7 +45,7 @@ from tallystick_cluster.manage import (
 )
 from tallystick_cluster.statuses import POLL_S
 from tallystick_ledger.genesis import Genesis
-from tallystick_ledger.governance.membership import Roster
+from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.records import Node, NodeDetails, NodeOperation, NodeRole
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.admin.key_backup import keep, keep_of
@@ -175,7 +175,7 @@ def _bring_in(
     layout: ClusterLayout,
     larger: ClusterLayout,
     address: NodeAddress,
-    roster: Roster,
+    roster: Membership,
     on_copied: OnCopied,
 ) -> None:
     """Invites and starts a node, unless that is done; returns once it votes."""
@@ -204,7 +204,7 @@ def _finish(layout: ClusterLayout) -> None:
     (layout.node_directory(newest) / _UNFINISHED_FILE).unlink(missing_ok=True)
 
 
-def _next_id(layout: ClusterLayout, roster: Roster) -> int:
+def _next_id(layout: ClusterLayout, roster: Membership) -> int:
     """The node that an interrupted call has begun to add, or else a new one."""
     begun = [
         raft_id
@@ -282,11 +282,11 @@ def _newest(layout: ClusterLayout) -> GetStatusResponse:
     return who_runs(layout.ca_pem, layout.endpoints)
 
 
-def _roster(layout: ClusterLayout, status: GetStatusResponse) -> Roster:
-    return Roster.from_rows(Genesis.decode(layout.genesis), status.nodes)
+def _roster(layout: ClusterLayout, status: GetStatusResponse) -> Membership:
+    return Membership.from_rows(Genesis.decode(layout.genesis), status.nodes)
 
 
-def _wait(layout: ClusterLayout, what: str, condition: Callable[[Roster], bool]) -> None:
+def _wait(layout: ClusterLayout, what: str, condition: Callable[[Membership], bool]) -> None:
     deadline_s = time.monotonic() + STEP_TIMEOUT_S
     while not condition(_roster(layout, _newest(layout))):
         if time.monotonic() > deadline_s:

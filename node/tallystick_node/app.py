@@ -17,7 +17,7 @@ from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 from tallystick_core import Applied, Kernel, KernelStatus
 
 from tallystick_ledger import rules
-from tallystick_ledger.governance.membership import Roster
+from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.governance.restore import encode_all
 from tallystick_ledger.ids import LedgerId, PrincipalId, PublicKey, operator_principal
 from tallystick_ledger.limits import MAX_OPERATORS
@@ -28,14 +28,14 @@ from tallystick_node.applying.history_index import History, covered_until
 from tallystick_node.clients.audited_calls import AuditedCalls
 from tallystick_node.clients.authentication import Authenticator
 from tallystick_node.clients.certificates_service import CertificatesService
-from tallystick_node.clients.direct_connections import ClientLinks
+from tallystick_node.clients.direct_connections import DirectConnections
 from tallystick_node.clients.history_service import HistoryService
 from tallystick_node.clients.ledger_service import LedgerService
 from tallystick_node.clients.log_service import LogService
 from tallystick_node.clients.lost_nodes import LostNodes
 from tallystick_node.clients.market_service import MarketService
-from tallystick_node.clients.membership_service import MembersService
-from tallystick_node.clients.operator_service import OversightService
+from tallystick_node.clients.membership_service import MembershipService
+from tallystick_node.clients.operator_service import OperatorService
 from tallystick_node.clients.port import client_server
 from tallystick_node.clients.proofs_service import ProofService
 from tallystick_node.clients.reflection import offer_reflection
@@ -43,9 +43,9 @@ from tallystick_node.clients.rows_service import RowService
 from tallystick_node.config import NodeConfig
 from tallystick_node.consensus.chain import newest_rules
 from tallystick_node.consensus.replica import ChainTip, Replica, Role
-from tallystick_node.environment import THIS_MACHINE, Machine
+from tallystick_node.environment import THIS_MACHINE, Environment
 from tallystick_node.errors import AddressTakenError
-from tallystick_node.fair_queue import ConnectionBook
+from tallystick_node.fair_queue import ConnectionTable
 from tallystick_node.fatal_errors import fatal
 from tallystick_node.launch import processor_count
 from tallystick_node.limits import (
@@ -54,7 +54,7 @@ from tallystick_node.limits import (
     STOP_GRACE_S,
 )
 from tallystick_node.metrics import NodeMetrics, serve_metrics
-from tallystick_node.peers.certificate_updates import Offers
+from tallystick_node.peers.certificate_updates import CertificateUpdates
 from tallystick_node.peers.certificates import (
     seconds_left,
     server_credentials,
@@ -65,21 +65,21 @@ from tallystick_node.peers.connections import Connections
 from tallystick_node.peers.identity import DATABASE_DIRECTORY, NodeIdentity
 from tallystick_node.peers.node_recovery import Operators
 from tallystick_node.peers.restore_epochs import check_decided, check_replaced
-from tallystick_node.reading.audit_log import TRAIL_FILE, ReadTrail
+from tallystick_node.reading.audit_log import TRAIL_FILE, AuditLog
 from tallystick_node.reading.history_pages import HistoryReads
-from tallystick_node.reading.membership_proofs import ProvedSteps
+from tallystick_node.reading.membership_proofs import MembershipProofs
 from tallystick_node.reading.proofs import Proofs
 from tallystick_node.reading.reads import Reads
 from tallystick_node.reading.shared_threads import SharedThreads
 from tallystick_node.reading.state_digest import StateDigests, set_state
 from tallystick_node.storage import Store
 from tallystick_node.storage.database import Database
-from tallystick_node.storage.disk_monitor import DiskWatch
+from tallystick_node.storage.disk_monitor import DiskMonitor
 from tallystick_node.storage.disk_space import Fill
 from tallystick_node.storage.draft_rules import refuse_draft
-from tallystick_node.writing.duplicate_lookup import EarlierAnswers
+from tallystick_node.writing.duplicate_lookup import DuplicateLookup
 from tallystick_node.writing.log_budget import LogBudget
-from tallystick_node.writing.membership_changes import NextMembers
+from tallystick_node.writing.membership_changes import MembershipChanger
 from tallystick_node.writing.pipeline import Pipeline
 from tallystick_node.writing.ticker import Ticker
 from tallystick_node.writing.verify import Verifier
@@ -95,7 +95,7 @@ def recover(
     store: Store,
     *,
     chunk_records: int = HISTORY_CHUNK_RECORDS,
-    machine: Machine = THIS_MACHINE,
+    machine: Environment = THIS_MACHINE,
 ) -> tuple[Kernel, int, History]:
     """State as of the last entry that is known to be committed, and the history index.
 
@@ -188,7 +188,7 @@ class Node:
         config: NodeConfig,
         identity: NodeIdentity,
         *,
-        machine: Machine = THIS_MACHINE,
+        machine: Environment = THIS_MACHINE,
         connections: type[Connections] = Connections,
         database: type[Database] = Database,
     ) -> None:
@@ -206,7 +206,7 @@ class Node:
         self.identity = identity
         self.genesis = identity.genesis
         self.metrics = NodeMetrics()
-        self.connections = ConnectionBook(machine.monotonic_s)
+        self.connections = ConnectionTable(machine.monotonic_s)
         self.roster = config.roster(identity.genesis)
         self.lost_nodes = LostNodes(self.genesis.ledger_id, self.roster, config.raft_id)
         self._started_s = machine.monotonic_s()
@@ -251,7 +251,9 @@ class Node:
             connections=self._connections,
             operators=operators,
         )
-        self.disk = DiskWatch(self.store, self.metrics, self.replica.hand_over, machine.monotonic_s)
+        self.disk = DiskMonitor(
+            self.store, self.metrics, self.replica.hand_over, machine.monotonic_s
+        )
         self._make_readers(applied)
         self.budget = LogBudget(self.kernel, self.config.work.daily_log_bytes, machine.monotonic_s)
         self._make_pipeline()
@@ -287,7 +289,7 @@ class Node:
         ]
         log.info("serving", address=self.config.listen_client, raft_id=self.config.raft_id)
 
-    def _recovered_roster(self) -> Roster:
+    def _recovered_roster(self) -> Membership:
         """Returns the membership after the replay at startup."""
         return self.config.roster(self.genesis, self.kernel.nodes())
 
@@ -298,9 +300,9 @@ class Node:
         if strangers and own in roster.known:
             log.warning("the settings have nodes that the ledger does not", raft_ids=strangers)
 
-    def _next_members(self) -> NextMembers:
+    def _next_members(self) -> MembershipChanger:
         """Makes what writes the next configuration of the nodes."""
-        return NextMembers(
+        return MembershipChanger(
             raft_id=self.config.raft_id,
             roster=lambda: self.roster,
             proposer=self.replica,
@@ -381,7 +383,7 @@ class Node:
         self.proofs = Proofs(
             identity=self.identity, store=self.store, monotonic_s=self._machine.monotonic_s
         )
-        self.steps = ProvedSteps(
+        self.steps = MembershipProofs(
             directory=self.config.directory,
             genesis=self.genesis,
             authorities=lambda: trusted_authorities(self.identity),
@@ -391,15 +393,15 @@ class Node:
             roster=lambda: self.roster,
             ask=self.replica.links.ask_note,
         )
-        self.offers = Offers(self.identity)
+        self.offers = CertificateUpdates(self.identity)
         self.lookups = SharedThreads(ENVELOPE_READERS, "envelopes")
-        self.originals = EarlierAnswers(
+        self.originals = DuplicateLookup(
             kernel=self.kernel,
             store=self.store,
             wait=self.reads.wait_for_sequence,
             monotonic_s=self._machine.monotonic_s,
         )
-        self.trail = ReadTrail(
+        self.trail = AuditLog(
             self.config.directory / TRAIL_FILE,
             lambda: self.store.room.fill < Fill.OUT,
             self._machine,
@@ -408,7 +410,7 @@ class Node:
     async def _serve(self) -> None:
         """Opens the client port and the metrics port."""
         self.server = client_server(self.connections)
-        self.links = ClientLinks(self.identity, self.pipeline)
+        self.links = DirectConnections(self.identity, self.pipeline)
         self.authenticator = Authenticator(
             ledger_id=LedgerId(self.identity.ledger_id),
             kernel=self.kernel,
@@ -438,14 +440,14 @@ class Node:
                 steps=self.steps,
                 restorations=encode_all(self.identity.restorations).encode(),
             ),
-            MembersService(*common, steps=self.steps),
+            MembershipService(*common, steps=self.steps),
             CertificatesService(
                 *common,
                 offers=self.offers,
                 proofs=self.steps.proofs,
                 named=lambda: self.steps.history.authorities or (),
             ),
-            OversightService(
+            OperatorService(
                 *common,
                 trail=self.trail,
                 store=self.store,

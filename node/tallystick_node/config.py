@@ -31,7 +31,7 @@ from tallystick_ledger.config.settings import PREFIX, complaint, misspelt_variab
 from tallystick_ledger.config.text_files import decode_text
 from tallystick_ledger.errors import SavedTextError
 from tallystick_ledger.genesis import Genesis
-from tallystick_ledger.governance.membership import Member, Roster
+from tallystick_ledger.governance.membership import Member, Membership
 from tallystick_node.errors import ConfigError
 from tallystick_node.limits import (
     CHECKPOINT_EVERY_BYTES,
@@ -251,7 +251,7 @@ class NodeConfig(BaseSettings):
             raise ConfigError(f"{path}: nodes has no entry for this node, {config.raft_id}")
         return config
 
-    def roster(self, genesis: Genesis, rows: bytes = b"") -> Roster:
+    def roster(self, genesis: Genesis, rows: bytes = b"") -> Membership:
         """The nodes of a ledger, each where operators have ordered it, or else as the settings say.
 
         Args:
@@ -262,13 +262,13 @@ class NodeConfig(BaseSettings):
             ConfigError: nobody says where a node is; the message names all that are missing. A node
                 that joined later need not know them: they may be gone by now.
         """
-        found = Roster.from_rows(genesis, rows)
+        found = Membership.from_rows(genesis, rows)
         missing = ", ".join(
             str(raft_id)
             for raft_id, member in found.members.items()
             if not member.peer_address and raft_id not in self.nodes
         )
-        if missing and self.raft_id in Roster.from_genesis(genesis).members:
+        if missing and self.raft_id in Membership.from_genesis(genesis).members:
             raise ConfigError(
                 f"{self.directory / CONFIG_FILE}: nodes has no entry for these nodes of the "
                 f"ledger: {missing}"

@@ -2,7 +2,7 @@
 
 Theory of operation
 -------------------
-A node has nothing from outside but what it is given: a `Machine`, links to its peers
+A node has nothing from outside but what it is given: a `Environment`, links to its peers
 (peers/connections.py), the rows under its store (storage/database.py), and the event loop with its
 timers and `run_in_executor`. tests/simulator gives it others, with which a whole ledger runs on one
 thread, time passes when it is told to, and disks forget.
@@ -124,7 +124,7 @@ class Worker:
             fatal(self._name, error)
 
 
-class Machine:
+class Environment:
     """The one that the process runs on.
 
     Attributes:
@@ -144,4 +144,4 @@ class Machine:
         return time.time_ns()
 
 
-THIS_MACHINE: Final = Machine()
+THIS_MACHINE: Final = Environment()

@@ -6,12 +6,13 @@ to the *signer*. Both are served in turn:
 
 - `FairQueue` is deficit round robin (Shreedhar and Varghese, 1995): each party with something
   queued gets a quantum of bytes a round, so one that queues a hundred messages waits for itself.
-- `ConnectionBook` knows what each connection has in flight, how many calls it has open, and what it
-  has shown of itself. Both kinds of room are shared by *dynamic thresholds* (Choudhury and Hahne,
-  1998): a connection may take as much as is still free, so one alone may take half, a hundred get a
-  hundredth each, and a part as large as theirs stays free for whoever comes next. Nobody can fill
-  a node so that a newcomer's small message finds no room. The same holds for all connections of one
-  host together (`host_of`): whoever opens thousands gets no more of a node than with one.
+- `ConnectionTable` knows what each connection has in flight, how many calls it has open, and what
+  it has shown of itself. Both kinds of room are shared by *dynamic thresholds* (Choudhury and
+  Hahne, 1998): a connection may take as much as is still free, so one alone may take half, a
+  hundred get a hundredth each, and a part as large as theirs stays free for whoever comes next.
+  Nobody can fill a node so that a newcomer's small message finds no room. The same holds for all
+  connections of one host together (`host_of`): whoever opens thousands gets no more of a node than
+  with one.
 - A connection that has not shown a good signature is *new*: a large message of it is first tried
   by a sample (writing/verify.py), and it shares no batch with those that are *known*. One that
   delivered a bad signature is *suspect*: its messages are verified one by one, so that it cannot
@@ -213,7 +214,7 @@ class Room:
                 del shares[name]
 
 
-class ConnectionBook:
+class ConnectionTable:
     """What is known of each client connection.
 
     A connection's name holds its port, which another client may get once it is closed; nobody

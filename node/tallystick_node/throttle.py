@@ -4,7 +4,7 @@ import time
 from collections.abc import Callable
 
 
-class Pace:
+class Throttle:
     """How long to rest after each piece."""
 
     def __init__(

@@ -30,7 +30,7 @@ from tallystick.resources.holds import Holds
 from tallystick_bridge import holds, limits
 from tallystick_bridge.ledgers import Ledger
 from tallystick_bridge.metrics import Metrics, RouteMetrics
-from tallystick_bridge.payment_worker import Carrier, _Payment
+from tallystick_bridge.payment_worker import PaymentWorker, _Payment
 from tallystick_bridge.status import read_status
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
@@ -181,7 +181,7 @@ async def test_an_old_hold_that_waits_does_not_read_the_same_history_again(scene
 
 async def test_a_payment_in_doubt_is_not_stuck_behind_one_that_does_not_fit(scene):
     (status,) = await read_status(scene.company.settings(most="7 CNY", most_under_way="7 CNY"))
-    carrier = Carrier(status.route, RouteMetrics(Metrics(), "route"))
+    carrier = PaymentWorker(status.route, RouteMetrics(Metrics(), "route"))
     named = Destination.of(scene.north.client.ledger_id, scene.payee.account, 700)
     older, in_doubt = (_Payment(os.urandom(16), True, 0, destination=named) for _ in range(2))
     assert carrier._within_risk([in_doubt]) == [in_doubt]

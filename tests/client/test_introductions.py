@@ -11,7 +11,7 @@ from tests.ledger.test_members_file import LEARNER, Ledger, Story, genesis_of, s
 
 from tallystick import ConfigurationError, Introduction, InvalidArgument, RouteOffer, SigningKey
 from tallystick.cross_ledger import introductions, offers, signed_json
-from tallystick.cross_ledger.address_book import Known, known_histories
+from tallystick.cross_ledger.address_book import RemoteAddressBook, known_histories
 from tallystick.cross_ledger.introductions import make_introduction
 from tallystick.profile import write_profile
 from tallystick.texts.address_book import FILE_NAME, AccountEntry, Book, UnitEntry
@@ -126,9 +126,9 @@ def test_a_name_keeps_its_meaning(home: Path) -> None:
         assert f"another {what}." in introduce(home, other, "--as", "shop@north", exit_code=2)
     said = introduce(home, made(THIRD), "--as", "b@north", "--replace", exit_code=2)
     assert "north is another ledger" in said
-    assert Known(home).payees() == {"shop@north": first}
+    assert RemoteAddressBook(home).payees() == {"shop@north": first}
     introduce(home, made(account=b"b" * 16), "--replace")
-    assert Known(home).get("shop@north").account == b"b" * 16
+    assert RemoteAddressBook(home).get("shop@north").account == b"b" * 16
     assert not (home / FILE_NAME).exists()  # which earlier releases read
 
 
@@ -151,15 +151,15 @@ def test_agents_are_here_and_payees_elsewhere(home: Path) -> None:
     assert "0 payees on other ledgers, 1 agent." in tallystick("introduce", "-p", home)
     (home / "introductions/shop.json").write_text("{}")
     with pytest.raises(ConfigurationError, match=r"shop\.json is damaged"):
-        Known(home).agents()
+        RemoteAddressBook(home).agents()
 
 
 def test_a_ledger_is_known_with_its_nodes(story: Story, home: Path) -> None:
     ledger, file, *_ = story
-    Known(home).add("a@old", made(ledger.genesis))
+    RemoteAddressBook(home).add("a@old", made(ledger.genesis))
     ((name, history),) = known_histories(home).items()
     assert (name, history.genesis, len(history.rosters)) == ("old", ledger.genesis, 1)
-    Known(home).add("b@old", made(file))
+    RemoteAddressBook(home).add("b@old", made(file))
     assert known_histories(home)["old"].newest == file.verify(ledger.genesis).newest
 
 

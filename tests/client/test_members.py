@@ -16,7 +16,7 @@ from tests.ledger.test_members_file import CERTIFICATE, OPERATORS, Ledger, Story
 
 from tallystick.environment import Environment
 from tallystick.errors import ConfigurationError
-from tallystick.reading.membership import Members
+from tallystick.reading.membership import MembershipTracker
 from tallystick.texts.members_files import authorities
 from tallystick.transport.nodes import NodePool
 from tallystick_cluster import pki
@@ -88,10 +88,10 @@ async def telling(*tellers: Teller) -> AsyncIterator[None]:
 
 def client_of(
     genesis: Genesis, *places: str, home: Path | None = None, chance: float = 0.0
-) -> tuple[NodePool, Members]:
+) -> tuple[NodePool, MembershipTracker]:
     pool = NodePool(places, AUTHORITY.certificate_pem)
     path = None if home is None else home / file_name(genesis.ledger_id)
-    return pool, Members(genesis, pool, Environment(jitter=lambda: chance), path)
+    return pool, MembershipTracker(genesis, pool, Environment(jitter=lambda: chance), path)
 
 
 async def test_a_profile_finds_the_nodes_of_today(story: Story, tmp_path: Path) -> None:

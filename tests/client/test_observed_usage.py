@@ -13,7 +13,7 @@ from tallystick.holding.reservation import Hold, Reservation
 from tallystick.holding.sizing import PastCaptures, RollingP95
 from tallystick.prices import Unpriced
 from tallystick.reading.market import ListedCard
-from tallystick.transport.background_tasks import Finisher
+from tallystick.transport.background_tasks import BackgroundTasks
 from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.ids import NO_ID, NameId
 from tallystick_ledger.records import (
@@ -321,7 +321,7 @@ async def test_a_charge_that_fails_when_a_generator_is_closed_is_logged(
 
 
 def test_a_new_event_loop_owes_nothing_of_the_last() -> None:
-    finisher = Finisher()
+    finisher = BackgroundTasks()
 
     async def stay() -> None:
         finisher.begin(asyncio.sleep(0))

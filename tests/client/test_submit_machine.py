@@ -30,7 +30,7 @@ from tests.simulator.virtual_loop import VirtualLoop
 from tallystick import AsyncClient, OutcomeUnknown, Receipt, Refused, Signer, errors
 from tallystick.building.envelopes import Stored
 from tallystick.environment import Environment
-from tallystick.reading.confirmation import Witnesses
+from tallystick.reading.confirmation import Confirmer
 from tallystick.reading.reads import EnvelopeInfo, Presence
 from tallystick.transport import delivery, submitter
 from tallystick.transport.outcomes import Step, Verdict, Waiting
@@ -494,9 +494,9 @@ def test_doubt_that_is_forgotten_is_noticed(monkeypatch: pytest.MonkeyPatch) -> 
 def test_believing_one_node_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     """One that goes by its clock alone says TOO_LATE too early; a second word makes up for it."""
 
-    async def believe(_: Witnesses, __: Stored, told: Verdict | None, ___: str) -> Verdict | None:
+    async def believe(_: Confirmer, __: Stored, told: Verdict | None, ___: str) -> Verdict | None:
         return told
 
     monkeypatch.setattr(sim_cluster, "SimNode", Hasty)
-    monkeypatch.setattr(Witnesses, "_judge", believe)
+    monkeypatch.setattr(Confirmer, "_judge", believe)
     require_noticed("refused for ever, and executed")

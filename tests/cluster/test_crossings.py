@@ -11,7 +11,7 @@ from tests.cluster.two_ledgers import AMOUNT, PRICE, Side, Trip, reserve, side
 from tests.node.history_tools import until_ended
 
 from tallystick import SignedReceipt, verify_crossing
-from tallystick.cross_ledger.address_book import Known
+from tallystick.cross_ledger.address_book import RemoteAddressBook
 from tallystick.cross_ledger.introductions import make_introduction
 from tallystick.texts.address_book import FILE_NAME, AccountEntry, Book
 from tallystick_cluster.commands.audit import Given, audit_both
@@ -163,7 +163,7 @@ def test_the_address_book_knows_the_other_ledger(story, run, tmp_path):
     (tmp_path / "tallystick.toml").write_text(lines)
     b = story.b
     shop = (b.signers["payee"].key, b.genesis, b.accounts["payee"], b.unit, "EUR", 2)
-    Known(tmp_path).add("shop@north", make_introduction(*shop, name="shop"))
+    RemoteAddressBook(tmp_path).add("shop@north", make_introduction(*shop, name="shop"))
     # Another ledger can say anything about an id, so it must not borrow the reader's own names.
     Book(tmp_path / FILE_NAME, accounts={"mine": AccountEntry(b.accounts["agent"])}).save()
     ran = run("verify", "capture", "transfer", "--profile", str(tmp_path))

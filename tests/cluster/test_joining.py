@@ -20,8 +20,8 @@ from tallystick_cluster import pki
 from tallystick_cluster.agreed import who_runs
 from tallystick_cluster.layout import free_addresses
 from tallystick_ledger.genesis import Genesis
-from tallystick_ledger.governance.membership import Roster
-from tallystick_node.admin.join import JOINING_FILE, Joining
+from tallystick_ledger.governance.membership import Membership
+from tallystick_node.admin.join import JOINING_FILE, JoinFile
 from tallystick_node.fatal_errors import ExitCode
 from tallystick_node.launch import launch_environment
 
@@ -73,7 +73,7 @@ def run(*arguments: object) -> dict[str, Any]:
 def voters(nodes: Nodes) -> frozenset[int]:
     layout = nodes.layout
     rows = who_runs(layout.ca_pem, layout.endpoints).nodes
-    return Roster.from_rows(Genesis.decode(layout.genesis), rows).voters
+    return Membership.from_rows(Genesis.decode(layout.genesis), rows).voters
 
 
 def test_a_provider_joins_and_is_part_of_the_majority(
@@ -109,7 +109,7 @@ def certify(nodes: Nodes, provider: Provider, sent: Path) -> None:
         pki.read_ca(nodes.layout.directory / "authority"),
     )
     sent.write_text(path.read_text())
-    answer = Joining.parse(path.read_text())
+    answer = JoinFile.parse(path.read_text())
     certificate = pki.grant_certificate(
         authority, 4, answer.certificate, now_ns=time.time_ns(), names=["127.0.0.1"]
     )

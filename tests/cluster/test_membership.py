@@ -24,7 +24,7 @@ from tallystick_cluster.manage import log_tail, stop_nodes, wait_ready
 from tallystick_cluster.membership import add_node, remove_node
 from tallystick_cluster.traffic import setup_traffic
 from tallystick_ledger.genesis import Genesis
-from tallystick_ledger.governance.membership import Roster
+from tallystick_ledger.governance.membership import Membership
 from tallystick_node.fatal_errors import ExitCode
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
@@ -132,7 +132,7 @@ def test_a_newcomer_is_called_off(nodes: Nodes) -> None:
         assert not nodes.layout.node_directory(raft_id).exists()
         assert ClusterLayout.open(directory) == nodes.layout
     found = who_runs(nodes.layout.ca_pem, nodes.layout.endpoints)
-    roster = Roster.from_rows(Genesis.decode(nodes.layout.genesis), found.nodes)
+    roster = Membership.from_rows(Genesis.decode(nodes.layout.genesis), found.nodes)
     assert (roster.voters, roster.learners) == ({1, 2, 3}, frozenset())
 
 

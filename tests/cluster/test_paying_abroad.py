@@ -34,7 +34,7 @@ from tallystick import (
     limits,
 )
 from tallystick.base import blocking_calls
-from tallystick.cross_ledger.address_book import Known, known_histories
+from tallystick.cross_ledger.address_book import RemoteAddressBook, known_histories
 from tallystick.cross_ledger.introductions import make_introduction
 from tallystick.cross_ledger.offers import sign_offers
 from tallystick_ledger.proofs.cross_ledger import verify_crossing
@@ -376,11 +376,11 @@ def test_a_payment_that_was_made_is_reported_whatever_else_the_book_has(own_book
 
 
 def test_a_payee_cannot_pass_its_unit_off_as_the_payers(world: World, own_book: Path) -> None:
-    true, before = Known(own_book.parent).get(PAYEE), world.balances()
+    true, before = RemoteAddressBook(own_book.parent).get(PAYEE), world.balances()
     lie = make_introduction(KEY, true.genesis, true.account, true.unit, "USD", 5, name="shop")
     for each in own_book.glob("*@*"):
         each.unlink()
-    Known(own_book.parent).add(PAYEE, lie)
+    RemoteAddressBook(own_book.parent).add(PAYEE, lie)
     command = "transfer", "alice.usd", PAYEE, "12.50", "USD", "--json"
     assert "12.50 USD for provider@north cost 1753.59 USD" in tallystick(*command, exit_code=2)
     assert world.balances() == before

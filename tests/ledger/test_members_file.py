@@ -24,7 +24,7 @@ from tallystick_ledger.encoding.envelope import seal
 from tallystick_ledger.errors import ProofError, UnknownNodesError
 from tallystick_ledger.genesis import Genesis, GenesisNode
 from tallystick_ledger.governance.members_file import History, MembersFile
-from tallystick_ledger.governance.membership import Roster
+from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.ids import TimestampNs, new_envelope_id
 from tallystick_ledger.proofs import checkpoints, merkle
 from tallystick_ledger.proofs.receipts import SignedReceipt
@@ -161,14 +161,14 @@ def test_receipts_of_the_first_and_of_the_last_day(story: Story) -> None:
 def test_it_says_what_the_state_says(story: Story) -> None:
     ledger, file, *_ = story
     rows = b"".join(row.encode() for row in sorted(ledger.state.nodes, key=lambda row: row.raft_id))
-    now, proved = Roster.from_rows(ledger.genesis, rows), file.verify(ledger.genesis).newest
+    now, proved = Membership.from_rows(ledger.genesis, rows), file.verify(ledger.genesis).newest
     assert (now.number, now.voters, now.learners) == (proved.number, proved.voters, frozenset())
     assert [each.cosigner_key for each in now.members.values()] == [
         each.cosigner_key for each in proved.members.values()
     ]
     four = now.members[4]
     assert (four.peer_address, four.client_address) == ("n:1", "n:2")
-    assert Roster.from_rows(ledger.genesis, b"") == Roster.from_genesis(ledger.genesis)
+    assert Membership.from_rows(ledger.genesis, b"") == Membership.from_genesis(ledger.genesis)
 
 
 def test_a_newer_file_continues_the_older_one(story: Story) -> None:

@@ -7,7 +7,7 @@ from tests.ledger.receipt_samples import GENESIS
 
 from tallystick_ledger.errors import FieldError
 from tallystick_ledger.genesis import Genesis, GenesisNode
-from tallystick_ledger.governance.membership import Roster
+from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.limits import MAX_LIVING_NODES
 from tallystick_ledger.records import NodeKeys, NodeRole
 from tallystick_ledger.signing.keys import SigningKey
@@ -22,7 +22,7 @@ def genesis_with(raft_ids: list[int]) -> Genesis:
 
 def test_the_first_roster_is_that_of_the_genesis() -> None:
     genesis = genesis_with([9, 2, 4])
-    roster = Roster.from_genesis(genesis)
+    roster = Membership.from_genesis(genesis)
     assert [astuple(each)[:4] for each in roster.members.values()] == [
         astuple(each) for each in genesis.nodes
     ]
@@ -33,14 +33,14 @@ def test_the_first_roster_is_that_of_the_genesis() -> None:
 @pytest.mark.parametrize(("count", "majority"), [(1, 1), (2, 2), (3, 2), (4, 3), (5, 3), (9, 5)])
 def test_a_majority_decides(count: int, majority: int) -> None:
     raft_ids = list(range(1, count + 1))
-    roster = Roster.from_genesis(genesis_with(raft_ids))
+    roster = Membership.from_genesis(genesis_with(raft_ids))
     assert roster.majority == majority
     assert roster.can_lose(raft_ids[majority:])
     assert not roster.can_lose(raft_ids[majority - 1 :])
 
 
 def test_strangers_are_no_loss() -> None:
-    assert Roster.from_genesis(genesis_with([1, 2, 3])).can_lose([3, 7, 8])
+    assert Membership.from_genesis(genesis_with([1, 2, 3])).can_lose([3, 7, 8])
 
 
 def test_nobody_names_more_nodes_than_a_ledger_can_have() -> None:
@@ -50,6 +50,6 @@ def test_nobody_names_more_nodes_than_a_ledger_can_have() -> None:
     rows = [NodeRow.new(each, NodeRole.VOTER, keys).encode() for each in range(1, 34)]
     gone = NodeRow.new(99, NodeRole.GONE, keys).encode()
     most = b"".join(rows[:MAX_LIVING_NODES]) + gone
-    assert len(Roster.from_rows(genesis, most).members) == MAX_LIVING_NODES
+    assert len(Membership.from_rows(genesis, most).members) == MAX_LIVING_NODES
     with pytest.raises(FieldError, match="at most 32 nodes"):
-        Roster.from_rows(genesis, b"".join(rows))
+        Membership.from_rows(genesis, b"".join(rows))

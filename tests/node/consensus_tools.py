@@ -26,7 +26,7 @@ from tallystick_node.consensus.actions import (
     Send,
 )
 from tallystick_node.consensus.chain import ChainTip
-from tallystick_node.consensus.elections import Patience
+from tallystick_node.consensus.elections import Timeouts
 from tallystick_node.consensus.shell import Consensus
 from tallystick_node.storage import HardState, LogEntry
 
@@ -103,7 +103,7 @@ class Shell:
             applied_index=0,
             applied_tip=ChainTip(1, 0),
             tail=(),
-            patience=Patience(500_000_000, stalled_ticks=50, silent_ticks=100),
+            patience=Timeouts(500_000_000, stalled_ticks=50, silent_ticks=100),
         )
 
     def carry_out(self) -> bool:

@@ -7,8 +7,8 @@ from pathlib import Path
 from types import SimpleNamespace
 
 from tallystick_cluster import pki
-from tallystick_node.peers.direct_connections import DialledLink, dial
-from tallystick_node.peers.handshake import LinkProofs
+from tallystick_node.peers.direct_connections import OutboundConnection, dial
+from tallystick_node.peers.handshake import Handshakes
 from tallystick_node.peers.wire import Hello, PeerRefusalError
 
 
@@ -19,7 +19,7 @@ class Caller:
     ca_pem: bytes
     credentials: pki.NodeCredentials | None
     directory: Path
-    proofs: LinkProofs
+    proofs: Handshakes
     context: ssl.SSLContext = field(init=False)
 
     def __post_init__(self):
@@ -30,7 +30,7 @@ class Caller:
             both.write_bytes(self.credentials.certificate_pem + self.credentials.key_pem)
             self.context.load_cert_chain(both)
 
-    async def open(self, peer: int, address: str) -> DialledLink:
+    async def open(self, peer: int, address: str) -> OutboundConnection:
         """Dials the port of a node, and does not say hello yet."""
         certificates = SimpleNamespace(dialling=lambda: self.context)
         return await dial(certificates, peer, address, self.proofs.make(peer))

@@ -22,7 +22,7 @@ from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.config import NodeConfig, PeerAddress, RaftSettings
 from tallystick_node.consensus.chain import block_place
 from tallystick_node.consensus.replica import ChainTip, CommittedEntry, Replica, Role
-from tallystick_node.environment import Machine
+from tallystick_node.environment import Environment
 from tallystick_node.metrics import NodeMetrics
 from tallystick_node.peers.identity import NodeIdentity, create_seeds, initialise
 from tallystick_node.storage import Store
@@ -34,7 +34,7 @@ RAFT = RaftSettings(tick_ms=25, heartbeat_ticks=2, election_ticks=20)
 WAIT_S = 40.0
 
 
-class Node(Machine):
+class Node(Environment):
     """One node of the test cluster: its directory and, while it runs, its replica."""
 
     def __init__(self, cluster: "Cluster", raft_id: int) -> None:

@@ -11,8 +11,8 @@ import pytest_asyncio
 from tallystick_ledger.ids import PublicKey
 from tallystick_node.errors import UntracedError
 from tallystick_node.reading import audit_log as read_trail
-from tallystick_node.reading.audit_log import ReadTrail
-from tallystick_node.storage.audit_log import AuditRead, TrailFile, Wanted
+from tallystick_node.reading.audit_log import AuditLog
+from tallystick_node.storage.audit_log import AuditLogFile, AuditRead, Wanted
 
 KEY, OTHER_KEY = PublicKey(b"K" * 32), PublicKey(b"O" * 32)
 ALICE, BOB = b"A" * 16, b"B" * 16
@@ -22,17 +22,17 @@ def read(at_ns: int, *concerned: bytes, key: PublicKey = KEY, more: bool = False
     return AuditRead(at_ns, key, "GetAccounts", "ids=…", b"".join(concerned), more, True)
 
 
-def times(file: TrailFile, wanted: Wanted) -> list[int]:
+def times(file: AuditLogFile, wanted: Wanted) -> list[int]:
     return [each.at_ns for each in file.page(wanted).reads]
 
 
 def test_reads_are_found_by_whom_they_concern_by_key_and_by_time(tmp_path: Path) -> None:
     path = tmp_path / "reads.sqlite"
-    file = TrailFile(path, 5)
+    file = AuditLogFile(path, 5)
     file.append([read(10, ALICE), read(20, BOB, ALICE), read(30, BOB), read(40, BOB, more=True)])
     file.append([read(50, ALICE, key=OTHER_KEY)])
     file.close()
-    file = TrailFile(path, 99)  # as after a restart
+    file = AuditLogFile(path, 99)  # as after a restart
     assert times(file, Wanted()) == [50, 40, 30, 20, 10]
     assert times(file, Wanted(about=ALICE)) == [50, 40, 20, 10]  # 40 may have been about her
     assert times(file, Wanted(about=ALICE, key=KEY, oldest_first=True)) == [10, 20, 40]
@@ -46,7 +46,7 @@ def test_reads_are_found_by_whom_they_concern_by_key_and_by_time(tmp_path: Path)
 
 
 def test_the_oldest_reads_go_and_the_trail_says_so(tmp_path: Path) -> None:
-    file = TrailFile(tmp_path / "reads.sqlite", 0, max_bytes=200_000)
+    file = AuditLogFile(tmp_path / "reads.sqlite", 0, max_bytes=200_000)
     for start in range(0, 5_000, 100):
         file.append([read(start + each, ALICE) for each in range(100)])
     page = file.page(Wanted(oldest_first=True, limit=10_000))
@@ -68,30 +68,30 @@ class Disk:
 
 
 @pytest_asyncio.fixture
-async def trail(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[ReadTrail]:
+async def trail(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[AuditLog]:
     monkeypatch.setattr(read_trail, "TRAIL_INTERVAL_S", 0.01)
-    made = ReadTrail(tmp_path / "reads.sqlite", Disk())
+    made = AuditLog(tmp_path / "reads.sqlite", Disk())
     yield made
     await made.stop()
 
 
-async def test_a_page_has_every_read_that_was_noted_before(trail: ReadTrail) -> None:
+async def test_a_page_has_every_read_that_was_noted_before(trail: AuditLog) -> None:
     for at_ns in range(50):
         trail.note(read(at_ns))
         assert len((await trail.page(Wanted())).reads) == at_ns + 1
 
 
 async def test_what_is_queued_is_written_at_the_end(tmp_path: Path) -> None:
-    trail = ReadTrail(tmp_path / "reads.sqlite", Disk())
+    trail = AuditLog(tmp_path / "reads.sqlite", Disk())
     for at_ns in range(50):
         trail.note(read(at_ns))
     await trail.stop()
-    assert len(times(TrailFile(tmp_path / "reads.sqlite", 0), Wanted())) == 50
+    assert len(times(AuditLogFile(tmp_path / "reads.sqlite", 0), Wanted())) == 50
 
 
 async def test_nothing_is_noted_without_room(tmp_path: Path) -> None:
     disk = Disk()
-    trail = ReadTrail(tmp_path / "reads.sqlite", disk)
+    trail = AuditLog(tmp_path / "reads.sqlite", disk)
     disk.has_room = False
     with pytest.raises(UntracedError, match="its disk is full; ask another node"):
         trail.note(read(1))
@@ -101,13 +101,13 @@ async def test_nothing_is_noted_without_room(tmp_path: Path) -> None:
 
 
 async def test_a_file_that_fails_gets_what_it_missed_once_it_works(
-    trail: ReadTrail, monkeypatch: pytest.MonkeyPatch
+    trail: AuditLog, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def fail(*_: object) -> None:
         raise sqlite3.OperationalError("database or disk is full")
 
     with monkeypatch.context() as broken:
-        broken.setattr(TrailFile, "append", fail)
+        broken.setattr(AuditLogFile, "append", fail)
         trail.note(read(1))
         await trail.page(Wanted())
         with pytest.raises(UntracedError, match="disk is full"):
@@ -125,9 +125,9 @@ async def test_a_file_that_fails_gets_what_it_missed_once_it_works(
 async def test_a_damaged_file_is_set_aside(tmp_path: Path) -> None:
     path = tmp_path / "reads.sqlite"
     path.write_bytes(b"no database" * 1_000)
-    trail = ReadTrail(path, Disk())
+    trail = AuditLog(path, Disk())
     assert (await trail.page(Wanted())).complete_since_ns > 0
     trail.note(read(1))
     await trail.stop()
-    assert times(TrailFile(path, 0), Wanted()) == [1]
+    assert times(AuditLogFile(path, 0), Wanted()) == [1]
     assert (tmp_path / "reads.sqlite.damaged").read_bytes().startswith(b"no database")

@@ -53,7 +53,7 @@ from tallystick_node.peers.identity import (
     RESTORED_FILE,
     NodeIdentity,
 )
-from tallystick_node.throttle import Pace
+from tallystick_node.throttle import Throttle
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -99,7 +99,7 @@ async def run(
                     return spoil(ask(*args, **more))
 
                 patch.setattr(client.proofs, "blocks", blocks)
-                return back_up(client, backup, writer, Pace(1 << 30))
+                return back_up(client, backup, writer, Throttle(1 << 30))
         finally:
             writer.close()
 
@@ -449,7 +449,7 @@ async def test_a_revoked_key_decides_nothing(tmp_path: Path) -> None:
 
 async def test_a_copy_keeps_to_its_rate() -> None:
     now_s, rests = 0.0, list[float]()
-    pace = Pace(100.0, lambda: now_s)
+    pace = Throttle(100.0, lambda: now_s)
     for size_bytes, pause_s in ((50, 0.0), (50, 1.0), (50, 10.0), (100, 0.0)):
         rests.append(pace.rest_s(size_bytes))
         now_s += pause_s

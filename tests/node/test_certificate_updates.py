@@ -19,7 +19,7 @@ from tallystick_cluster.commands.join import _make
 from tallystick_cluster.errors import ClusterError
 from tallystick_node.clients.certificates_service import CertificatesService
 from tallystick_node.directory_sync import replace_file
-from tallystick_node.peers.certificate_updates import Offers
+from tallystick_node.peers.certificate_updates import CertificateUpdates
 from tallystick_node.peers.certificates import current_certificate, trusted_authorities
 from tallystick_node.peers.identity import NodeIdentity
 from tallystick_proto.v1.ledger_pb2 import OfferCertificatesRequest
@@ -54,7 +54,7 @@ def hash_of(pem: bytes) -> bytes:
 
 def test_a_newer_certificate_for_the_same_key_is_taken(identity: NodeIdentity, now_ns: int) -> None:
     newer = pki.replace_certificate(AUTHORITY, identity.certificate_pem, 4, now_ns=now_ns + DAY_NS)
-    offers = Offers(identity)
+    offers = CertificateUpdates(identity)
     assert offers.take([der(newer), der(newer)], ()) == 2
     assert current_certificate(identity) == newer
     assert offers.take([der(identity.certificate_pem)], ()) == 0  # nobody takes it back
@@ -78,7 +78,7 @@ def test_a_stranger_changes_nothing(
 ) -> None:
     own = _make(INVITATION, tmp_path / "other", PLACE).certificate
     offered = make(now_ns + DAY_NS, own)
-    assert Offers(identity).take([der(offered), b"", b"nothing"], ()) == 0
+    assert CertificateUpdates(identity).take([der(offered), b"", b"nothing"], ()) == 0
     assert current_certificate(identity) == identity.certificate_pem
     assert trusted_authorities(identity) == identity.ca_pem
 
@@ -89,12 +89,16 @@ def test_hosts_stay_as_they_are(identity: NodeIdentity, now_ns: int) -> None:
         other = pki.renew_node_certificate(
             AUTHORITY, identity.certificate_pem, now_ns=now_ns + DAY_NS, names=hosts
         )
-        assert Offers(identity).take([der(other)], ()) == 0
+        assert CertificateUpdates(identity).take([der(other)], ()) == 0
 
 
 def test_an_authority_comes_and_goes_by_order(identity: NodeIdentity, now_ns: int) -> None:
     second = pki.make_ca(now_ns=now_ns)
-    offers, new, old = Offers(identity), second.certificate_pem, AUTHORITY.certificate_pem
+    offers, new, old = (
+        CertificateUpdates(identity),
+        second.certificate_pem,
+        AUTHORITY.certificate_pem,
+    )
     by_second = pki.replace_certificate(second, identity.certificate_pem, 4, now_ns=now_ns + DAY_NS)
     assert offers.take([der(by_second)], ()) == 0
     assert offers.take([der(new)], {hash_of(new)}) == 1

@@ -14,7 +14,7 @@ from tallystick_ledger.codes import Code
 from tallystick_node import listener
 from tallystick_node.clients import direct_connections
 from tallystick_node.limits import STREAM_WINDOW
-from tallystick_node.peers.direct_connections import Link
+from tallystick_node.peers.direct_connections import DirectConnection
 from tallystick_node.writing.submission import Submission
 from tallystick_proto.transport.wire import MAX_LINK_MESSAGE_BYTES
 
@@ -111,7 +111,7 @@ async def test_a_busy_link_ends_with_its_age(
 
 
 async def test_a_slow_message_takes_little_memory() -> None:
-    link = Link(lambda _: None, MAX_LINK_MESSAGE_BYTES)
+    link = DirectConnection(lambda _: None, MAX_LINK_MESSAGE_BYTES)
     link.data_received(MAX_LINK_MESSAGE_BYTES.to_bytes(4, "little"))
     tracemalloc.start()
     try:

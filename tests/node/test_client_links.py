@@ -20,7 +20,7 @@ from tallystick.building.envelopes import Stored
 from tallystick.errors import ConnectionFailed, OutcomeUnknown, Refused
 from tallystick.limits import MESSAGES_IN_FLIGHT
 from tallystick.results import OUTCOME
-from tallystick.transport.direct_connection import Link, open_link
+from tallystick.transport.direct_connection import DirectConnection, open_link
 from tallystick.transport.nodes import NodePool
 from tallystick.transport.submitter import Submitter
 from tallystick_cluster.layout import ClusterLayout
@@ -50,7 +50,7 @@ async def make_principals(client: AsyncClient, count: int = 1) -> set[bytes]:
     return {each.id for each in made}
 
 
-async def until_linked(client: AsyncClient) -> Link:
+async def until_linked(client: AsyncClient) -> DirectConnection:
     """Writes one record after another until these go over a link."""
     async with asyncio.timeout(20):
         while (link := client._connection.pool.target._link) is None:
@@ -58,11 +58,11 @@ async def until_linked(client: AsyncClient) -> Link:
     return link
 
 
-async def connect(node: Node, layout: ClusterLayout) -> Link:
+async def connect(node: Node, layout: ClusterLayout) -> DirectConnection:
     return await open_link(layout.endpoints[0], node.links.port, layout.ca_pem, "")
 
 
-async def until_ended(link: Link) -> None:
+async def until_ended(link: DirectConnection) -> None:
     async with asyncio.timeout(10):
         await link.ended.wait()
 
@@ -162,7 +162,7 @@ async def test_a_link_that_breaks_loses_nothing_and_doubles_nothing(
 async def test_an_answer_that_is_late_keeps_no_other_from_coming() -> None:
     answer = wire.encode_submit_response(wire.SubmitResponse(bytes(32)))
     answer = len(answer).to_bytes(4, "little") + answer
-    link = Link()
+    link = DirectConnection()
     link.connection_made(SimpleNamespace(write=len, abort=lambda: None))
     late, other = (link.send(b"", seconds) for seconds in (0.1, 10))
     await asyncio.sleep(0.05)
@@ -175,7 +175,7 @@ async def test_an_answer_that_is_late_keeps_no_other_from_coming() -> None:
 
 
 async def test_each_message_of_a_link_is_late_by_its_own_time() -> None:
-    link, ends = Link(), list[int]()
+    link, ends = DirectConnection(), list[int]()
     link.connection_made(SimpleNamespace(write=len, abort=lambda: None))
     answers = [
         link.send(b"", seconds, lambda _, number=number: ends.append(number))
@@ -196,7 +196,7 @@ def test_an_envelope_is_sent_in_the_next_loop_iteration(case: str) -> None:
     submitter = Submitter(pool, None, Environment(), 60)
 
     async def send() -> None:
-        loop, link = asyncio.get_running_loop(), Link()
+        loop, link = asyncio.get_running_loop(), DirectConnection()
         loop.set_exception_handler(lambda _, told: reported.append(type(told["exception"])))
         write = divmod if case == "defect" else sent.append
         link.connection_made(SimpleNamespace(write=write, abort=bool, is_closing=bool))
@@ -239,7 +239,7 @@ def test_sending_goes_on_after_a_link_was_ended_while_no_loop_ran() -> None:
     envelope = Stored(bytes(384), bytes(16), bytes(16), 0, 1)
 
     async def send(count: int) -> None:
-        link = pool.target._link = Link()
+        link = pool.target._link = DirectConnection()
         link.connection_made(SimpleNamespace(write=sent.append, abort=bool, is_closing=bool))
         futures = []
         for _ in range(count):

@@ -13,13 +13,13 @@ from tests.hostile.http2 import GOAWAY, HEADERS, RawConnection, grpc_message
 
 from tallystick_node.clients import port as client_port
 from tallystick_node.clients.access import RULES
-from tallystick_node.fair_queue import ConnectionBook
+from tallystick_node.fair_queue import ConnectionTable
 from tallystick_node.limits import CLIENT_SERVER_OPTIONS, MAX_CONNECTION_STREAMS
 
 METHOD: Final = "/a.B/Echo"
 
 
-class Watched(ConnectionBook):
+class Watched(ConnectionTable):
     """Says when the last open call has ended."""
 
     def __init__(self) -> None:

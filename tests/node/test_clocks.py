@@ -8,10 +8,10 @@ import pytest
 
 from tallystick_node.consensus.actions import Alarm, AlarmKind, Role
 from tallystick_node.consensus.chain import ChainTip
-from tallystick_node.consensus.leader_eligibility import Fitness
-from tallystick_node.consensus.stale_replica import Doubt, is_copy
+from tallystick_node.consensus.leader_eligibility import LeaderEligibility
+from tallystick_node.consensus.stale_replica import StaleReplicaGuard, is_copy
 from tallystick_node.limits import CLOCK_LEAP_NS, MAX_UNDECIDED_NS, SLOW_SYNC_NS
-from tallystick_node.peers.health_probes import Clocks, Moment, Vitals
+from tallystick_node.peers.health_probes import Clocks, HealthProbe, Moment
 
 SECOND_NS = 1_000_000_000
 DAY_NS = 86_400 * SECOND_NS
@@ -23,7 +23,7 @@ def heard(*clocks_s: float, log_time_ns: int = 0, sync_ns: int = 0, nodes: int =
     """What a node knows whose peers' clocks are so many seconds from right."""
     clocks = Clocks(nodes // 2 + 1, TOLERANCE_NS)
     for peer, off_s in enumerate(clocks_s, 2):
-        vitals = Vitals(NOW_NS + int(off_s * SECOND_NS), log_time_ns, sync_ns)
+        vitals = HealthProbe(NOW_NS + int(off_s * SECOND_NS), log_time_ns, sync_ns)
         clocks.heard(peer, vitals, 0, 0)
     return clocks
 
@@ -57,10 +57,10 @@ def test_a_clock_is_off_if_a_majority_says_so(
 def test_one_node_talks_no_good_leader_out_of_leading(liar_s: int) -> None:
     """Whatever it says of its clock and its disk, as long as another one answers, too."""
     clocks = heard(0, sync_ns=SLOW_SYNC_NS)
-    clocks.heard(3, Vitals(NOW_NS + liar_s * SECOND_NS, 0, 1), 0, 0)
+    clocks.heard(3, HealthProbe(NOW_NS + liar_s * SECOND_NS, 0, 1), 0, 0)
     assert not clocks.is_slow(SLOW_SYNC_NS, at())
     assert not clocks.refuse(NOW_NS, at())
-    clocks.heard(2, Vitals(NOW_NS, 0, 1), 0, 0)
+    clocks.heard(2, HealthProbe(NOW_NS, 0, 1), 0, 0)
     assert clocks.is_slow(SLOW_SYNC_NS, at()), "by the word of both"
 
 
@@ -114,17 +114,17 @@ def test_a_clock_that_jumps_is_noticed_before_the_others_are_asked_again() -> No
 
 
 def test_vitals_of_later_versions_are_read_and_others_are_not() -> None:
-    vitals = Vitals(1, 2, 3)
-    assert Vitals.decode(vitals.encode() + b"more") == vitals
-    assert Vitals.decode(b"") is None
+    vitals = HealthProbe(1, 2, 3)
+    assert HealthProbe.decode(vitals.encode() + b"more") == vitals
+    assert HealthProbe.decode(b"") is None
 
 
 def test_vitals_of_earlier_releases_say_less() -> None:
-    former = Vitals(1, 2, 3, durable_commit_index=9)
-    assert Vitals.decode(former.encode()[:-8]) == replace(former, durable_commit_index=0)
-    first = Vitals(1, 2, 3)
-    assert Vitals.decode(first.encode()[:-16]) == first
-    assert Vitals.decode(first.encode()[:-17]) is None
+    former = HealthProbe(1, 2, 3, durable_commit_index=9)
+    assert HealthProbe.decode(former.encode()[:-8]) == replace(former, durable_commit_index=0)
+    first = HealthProbe(1, 2, 3)
+    assert HealthProbe.decode(first.encode()[:-16]) == first
+    assert HealthProbe.decode(first.encode()[:-17]) is None
 
 
 # -- what follows ----------------------------------------------------------------------------------
@@ -147,10 +147,10 @@ class Judged:
         self.tip = ChainTip(9, NOW_NS - SECOND_NS)
         self.log_end = self.applied_end = (6, 40)
         self.applied_index = self.durable_commit_index = 40
-        self.doubt: Doubt | None = None
+        self.doubt: StaleReplicaGuard | None = None
         self.done: list[str] = []
         self.alarms: list[Alarm] = []
-        self.fitness = Fitness(
+        self.fitness = LeaderEligibility(
             1,
             self,
             clocks,
@@ -171,7 +171,7 @@ class Judged:
     def acknowledged_by(self, peer: int) -> int:
         return 40 * (peer > 1)
 
-    def set_doubt(self, doubt: Doubt | None) -> None:
+    def set_doubt(self, doubt: StaleReplicaGuard | None) -> None:
         self.doubt = doubt
 
     def set_reluctant(self, reluctant: bool) -> None:
@@ -283,9 +283,9 @@ def test_a_restored_node_asks_all_others_before_it_votes(tmp_path: Path) -> None
     node.fitness.judge()
     assert node.kinds == [AlarmKind.OLDER_COPY]
     assert "before node 2, node 3 can be asked" in node.alarms[0].detail
-    node.fitness.compare_logs(2, Vitals(0, 0, 0, 7, 6, 40), 0)
+    node.fitness.compare_logs(2, HealthProbe(0, 0, 0, 7, 6, 40), 0)
     assert not doubt.allows(99, (99, 99)), "the third may have more"
-    node.fitness.compare_logs(3, Vitals(0, 0, 0, 8, 8, 90), 0)
+    node.fitness.compare_logs(3, HealthProbe(0, 0, 0, 8, 8, 90), 0)
     assert not doubt.allows(9, (8, 89))
     assert not doubt.allows(8, (8, 90)), "it may have voted in that term"
     assert doubt.allows(9, (8, 90))
@@ -302,11 +302,13 @@ def test_a_restored_node_asks_all_others_before_it_votes(tmp_path: Path) -> None
 
 def test_a_leader_names_the_peer_that_has_less_than_it_acknowledged() -> None:
     node = Judged(heard(0, 0))
-    node.fitness.compare_logs(2, Vitals(0, 0, 0, 7, 6, 40), 40)
-    node.fitness.compare_logs(2, Vitals(0, 0, 0, 8, 6, 3), 40)  # of a later term: all may be right
+    node.fitness.compare_logs(2, HealthProbe(0, 0, 0, 7, 6, 40), 40)
+    node.fitness.compare_logs(
+        2, HealthProbe(0, 0, 0, 8, 6, 3), 40
+    )  # of a later term: all may be right
     assert node.kinds == []
     for _ in range(3):  # it may lie, and must not have the leader hand over all the time
-        node.fitness.compare_logs(3, Vitals(0, 0, 0, 7, 6, 39), 40)
+        node.fitness.compare_logs(3, HealthProbe(0, 0, 0, 7, 6, 39), 40)
     assert [(alarm.kind, alarm.peer) for alarm in node.alarms] == [(AlarmKind.OLDER_COPY, 3)]
     assert node.done == ["hands over, not to 3"]
 

@@ -15,7 +15,7 @@ from tallystick_node import launch, metrics
 from tallystick_node.clients.port import client_server
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import ConfigError, StartRefusedError
-from tallystick_node.fair_queue import ConnectionBook
+from tallystick_node.fair_queue import ConnectionTable
 from tallystick_node.launch import (
     LAUNCH_ENV,
     client_connections,
@@ -274,7 +274,7 @@ def test_where_few_files_may_be_open_some_are_left_for_clients(
     monkeypatch.setattr(resource, "getrlimit", lambda _: (files, files))
     server_options: dict[str, object] = {}
     monkeypatch.setattr(aio, "server", lambda **given: server_options.update(given["options"]))
-    client_server(ConnectionBook())
+    client_server(ConnectionTable())
     assert server_options["grpc.max_allowed_incoming_connections"] == connections
     assert client_links() == links
 

@@ -14,7 +14,7 @@ from tallystick_node.consensus.persist import Persister
 from tallystick_node.environment import THIS_MACHINE
 from tallystick_node.metrics import NodeMetrics
 from tallystick_node.storage import HardState, Store, disk_space
-from tallystick_node.storage.disk_monitor import DiskWatch
+from tallystick_node.storage.disk_monitor import DiskMonitor
 from tallystick_node.storage.disk_space import RESERVE_FILE, Fill
 
 GIB = 1 << 30
@@ -50,7 +50,7 @@ async def test_a_node_warns_refuses_hands_over_and_takes_work_again(
         handed_over.append(now_s)
         return len(handed_over) > 1  # the first time it does not lead yet
 
-    watch = DiskWatch(store, NodeMetrics(), hand_over, clock_s=lambda: now_s)
+    watch = DiskMonitor(store, NodeMetrics(), hand_over, clock_s=lambda: now_s)
     with capture_logs() as logs:
         for free, is_full in ((100, False), (2.5, False), (0.9, True), (0.9, True), (2.5, False)):
             disk.free = int(free * GIB)
@@ -90,7 +90,7 @@ async def test_another_program_takes_the_rest_of_the_disk(
 ) -> None:
     """What is in memory can be written out only with the room that was kept back."""
     store = new_store(tmp_path)
-    watch = DiskWatch(store, NodeMetrics(), lambda: asyncio.sleep(0, result=False))
+    watch = DiskMonitor(store, NodeMetrics(), lambda: asyncio.sleep(0, result=False))
     store.write([([entry(index, size=1 << 20) for index in range(1, 21)], None)])
     await watch.look()
     reserve = tmp_path / RESERVE_FILE

@@ -19,7 +19,7 @@ from tallystick_ledger.encoding.envelope import seal
 from tallystick_ledger.ids import TimestampNs, new_envelope_id
 from tallystick_ledger.records import Tick
 from tallystick_node.storage import Store
-from tallystick_node.writing.duplicate_lookup import EarlierAnswers
+from tallystick_node.writing.duplicate_lookup import DuplicateLookup
 
 SECOND_NS = 1_000_000_000
 
@@ -30,7 +30,7 @@ class Past:
 
     world: World
     store: Store
-    originals: EarlierAnswers
+    originals: DuplicateLookup
 
     @property
     def log_time_ns(self) -> int:
@@ -68,7 +68,7 @@ async def _wait(sequence: int, timeout_s: float) -> None:
 @pytest.fixture
 def past(tmp_path: Path) -> Iterator[Past]:
     world, store = make_world(), new_store(tmp_path)
-    originals = EarlierAnswers(kernel=world.kernel, store=store, wait=_wait)
+    originals = DuplicateLookup(kernel=world.kernel, store=store, wait=_wait)
     yield Past(world, store, originals)
     originals.close()
     store.close()

@@ -11,13 +11,13 @@ from tests.node.replica_tools import Cluster
 from tests.node.test_peer_links import a_caller
 
 from tallystick_cluster import pki
-from tallystick_ledger.governance.membership import Roster
+from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.records import NodeKeys, NodeRole
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.state_rows import NodeRow
 from tallystick_node.peers import connections
-from tallystick_node.peers.handshake import LinkProofs
-from tallystick_node.peers.health_probes import Vitals
+from tallystick_node.peers.handshake import Handshakes
+from tallystick_node.peers.health_probes import HealthProbe
 from tallystick_node.peers.identity import IDENTITY_DIRECTORY, NODES_FILE, create_seeds
 from tallystick_node.peers.wire import Hello
 
@@ -34,7 +34,7 @@ async def cluster(tmp_path, monkeypatch):
 def _either_way(request, monkeypatch):
     """Whoever answers or dials chooses which of them it is."""
     if request.param == "streams":
-        monkeypatch.setattr(LinkProofs, "dialler", lambda *_: 0)
+        monkeypatch.setattr(Handshakes, "dialler", lambda *_: 0)
 
 
 async def start(cluster):
@@ -128,7 +128,7 @@ async def test_an_answer_in_the_last_moment_of_a_lane_does_not_count(cluster, mo
 
     async def ends_meanwhile():
         links.change_peers(())
-        return Vitals(0, 0, 0).encode()
+        return HealthProbe(0, 0, 0).encode()
 
     monkeypatch.setattr(links._lanes[thief.raft_id, False], "ask_vitals", ends_meanwhile)
     assert await links.ask_vitals(thief.raft_id) is None
@@ -161,7 +161,7 @@ async def test_accomplices_go_with_the_keys_that_named_them(cluster, monkeypatch
     key = SigningKey(b"a" * 32).public_key
     keys = NodeKeys(accomplice.transport_identity, key, key)
     row = replace(NodeRow.new(99, NodeRole.VOTER, keys, "127.0.0.1:1 127.0.0.1:1"), number=1000)
-    lie = Vitals(0, 0, 0, nodes=Roster.from_genesis(cluster.genesis).table + row.encode())
+    lie = HealthProbe(0, 0, 0, nodes=Membership.from_genesis(cluster.genesis).table + row.encode())
     monkeypatch.setattr(thief.running.links._server, "_vitals_of", lambda: lie)
     await node.running.links.ask_vitals(thief.raft_id)
     hello = Hello(node.identity.ledger_id, 99, b"i" * 16)

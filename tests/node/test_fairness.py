@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tallystick_node.fair_queue import ConnectionBook, FairQueue, Standing, host_of
+from tallystick_node.fair_queue import ConnectionTable, FairQueue, Standing, host_of
 from tallystick_node.limits import (
     MAX_BAD_SIGNATURES,
     MAX_CONNECTION_BYTES,
@@ -105,7 +105,7 @@ SIZE = 1 << 20
 
 
 def test_a_connection_has_a_quota_and_gets_it_back() -> None:
-    book = ConnectionBook()
+    book = ConnectionTable()
     taken = 0
     while book.admit("a", SIZE):
         taken += 1
@@ -117,7 +117,7 @@ def test_a_connection_has_a_quota_and_gets_it_back() -> None:
 
 @pytest.mark.parametrize("hogs", [4, 20, 60])
 def test_however_many_take_all_they_can_a_newcomer_finds_room(hogs: int) -> None:
-    book = ConnectionBook()
+    book = ConnectionTable()
     for _ in range(MAX_IN_FLIGHT_BYTES // SIZE):
         for number in range(hogs):
             book.admit(str(number), SIZE)
@@ -127,13 +127,13 @@ def test_however_many_take_all_they_can_a_newcomer_finds_room(hogs: int) -> None
 
 
 def test_messages_without_size_are_bounded_too() -> None:
-    book = ConnectionBook()
+    book = ConnectionTable()
     taken = sum(book.admit(str(number % 10_000), 1) for number in range(100_000))
     assert taken <= MAX_IN_FLIGHT_BYTES // MESSAGE_OVERHEAD_BYTES
 
 
 def test_there_is_room_for_the_nodes_own_messages() -> None:
-    book = ConnectionBook()
+    book = ConnectionTable()
     for number in range(1_000):
         book.admit(str(number % 200), SIZE)
     assert not book.admit("late", SIZE)
@@ -142,7 +142,7 @@ def test_there_is_room_for_the_nodes_own_messages() -> None:
 
 @given(st.lists(st.tuples(st.booleans(), st.integers(0, 5), st.integers(1, 9 << 20)), max_size=200))
 def test_what_is_charged_is_what_is_in_flight(steps: list[tuple[bool, int, int]]) -> None:
-    book = ConnectionBook()
+    book = ConnectionTable()
     held: list[tuple[str, int]] = []
     for admits, number, size in steps:
         if admits and book.admit(str(number), size):
@@ -157,7 +157,7 @@ def test_what_is_charged_is_what_is_in_flight(steps: list[tuple[bool, int, int]]
 
 
 def test_calls_are_shared_and_some_stay_free() -> None:
-    book = ConnectionBook()
+    book = ConnectionTable()
     for _ in range(MAX_OPEN_CALLS):
         for number in range(50):
             book.enter(str(number))
@@ -171,7 +171,7 @@ def test_calls_are_shared_and_some_stay_free() -> None:
 
 
 def test_many_connections_of_one_host_leave_half_to_others() -> None:
-    book = ConnectionBook()
+    book = ConnectionTable()
     many = [f"ipv4:192.0.2.1:{port}" for port in range(5_000)]
     assert sum(map(book.enter, many)) == MAX_OPEN_CALLS // 2
     assert sum(book.admit(each, SIZE) for each in many) <= MAX_IN_FLIGHT_BYTES // SIZE // 2
@@ -200,7 +200,7 @@ def test_a_host_is_who_is_behind_a_connection(connection: str, host: str) -> Non
 
 def test_strikes_make_suspect_then_bar_and_are_forgotten() -> None:
     now_s = 0.0
-    book = ConnectionBook(lambda: now_s)
+    book = ConnectionTable(lambda: now_s)
     assert book.standing("a") is Standing.NEW
     book.praise("a")
     assert book.standing("a") is Standing.KNOWN
@@ -216,7 +216,7 @@ def test_strikes_make_suspect_then_bar_and_are_forgotten() -> None:
 
 
 def test_many_bad_signatures_at_once_are_enough_and_so_is_a_bad_sample() -> None:
-    book = ConnectionBook()
+    book = ConnectionTable()
     book.strike("a", MAX_BAD_SIGNATURES)
     assert book.is_barred("a")
     book.strike("b", 8, bar=True)
@@ -224,7 +224,7 @@ def test_many_bad_signatures_at_once_are_enough_and_so_is_a_bad_sample() -> None
 
 
 def test_what_is_answered_is_forgotten_and_the_book_is_bounded() -> None:
-    book = ConnectionBook()
+    book = ConnectionTable()
     for number in range(100):
         assert book.admit(str(number), 10)
         book.release(str(number), 10)

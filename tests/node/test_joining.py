@@ -17,11 +17,11 @@ from tallystick_cluster.commands.join import _certify, _check, _make, make_keys
 from tallystick_cluster.commands.places import Place
 from tallystick_cluster.errors import ClusterError
 from tallystick_ledger.genesis import GenesisNode
-from tallystick_ledger.governance.membership import Roster
+from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.records import Node, NodeOperation, Quorum
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.state_rows import NodeRow
-from tallystick_node.admin.join import JOINING_FILE, VALID_NS, Joining, complete
+from tallystick_node.admin.join import JOINING_FILE, VALID_NS, JoinFile, complete
 from tallystick_node.errors import JoiningError
 from tallystick_node.peers.certificates import is_good_certificate
 from tallystick_node.peers.identity import CERTIFICATE_FILE, IDENTITY_DIRECTORY, NodeIdentity
@@ -37,7 +37,7 @@ GENESIS = replace(
         for each in (1, 2, 3)
     ),
 )
-FOUND = Roster.from_genesis(GENESIS)
+FOUND = Membership.from_genesis(GENESIS)
 ROSTER = replace(
     FOUND,
     members={
@@ -47,7 +47,7 @@ ROSTER = replace(
         for each, member in FOUND.members.items()
     },
 )
-INVITATION = Joining(GENESIS, 4, NOW_NS + VALID_NS, ROSTER.table, AUTHORITY.certificate_pem)
+INVITATION = JoinFile(GENESIS, 4, NOW_NS + VALID_NS, ROSTER.table, AUTHORITY.certificate_pem)
 PLACE = Place("node4.example:7401", "node4.example:7501")
 
 
@@ -57,7 +57,7 @@ def node(tmp_path: Path) -> Path:
 
 
 @pytest.fixture
-def answer(node: Path) -> Joining:
+def answer(node: Path) -> JoinFile:
     """What the provider of node 4 sends back."""
     return _make(INVITATION, node, PLACE)
 
@@ -68,14 +68,14 @@ def authority(tmp_path: Path) -> Path:
     return tmp_path / "authority"
 
 
-def test_the_file_says_the_same_after_each_way(answer: Joining) -> None:
+def test_the_file_says_the_same_after_each_way(answer: JoinFile) -> None:
     for each in (INVITATION, answer):
-        assert Joining.parse(each.text) == each
+        assert JoinFile.parse(each.text) == each
     with pytest.raises(JoiningError, match="nobody has answered"):
         _ = INVITATION.details
 
 
-def test_an_admitted_node_knows_all_others(answer: Joining, node: Path, authority: Path) -> None:
+def test_an_admitted_node_knows_all_others(answer: JoinFile, node: Path, authority: Path) -> None:
     _check(answer, answer.fingerprint, ROSTER)
     certificate = _certify(answer, authority, AUTHORITY.certificate_pem)
     (node / JOINING_FILE).write_text(replace(answer, certificate=certificate).text)
@@ -83,7 +83,7 @@ def test_an_admitted_node_knows_all_others(answer: Joining, node: Path, authorit
     complete(node)  # each start calls it
     identity = NodeIdentity.load(node, 4)
     assert identity.certificate_pem == certificate
-    peers = Roster.from_rows(GENESIS, identity.nodes).peers(4)
+    peers = Membership.from_rows(GENESIS, identity.nodes).peers(4)
     assert {each.peer_address for each in peers.values()} == {
         "10.0.0.1:7501",
         "10.0.0.2:7501",
@@ -91,7 +91,7 @@ def test_an_admitted_node_knows_all_others(answer: Joining, node: Path, authorit
     }
 
 
-def test_a_node_does_not_start_before_it_is_admitted(answer: Joining, node: Path) -> None:
+def test_a_node_does_not_start_before_it_is_admitted(answer: JoinFile, node: Path) -> None:
     """Nor with a certificate of somebody else's authority, or of its own."""
     other = pki.make_ca(now_ns=NOW_NS)
     forged = pki.grant_certificate(other, 4, answer.certificate, now_ns=NOW_NS, names=())
@@ -102,7 +102,7 @@ def test_a_node_does_not_start_before_it_is_admitted(answer: Joining, node: Path
     assert (node / IDENTITY_DIRECTORY / CERTIFICATE_FILE).read_bytes() == answer.certificate
 
 
-def test_a_node_takes_no_file_of_another_one(answer: Joining, node: Path, tmp_path: Path) -> None:
+def test_a_node_takes_no_file_of_another_one(answer: JoinFile, node: Path, tmp_path: Path) -> None:
     second = _make(INVITATION, tmp_path / "second", PLACE)
     foreign = replace(answer, genesis=replace(GENESIS, origin="other.example"))
     for file in (second, foreign):
@@ -116,7 +116,7 @@ def test_damaged_files_say_so() -> None:
     changed = text.replace('"raft_id": 4', '"raft_id": 5')
     for damaged in ("", "{}", "[]", text[:-100], text.replace("genesis", "genesys"), changed):
         with pytest.raises(JoiningError, match="damaged on its way"):
-            Joining.parse(damaged)
+            JoinFile.parse(damaged)
 
 
 def test_an_old_invitation_ends() -> None:
@@ -125,7 +125,7 @@ def test_an_old_invitation_ends() -> None:
         INVITATION.require_time(NOW_NS + VALID_NS + 1)
 
 
-def test_an_operator_signs_only_what_the_provider_made(answer: Joining, tmp_path: Path) -> None:
+def test_an_operator_signs_only_what_the_provider_made(answer: JoinFile, tmp_path: Path) -> None:
     """Whoever carries the file can put a node of their own into it."""
     swapped = _make(INVITATION, tmp_path / "thief", PLACE)
     for fingerprint in (answer.fingerprint, swapped.fingerprint[:15], ""):
@@ -141,7 +141,7 @@ def test_an_operator_signs_only_what_the_provider_made(answer: Joining, tmp_path
         Node(NodeOperation.REMOVE, 1),
     ],
 )
-def test_no_other_order_is_signed_in_its_place(answer: Joining, order: Quorum | Node) -> None:
+def test_no_other_order_is_signed_in_its_place(answer: JoinFile, order: Quorum | Node) -> None:
     """A provider who tells the right fingerprint of it gets nothing either."""
     other = replace(answer, order=order.encode(os.urandom(order.nonce_bytes)))
     with pytest.raises(JoiningError, match="does not invite node 4"):
@@ -151,9 +151,9 @@ def test_no_other_order_is_signed_in_its_place(answer: Joining, order: Quorum | 
         _check(as_another, answer.fingerprint, ROSTER)
 
 
-def test_a_used_invitation_admits_nobody_else(answer: Joining, tmp_path: Path) -> None:
+def test_a_used_invitation_admits_nobody_else(answer: JoinFile, tmp_path: Path) -> None:
     first = _make(INVITATION, tmp_path / "first", PLACE)
-    taken = Roster.from_rows(GENESIS, first.nodes_with_newcomer)
+    taken = Membership.from_rows(GENESIS, first.nodes_with_newcomer)
     with pytest.raises(JoiningError, match="another node has joined as node 4"):
         _check(answer, answer.fingerprint, taken)
     _check(first, first.fingerprint, taken)  # the command may be repeated
@@ -176,22 +176,22 @@ def test_a_node_is_somewhere(tmp_path: Path) -> None:
         _check(answer, answer.fingerprint, ROSTER)
 
 
-def test_a_node_that_has_left_gets_no_new_certificate(answer: Joining) -> None:
+def test_a_node_that_has_left_gets_no_new_certificate(answer: JoinFile) -> None:
     """Its provider sends the old file once more, and clients would go on to believe it."""
-    joined = Roster.from_rows(GENESIS, answer.nodes_with_newcomer)
+    joined = Membership.from_rows(GENESIS, answer.nodes_with_newcomer)
     left = replace(joined, invited={}, gone=joined.invited)
     with pytest.raises(JoiningError, match="node 4 has left"):
         _check(answer, answer.fingerprint, left)
 
 
-def test_a_broken_certificate_says_so(answer: Joining) -> None:
+def test_a_broken_certificate_says_so(answer: JoinFile) -> None:
     broken = replace(answer, certificate=b"none")
     with pytest.raises(JoiningError, match="certificate is damaged"):
         _check(broken, broken.fingerprint, ROSTER)
 
 
 def test_who_does_not_hold_a_key_gets_no_certificate_for_it(
-    answer: Joining, authority: Path, tmp_path: Path
+    answer: JoinFile, authority: Path, tmp_path: Path
 ) -> None:
     """An own order beside the certificate of another node."""
     other = _make(INVITATION, tmp_path / "other", PLACE)
@@ -210,7 +210,7 @@ def test_who_does_not_hold_a_key_gets_no_certificate_for_it(
 
 def test_nobody_gets_the_keys_of_a_living_node_replaced_unseen(tmp_path: Path) -> None:
     """Whoever runs node 4 asks an operator to sign, and the file is about node 2."""
-    known = Joining(GENESIS, 2, NOW_NS + VALID_NS, b"", AUTHORITY.certificate_pem)
+    known = JoinFile(GENESIS, 2, NOW_NS + VALID_NS, b"", AUTHORITY.certificate_pem)
     place = Place("node2.example:7401", "node2.example:7501")
     taking = make_keys(known, tmp_path, place, NodeOperation.CHANGE)
     for named in (None, 4):

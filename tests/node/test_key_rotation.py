@@ -9,10 +9,10 @@ from tests.node.test_joining import AUTHORITY, GENESIS, INVITATION, NOW_NS, PLAC
 
 from tallystick_cluster import pki
 from tallystick_cluster.commands.join import _certify, _make, make_keys
-from tallystick_ledger.governance.membership import Roster
+from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.records import Members, NodeOperation, NodeRole
 from tallystick_node.admin import key_backup, previous_keys
-from tallystick_node.admin.join import JOINING_FILE, Joining, complete
+from tallystick_node.admin.join import JOINING_FILE, JoinFile, complete
 from tallystick_node.admin.key_rotation import NEXT_DIRECTORY, Known, adopt, new_table, settle
 from tallystick_node.peers.identity import NodeIdentity
 
@@ -30,17 +30,17 @@ def node(tmp_path: Path) -> Path:
     return directory
 
 
-def certified(place: Path, file: Joining) -> Joining:
+def certified(place: Path, file: JoinFile) -> JoinFile:
     certificate = _certify(file, place / "authority", AUTHORITY.certificate_pem)
     return replace(file, certificate=certificate)
 
 
-def save(directory: Path, file: Joining) -> None:
+def save(directory: Path, file: JoinFile) -> None:
     (directory / JOINING_FILE).write_text(file.text)
 
 
-def next_keys(node: Path) -> Joining:
-    return Joining.parse((node / NEXT_DIRECTORY / JOINING_FILE).read_text())
+def next_keys(node: Path) -> JoinFile:
+    return JoinFile.parse((node / NEXT_DIRECTORY / JOINING_FILE).read_text())
 
 
 def known(node: Path, *, has_keys: bool, is_proved: bool = True, refusals: int = 0) -> Known:
@@ -67,13 +67,13 @@ def test_a_node_waits_for_the_ledger(node: Path) -> None:
         known(node, has_keys=True, is_proved=False, refusals=1),  # it would wait for ever
     ):
         table = new_table(node, now)
-        found = Roster.from_rows(GENESIS, table).members[4]
+        found = Membership.from_rows(GENESIS, table).members[4]
         assert found.transport_identity == next_keys(node).details.keys.transport_identity
 
 
 def test_former_keys_stay_until_the_new_ones_are_proved(node: Path) -> None:
     former, now = NodeIdentity.load(node, 4).member, known(node, has_keys=True)
-    before = Roster({4: former})
+    before = Membership({4: former})
     adopt(node, new_table(node, now))
     assert (node / previous_keys.FORMER_FILE).stat().st_mode & 0o077 == 0
     previous_keys.forget(node, before)

@@ -7,13 +7,13 @@ import pytest
 from tallystick_core import Kernel
 from tests.client.fake_node import make_genesis
 
-from tallystick_ledger.governance.membership import Roster
+from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.ids import LedgerId
 from tallystick_ledger.records.upgrade import Approval
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.clients.lost_nodes import LostNodes
 from tallystick_node.limits import LISTEN_NS, VITALS_VALID_NS
-from tallystick_node.peers.health_probes import Clocks, Moment, Vitals
+from tallystick_node.peers.health_probes import Clocks, HealthProbe, Moment
 
 FIRST, SECOND, STRANGER = (SigningKey(bytes([seed]) * 32) for seed in (1, 2, 3))
 GENESIS = replace(
@@ -33,7 +33,7 @@ def signed(
 
 
 def test_a_quorum_names_lost_nodes_for_one_version() -> None:
-    nodes = LostNodes(GENESIS.ledger_id, Roster.from_genesis(GENESIS), raft_id=1)
+    nodes = LostNodes(GENESIS.ledger_id, Membership.from_genesis(GENESIS), raft_id=1)
     assert nodes.name(KERNEL, 2, [3], signed(FIRST, SECOND)) == ""
     assert nodes.of(2) == {3}
     assert nodes.of(3) == frozenset()
@@ -41,7 +41,7 @@ def test_a_quorum_names_lost_nodes_for_one_version() -> None:
 
 def test_an_older_word_that_is_sent_again_takes_no_newer_one_back() -> None:
     """Anybody who has seen it can do that."""
-    nodes = LostNodes(GENESIS.ledger_id, Roster.from_genesis(GENESIS), raft_id=1)
+    nodes = LostNodes(GENESIS.ledger_id, Membership.from_genesis(GENESIS), raft_id=1)
     assert nodes.name(KERNEL, 2, [3], signed(FIRST, SECOND)) == ""
     assert nodes.name(KERNEL, 2, [2], signed(FIRST, SECOND, lost=(2,))) == ""
     assert 3 in nodes.of(2)
@@ -66,7 +66,7 @@ def test_an_older_word_that_is_sent_again_takes_no_newer_one_back() -> None:
 def test_less_than_that_names_nobody(
     lost: list[int], approvals: Callable[[], list[bytes]], why: str
 ) -> None:
-    nodes = LostNodes(GENESIS.ledger_id, Roster.from_genesis(GENESIS), raft_id=1)
+    nodes = LostNodes(GENESIS.ledger_id, Membership.from_genesis(GENESIS), raft_id=1)
     assert why in nodes.name(KERNEL, 2, lost, approvals())
     assert nodes.of(2) == frozenset()
 
@@ -74,18 +74,18 @@ def test_less_than_that_names_nobody(
 def test_a_lost_node_that_answers_is_waited_for() -> None:
     clocks, peers, lost = Clocks(2, 0), (2, 3), (3,)
     now = Moment(0, 1 + LISTEN_NS)
-    clocks.heard(2, Vitals(0, 0, 0, newest_rules=2), 1, 1)
+    clocks.heard(2, HealthProbe(0, 0, 0, newest_rules=2), 1, 1)
     assert not clocks.all_know_rules(2, peers, (), now)
     assert clocks.all_know_rules(2, peers, lost, now)
-    clocks.heard(3, Vitals(0, 0, 0, newest_rules=1), 0, 0)
+    clocks.heard(3, HealthProbe(0, 0, 0, newest_rules=1), 0, 0)
     assert not clocks.all_know_rules(2, peers, lost, now)
-    clocks.heard(2, Vitals(0, 0, 0, newest_rules=2), VITALS_VALID_NS, VITALS_VALID_NS)
+    clocks.heard(2, HealthProbe(0, 0, 0, newest_rules=2), VITALS_VALID_NS, VITALS_VALID_NS)
     assert clocks.all_know_rules(2, peers, lost, Moment(0, VITALS_VALID_NS + 1))
 
 
 def test_a_node_that_has_just_started_gives_the_lost_ones_time_to_answer() -> None:
     """Else a living one could be named away in that moment, and would stop at the new rules."""
-    clocks, knows = Clocks(2, 0), Vitals(0, 0, 0, newest_rules=2)
+    clocks, knows = Clocks(2, 0), HealthProbe(0, 0, 0, newest_rules=2)
     clocks.heard(2, knows, 5, 6)
     assert not clocks.all_know_rules(2, (2, 3), (3,), Moment(0, 7))
     assert not clocks.all_know_rules(2, (2, 3), (3,), Moment(0, 4 + LISTEN_NS))
@@ -97,7 +97,7 @@ def test_a_change_waits_for_nodes_that_know_only_a_draft() -> None:
     clocks = Clocks(2, 0)
 
     def all_know(version: int, draft: int) -> bool:
-        clocks.heard(2, Vitals(0, 0, 0, newest_rules=3, rules_draft=draft), 1, 1)
+        clocks.heard(2, HealthProbe(0, 0, 0, newest_rules=3, rules_draft=draft), 1, 1)
         return clocks.all_know_rules(version, (2,), (), Moment(0, 2))
 
     assert [all_know(3, draft) for draft in (0, 1, 2, 3)] == [True, False, False, False]

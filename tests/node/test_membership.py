@@ -4,7 +4,7 @@ import pytest
 from tests.node.consensus_tools import block
 
 from tallystick_node.consensus.chain import Chain, ChainTip, changes_members
-from tallystick_node.consensus.membership import Farewell
+from tallystick_node.consensus.membership import RemovalNotice
 
 HEADER_BYTES = 64
 FIRST_KIND = 320
@@ -40,7 +40,7 @@ def test_the_chain_knows_which_changes_are_not_applied() -> None:
 
 @pytest.mark.parametrize(("removed_by", "is_over"), [(10, True), (11, False)])
 def test_a_node_may_leave_when_a_majority_knows(removed_by: int, is_over: bool) -> None:
-    farewell = Farewell(removed_by, {1, 2, 3}, majority=2)
+    farewell = RemovalNotice(removed_by, {1, 2, 3}, majority=2)
     farewell.heard(1, 20)
     farewell.heard(4, 20)  # does not vote
     assert not farewell.is_over

@@ -7,14 +7,14 @@ import pytest
 
 from tallystick_cluster.terms import Terms
 from tallystick_ledger.genesis import GenesisNode
-from tallystick_ledger.governance.membership import Roster
+from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.ids import SequenceNumber
 from tallystick_ledger.records import Members, NodeKeys, NodeRole
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.state_rows import NodeRow
-from tallystick_node.peers.inbound_streams import OpenLanes
+from tallystick_node.peers.inbound_streams import InboundStreams
 from tallystick_node.peers.wire import PeerRefusalError, Refusal
-from tallystick_node.writing.membership_changes import NextMembers
+from tallystick_node.writing.membership_changes import MembershipChanger
 
 INVITED, LEARNER, VOTER, GONE = NodeRole
 
@@ -33,7 +33,7 @@ class Others:
         return peer in self.answering
 
 
-def roster(**nodes: tuple[NodeRole, NodeRole]) -> Roster:
+def roster(**nodes: tuple[NodeRole, NodeRole]) -> Membership:
     """From role and wish of each node, such as `n1`."""
     operator, key = (SigningKey(bytes([number]) * 32).public_key for number in (1, 2))
     genesis = Terms().genesis(bytes(32), [GenesisNode(1, bytes(32), key, key)], operator)
@@ -42,16 +42,16 @@ def roster(**nodes: tuple[NodeRole, NodeRole]) -> Roster:
         for name, (role, wish) in nodes.items()
         for keys in (NodeKeys(*_keys(int(name[1:]))),)
     ]
-    return Roster.from_rows(genesis, b"".join(rows))
+    return Membership.from_rows(genesis, b"".join(rows))
 
 
 def _keys(raft_id: int) -> tuple[bytes, bytes, bytes]:
     return bytes([raft_id, 1] * 16), bytes([raft_id, 2] * 16), bytes([raft_id, 3] * 16)
 
 
-def step(members: Roster, others: Others) -> tuple[int, NodeRole] | None:
+def step(members: Membership, others: Others) -> tuple[int, NodeRole] | None:
     """What node 1 writes as leader."""
-    writer = NextMembers(
+    writer = MembershipChanger(
         raft_id=1,
         roster=lambda: members,
         proposer=SimpleNamespace(may_change_members=True),
@@ -95,7 +95,7 @@ def test_a_newcomer_comes_before_another_leaves() -> None:
 def test_one_that_left_is_told_so(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("tallystick_node.peers.inbound_streams.transport_identity", lambda key: key)
     members = roster(n1=(VOTER, VOTER), n2=(GONE, GONE), n3=(INVITED, VOTER))
-    lanes = OpenLanes((), SimpleNamespace(hello=None), None)  # type: ignore[arg-type]
+    lanes = InboundStreams((), SimpleNamespace(hello=None), None)  # type: ignore[arg-type]
     lanes.change_members(members.peers(1).values(), members.gone)
     assert lanes.identify(_keys(3)[0]) == 3
     for raft_id, refusal in ((2, Refusal.GONE), (5, Refusal.UNKNOWN_PEER)):

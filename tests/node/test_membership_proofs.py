@@ -38,9 +38,9 @@ from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.admin.previous_keys import FORMER_FILE
 from tallystick_node.peers.identity import COSIGNER_SEED_FILE
 from tallystick_node.reading import membership_proofs
-from tallystick_node.reading.membership_proofs import ProvedSteps
+from tallystick_node.reading.membership_proofs import MembershipProofs
 from tallystick_node.storage import Store
-from tallystick_node.storage.membership_changes import Step
+from tallystick_node.storage.membership_changes import MembershipChange
 from tallystick_proto.transport import wire
 from tallystick_proto.v1 import ledger_pb2 as pb
 
@@ -70,16 +70,16 @@ class World:
         self.size = self.receipt.leaf_index + 1
         self.directory = directory
         self.store = new_store(directory / "store")
-        note(self.store, Step(self.receipt.sequence, 7, self.size))
+        note(self.store, MembershipChange(self.receipt.sequence, 7, self.size))
         self.answers: dict[int, bytes] = {}
 
     @property
-    def steps(self) -> ProvedSteps:
+    def steps(self) -> MembershipProofs:
         async def ask(peer: int, size: int) -> bytes | None:
             assert size == self.size
             return self.answers.get(peer)
 
-        return ProvedSteps(
+        return MembershipProofs(
             directory=self.directory,
             authorities=bytes,
             genesis=self.ledger.genesis,
@@ -97,7 +97,7 @@ class World:
         return self.ledger.checkpoint(by).encode().encode()
 
 
-def note(store: Store, step: Step) -> None:
+def note(store: Store, step: MembershipChange) -> None:
     batch = store._database.batch()
     store.put_steps(batch, [step])
     store._database.write(batch)
@@ -116,7 +116,11 @@ async def test_a_majority_of_the_former_voters_proves_a_step(tmp_path: Path) -> 
     proved = await steps.signed(world.size)
     store = world.store = reopen(store, tmp_path / "store")
     note(store, store.steps[0])  # as a replay does
-    assert store.proved_steps == store.steps == [Step(world.receipt.sequence, 7, world.size)]
+    assert (
+        store.proved_steps
+        == store.steps
+        == [MembershipChange(world.receipt.sequence, 7, world.size)]
+    )
     assert await world.steps.signed(world.size) == proved
     (receipt,) = map(SignedReceipt.parse, world.steps.page(0))
     MembersFile(world.ledger.genesis, (receipt,)).verify(world.ledger.genesis)

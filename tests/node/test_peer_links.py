@@ -18,7 +18,7 @@ from tests.node.links import Caller
 from tests.node.replica_tools import Cluster
 
 from tallystick_cluster import pki
-from tallystick_ledger.governance.membership import Roster
+from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.records import NodeKeys, NodeRole
 from tallystick_ledger.signing.peer_handshake import PREFACE
 from tallystick_ledger.state_rows import NodeRow
@@ -33,9 +33,13 @@ from tallystick_node.limits import (
 from tallystick_node.listener import listen
 from tallystick_node.peers import direct_connections as peer_links
 from tallystick_node.peers import handshake, transport
-from tallystick_node.peers.direct_connections import DialledLink, Link, NoLinksError
-from tallystick_node.peers.handshake import LinkProofs
-from tallystick_node.peers.health_probes import Vitals
+from tallystick_node.peers.direct_connections import (
+    DirectConnection,
+    NoLinksError,
+    OutboundConnection,
+)
+from tallystick_node.peers.handshake import Handshakes
+from tallystick_node.peers.health_probes import HealthProbe
 from tallystick_node.peers.identity import NodeIdentity
 from tallystick_node.peers.port import PeerPort
 from tallystick_node.peers.wire import Hello, PeerRefusalError
@@ -67,7 +71,7 @@ async def cluster(tmp_path):
 
 
 def link_with(taken):
-    link, wire = Link(taken.append), Wire()
+    link, wire = DirectConnection(taken.append), Wire()
     link.connection_made(wire)
     return link, wire
 
@@ -120,7 +124,7 @@ async def test_nodes_that_know_no_links_are_talked_to_by_streams(cluster, monkey
         await relay(port, connection)
 
     monkeypatch.setattr(PeerPort, "_relay", relay_late)
-    monkeypatch.setattr(LinkProofs, "dialler", lambda *_: 0)
+    monkeypatch.setattr(Handshakes, "dialler", lambda *_: 0)
     await cluster.start()
     with pytest.raises(NoLinksError):
         await caller(cluster, 1).open(2, cluster.addresses[2].peer)
@@ -167,7 +171,7 @@ async def test_a_peer_names_nobody_in_the_place_of_another(cluster, monkeypatch)
     node, liar, other = cluster.up
     links, folder = node.running.links, cluster.directory / f"node-{other.raft_id}" / "identity"
     stranger = pki.issue_node_certificate(cluster.ca, 99, now_ns=time.time_ns())
-    roster = Roster.from_genesis(cluster.genesis)
+    roster = Membership.from_genesis(cluster.genesis)
     own = roster.members[other.raft_id]
     named = [
         replace(NodeRow.new(each, NodeRole.VOTER, keys, "127.0.0.1:1 127.0.0.1:1"), number=1000)
@@ -177,7 +181,7 @@ async def test_a_peer_names_nobody_in_the_place_of_another(cluster, monkeypatch)
             (99, NodeKeys(stranger.transport_identity, own.cosigner_key, own.cosigner_key)),
         )
     ]
-    lie = Vitals(0, 0, 0, nodes=roster.table + b"".join(each.encode() for each in named))
+    lie = HealthProbe(0, 0, 0, nodes=roster.table + b"".join(each.encode() for each in named))
 
     async def told(*_):
         return lie.encode()
@@ -203,7 +207,7 @@ def caller(cluster, raft_id, credentials=None):
 
 def a_caller(cluster, credentials, raft_id=3):
     identity = NodeIdentity.load(cluster.directory / f"node-{raft_id}", raft_id)
-    proofs = LinkProofs(identity, Roster.from_genesis(cluster.genesis))
+    proofs = Handshakes(identity, Membership.from_genesis(cluster.genesis))
     return Caller(cluster.ca.certificate_pem, credentials, cluster.directory, proofs)
 
 
@@ -268,7 +272,9 @@ async def test_crowds_at_the_port_keep_no_node_out(cluster, monkeypatch, is_defe
     await cluster.nodes[3].start()
     await cluster.until_all_have(blocks)
     lanes = cluster.nodes[3].running.links._lanes
-    await cluster.until(lambda: all(isinstance(each._way, DialledLink) for each in lanes.values()))
+    await cluster.until(
+        lambda: all(isinstance(each._way, OutboundConnection) for each in lanes.values())
+    )
     closed = {False: crowd[0][0], True: crowd[-1][0]}[is_deferred]
     with contextlib.suppress(ConnectionResetError):
         assert await asyncio.wait_for(closed.read(), 5) == b""
@@ -293,14 +299,14 @@ async def test_a_node_that_dials_without_end_leaves_the_others_their_links(clust
     await cluster.nodes[2].start()
     await cluster.commit(1)
     lanes = cluster.nodes[2].running.links._lanes
-    assert all(isinstance(lanes[1, bulk]._way, DialledLink) for bulk in (True, False))
+    assert all(isinstance(lanes[1, bulk]._way, OutboundConnection) for bulk in (True, False))
     for writer in crowd:
         writer.close()
 
 
 async def test_a_proof_is_good_once_and_for_one_node(cluster):
-    roster = Roster.from_genesis(cluster.genesis)
-    proofs = {each: LinkProofs(node.identity, roster) for each, node in cluster.nodes.items()}
+    roster = Membership.from_genesis(cluster.genesis)
+    proofs = {each: Handshakes(node.identity, roster) for each, node in cluster.nodes.items()}
     proof = proofs[1].make(2)
     assert not proofs[3].dialler(proof)
     assert not proofs[1].dialler(proof)
@@ -318,8 +324,8 @@ async def test_a_proof_is_good_once_and_for_one_node(cluster):
 async def test_no_node_has_the_proofs_of_another_forgotten(cluster, monkeypatch):
     """Else whoever listens on the way could use up the other's links by sending them again."""
     monkeypatch.setattr(handshake, "MAX_SEEN_PROOFS", 3)
-    roster = Roster.from_genesis(cluster.genesis)
-    proofs = {each: LinkProofs(node.identity, roster) for each, node in cluster.nodes.items()}
+    roster = Membership.from_genesis(cluster.genesis)
+    proofs = {each: Handshakes(node.identity, roster) for each, node in cluster.nodes.items()}
     overheard = proofs[1].make(2)
     assert proofs[2].dialler(overheard) == 1
     assert [proofs[2].dialler(proofs[3].make(2)) for _ in range(5)] == 5 * [3]

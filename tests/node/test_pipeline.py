@@ -84,7 +84,7 @@ class ScriptedLog:
         return self.term, index
 
 
-class EarlierAnswers:
+class DuplicateLookup:
     """Remembers outcomes by first sequence number, as the store would."""
 
     def __init__(self) -> None:
@@ -116,7 +116,7 @@ class Rig:
         self.world = world
         self.kernel = world.kernel
         self.log = ScriptedLog(world.kernel)
-        self.originals = EarlierAnswers()
+        self.originals = DuplicateLookup()
         self.now_ns = time.time_ns()
         self.others_take_until_ns = 0
         self.now_s = 0.0

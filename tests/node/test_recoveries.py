@@ -16,7 +16,7 @@ from tests.client.fake_node import make_genesis
 from tests.node.store_tools import OWNER
 
 from tallystick_ledger.genesis import Genesis, GenesisNode
-from tallystick_ledger.governance.membership import Member, Roster
+from tallystick_ledger.governance.membership import Member, Membership
 from tallystick_ledger.governance.node_recovery import (
     LOST,
     VALID_NS,
@@ -41,8 +41,8 @@ from tallystick_node.limits import LISTEN_NS
 from tallystick_node.peers import node_recovery as module
 from tallystick_node.peers.health_probes import Moment
 from tallystick_node.peers.identity import DATABASE_DIRECTORY, INCARNATION_FILE, RESTORED_FILE
-from tallystick_node.peers.inbound_streams import OpenLanes
-from tallystick_node.peers.incarnations import Pins, lost_peers
+from tallystick_node.peers.inbound_streams import InboundStreams
+from tallystick_node.peers.incarnations import Incarnations, lost_peers
 from tallystick_node.peers.node_recovery import Operators, Recoveries, Standing
 from tallystick_node.peers.wire import Hello, PeerRefusalError
 from tallystick_node.storage import HardState, Store
@@ -76,7 +76,7 @@ class Node:
     def __init__(self, directory: Path, nodes: int = 3) -> None:
         self.genesis = genesis_of(nodes)
         self.ledger_id = self.genesis.ledger_id
-        self.roster = Roster.from_genesis(self.genesis)
+        self.roster = Membership.from_genesis(self.genesis)
         self.directory = directory
         owner = replace(OWNER, ledger_id=self.ledger_id, incarnation=self.incarnation)
         self.owner = owner
@@ -93,7 +93,7 @@ class Node:
         self.start()
 
     def start(self) -> None:
-        self.pins = Pins(self.store)
+        self.pins = Incarnations(self.store)
         self.recoveries = Recoveries(
             self,  # type: ignore[arg-type]
             self.roster,
@@ -326,7 +326,7 @@ async def test_a_node_that_has_forgotten_something_itself_lets_nobody_back(node:
 async def test_a_stranger_has_no_say(node: Node) -> None:
     """The keys of a node are needed besides: operators alone bring nobody back."""
     lineage = SimpleNamespace(hello=Hello(node.ledger_id, 1, INCARNATIONS[1]))
-    lanes = OpenLanes(node.roster.others(1).values(), lineage, node.pins)  # type: ignore[arg-type]
+    lanes = InboundStreams(node.roster.others(1).values(), lineage, node.pins)  # type: ignore[arg-type]
     for certificate in (b"", b"no certificate"):
         with pytest.raises(PeerRefusalError, match="not in the genesis"):
             lanes.identify(certificate)
@@ -406,7 +406,7 @@ def test_the_new_directory_knows_what_the_others_have_lived_through(tmp_path: Pa
     store.close()
 
 
-def with_fourth(node: Node) -> Roster:
+def with_fourth(node: Node) -> Membership:
     """The nodes after 4 has joined."""
     keys = NodeKeys(bytes([4]) * 32, *(SigningKey(bytes([9, 4]) * 16).public_key,) * 2)
     return node.roster.after(Members(NodeRole.VOTER, 4, node.roster.number + 1, keys))
@@ -419,7 +419,7 @@ async def test_a_recovery_names_all_nodes_of_today(node: Node) -> None:
     await refused(node.recoveries.answer(2, signed(before)), "other nodes by now")
     now = replace(before, incarnations={**before.incarnations, 4: fingerprint(INCARNATIONS[4])})
     answer = Standing.decode(await node.recoveries.answer(2, signed(now)))
-    assert Roster.from_rows(node.genesis, answer.nodes).members.keys() == {1, 2, 3, 4}
+    assert Membership.from_rows(node.genesis, answer.nodes).members.keys() == {1, 2, 3, 4}
     assert not await node.pins.accepts(4, NEW)
 
 

@@ -16,7 +16,7 @@ from grpc_reflection.v1alpha.reflection_pb2 import (
 from tallystick_node.clients import reflection
 from tallystick_node.clients.access import RULES
 from tallystick_node.clients.port import client_server
-from tallystick_node.fair_queue import ConnectionBook
+from tallystick_node.fair_queue import ConnectionTable
 
 PATH = "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo"
 Call = aio.StreamStreamCall[bytes, bytes]
@@ -24,7 +24,7 @@ Call = aio.StreamStreamCall[bytes, bytes]
 
 @pytest_asyncio.fixture
 async def channel() -> AsyncIterator[aio.Channel]:
-    server = client_server(ConnectionBook())
+    server = client_server(ConnectionTable())
     reflection.offer_reflection(server)
     port = server.add_insecure_port("localhost:0")
     await server.start()

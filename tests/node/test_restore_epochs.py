@@ -9,18 +9,18 @@ import pytest
 
 from tallystick_cluster.layout import ClusterLayout, create_cluster
 from tallystick_ledger.governance import restore
-from tallystick_ledger.governance.membership import Roster
+from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.governance.restore import Restoration
 from tallystick_ledger.proofs.checkpoints import origin_of
 from tallystick_ledger.proofs.notes import Note
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.errors import ReplacedError
-from tallystick_node.peers.health_probes import Vitals
+from tallystick_node.peers.health_probes import HealthProbe
 from tallystick_node.peers.identity import RESTORED_FILE, NodeIdentity, WrongStoreError
 from tallystick_node.peers.node_recovery import Operators
 from tallystick_node.peers.restore_epochs import (
     REPLACED_FILE,
-    Lineage,
+    RestoreEpoch,
     check_decided,
     check_replaced,
 )
@@ -29,7 +29,7 @@ from tallystick_node.peers.wire import Refusal
 DECIDED: Final = 1_000
 EVERYBODY: Final = Operators(lambda key: key, lambda: 1)
 # Started after the decision, with a log that ended before it.
-LATE: Final = Vitals(clock_ns=DECIDED + 1, log_time_ns=DECIDED, sync_ns=0)
+LATE: Final = HealthProbe(clock_ns=DECIDED + 1, log_time_ns=DECIDED, sync_ns=0)
 
 
 @pytest.fixture
@@ -43,9 +43,9 @@ def identity(layout: ClusterLayout) -> NodeIdentity:
 
 
 def lineage_of(
-    identity: NodeIdentity, start: Vitals = LATE, operators: Operators = EVERYBODY
-) -> Lineage:
-    return Lineage(identity, start, Roster.from_genesis(identity.genesis), operators)
+    identity: NodeIdentity, start: HealthProbe = LATE, operators: Operators = EVERYBODY
+) -> RestoreEpoch:
+    return RestoreEpoch(identity, start, Membership.from_genesis(identity.genesis), operators)
 
 
 def decision(identity: NodeIdentity, key: SigningKey, *before: Note, at_ns: int = DECIDED) -> Note:
@@ -72,7 +72,7 @@ def test_an_old_node_ends_and_stays_down(layout: ClusterLayout, identity: NodeId
     ],
 )
 def test_a_ledger_that_lives_does_not_end_by_somebodys_trial(
-    layout: ClusterLayout, identity: NodeIdentity, living: Vitals
+    layout: ClusterLayout, identity: NodeIdentity, living: HealthProbe
 ) -> None:
     shown = restore.encode_all([decision(identity, layout.operator_key)])
     lineage = lineage_of(identity, living)
@@ -95,7 +95,7 @@ def test_who_decided_once_does_not_decide_today(
     assert not lineage.is_replaced(note.encode())
     assert not lineage.given_up_ns
     roster, restored = (
-        Roster.from_genesis(identity.genesis),
+        Membership.from_genesis(identity.genesis),
         replace(identity, restorations=(note,)),
     )
     check_decided(restored, roster, EVERYBODY, 9)
@@ -110,7 +110,7 @@ def test_former_keys_of_all_nodes_end_nobody(layout: ClusterLayout, identity: No
     shown = restore.sign_end(text, identity.genesis, 1, identity.ledger_key).encode()
     nobody = Operators(lambda _: None, lambda: 1)
     lineage = lineage_of(identity, operators=nobody)
-    lineage.change_members(replace(Roster.from_genesis(identity.genesis), number=1))
+    lineage.change_members(replace(Membership.from_genesis(identity.genesis), number=1))
     assert not lineage.is_replaced(shown)
     assert lineage_of(identity, operators=nobody).is_replaced(shown)
 

@@ -11,7 +11,7 @@ from tests.node.store_tools import new_store
 
 from tallystick_node.applying.apply import apply_entry
 from tallystick_node.applying.history_index import History
-from tallystick_node.applying.snapshot_writer import CheckpointWriter
+from tallystick_node.applying.snapshot_writer import SnapshotWriter
 from tallystick_node.environment import THIS_MACHINE
 from tallystick_node.storage import Store
 
@@ -31,7 +31,7 @@ class Node:
 
     def start(self) -> None:
         self.history = History(self.kernel, self.store)
-        self.saver = CheckpointWriter(
+        self.saver = SnapshotWriter(
             self.kernel, self.store, self.history, self.checkpoint_every_bytes, THIS_MACHINE
         )
 

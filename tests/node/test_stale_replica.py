@@ -5,7 +5,7 @@ from tests.node.consensus_tools import NODES, Net
 from tests.node.test_consensus import _frame
 
 from tallystick_node.consensus.actions import Role
-from tallystick_node.consensus.stale_replica import Doubt
+from tallystick_node.consensus.stale_replica import StaleReplicaGuard
 
 
 @pytest.fixture
@@ -15,7 +15,7 @@ def net() -> Net:
 
 def test_a_node_in_doubt_elects_nobody_who_may_lack_what_it_has_forgotten(net: Net) -> None:
     """Node 1 has what 2 acknowledged; 2 was restored, and 3 was away."""
-    doubt = Doubt({1, 3})
+    doubt = StaleReplicaGuard({1, 3})
     net[2].shell.set_doubt(doubt)
     net.cut_off = {1}
     doubt.heard(3, 0, (0, 0))
@@ -39,7 +39,7 @@ def test_a_ledger_that_was_restored_as_a_whole_goes_on(net: Net) -> None:
     ends = {each: (shell.shell.term, shell.shell.log_end) for each, shell in net.shells.items()}
     assert ends[rest[0].raft_id][0] > ends[first.raft_id][0]
     for each, shell in net.shells.items():
-        doubt = Doubt(set(NODES) - {each})
+        doubt = StaleReplicaGuard(set(NODES) - {each})
         for peer in set(NODES) - {each}:
             doubt.heard(peer, *ends[peer])
         shell.shell.set_doubt(doubt)

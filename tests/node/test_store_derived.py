@@ -12,7 +12,7 @@ from tests.node.store_tools import OWNER, append, entry, flip, new_store, reopen
 from tallystick_node.storage import Store
 from tallystick_node.storage.database import FAMILIES
 from tallystick_node.storage.indexes import Cursor
-from tallystick_node.storage.snapshots import Checkpoints
+from tallystick_node.storage.snapshots import Snapshots
 
 ALICE, BOB = b"A" * 16, b"B" * 16
 
@@ -196,7 +196,7 @@ def test_the_newest_checkpoint_is_loaded_and_two_are_kept(tmp_path: Path) -> Non
 
 @pytest.mark.parametrize("damage", ["flipped", "cut", "longer", "empty"])
 def test_a_damaged_checkpoint_gives_way_to_the_older(tmp_path: Path, damage: str) -> None:
-    checkpoints = Checkpoints(tmp_path)
+    checkpoints = Snapshots(tmp_path)
     checkpoints.write(3, b"older state" * 100)
     checkpoints.write(5, b"newer state" * 100)
     newest = max(tmp_path.iterdir())
@@ -229,7 +229,7 @@ checkpoints.write(5, b"newer state" * 100)
 """
     done = subprocess.run([sys.executable, "-c", code, str(tmp_path)], check=False)
     assert done.returncode == -9
-    checkpoints = Checkpoints(tmp_path)
+    checkpoints = Snapshots(tmp_path)
     assert checkpoints.newest() == (3, b"older state" * 100)
     assert checkpoints.damaged() == []
     checkpoints.write(6, b"next")

@@ -14,7 +14,7 @@ from tallystick_ledger.ids import LedgerId, TimestampNs, new_envelope_id
 from tallystick_ledger.records.system import Tick
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.clients import port as client_port
-from tallystick_node.fair_queue import ConnectionBook
+from tallystick_node.fair_queue import ConnectionTable
 from tallystick_node.limits import MAX_TURNED_AWAY, RETRY_AFTER_MS
 from tallystick_proto.transport import wire
 
@@ -31,7 +31,7 @@ MESSAGE: Final = ENVELOPE * ENVELOPES
 ORDERED: Final = wire.SubmitResponse(bytes(OUTCOME_BYTES) * ENVELOPES, b"")
 
 
-class Book(ConnectionBook):
+class Book(ConnectionTable):
     """Has room, or none."""
 
     is_full = False

@@ -8,7 +8,7 @@ from tests.node.consensus_tools import BAD, NODES, Net, Shell, accept, block
 from tests.node.test_consensus import _frame
 
 from tallystick_node.consensus.actions import BlockJob, Check
-from tallystick_node.consensus.stale_replica import Doubt
+from tallystick_node.consensus.stale_replica import StaleReplicaGuard
 
 
 @dataclass
@@ -118,5 +118,5 @@ def test_a_leader_that_sent_a_bad_block_is_not_heard() -> None:
 
 def test_a_node_that_may_be_an_older_copy_goes_the_long_way() -> None:
     world = new_world()
-    world.follower.shell.set_doubt(Doubt(set(NODES) - {world.follower.raft_id}))
+    world.follower.shell.set_doubt(StaleReplicaGuard(set(NODES) - {world.follower.raft_id}))
     assert world.refuses(world.frame())

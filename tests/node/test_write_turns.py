@@ -11,8 +11,8 @@ from tests.node.store_tools import Owner, entry
 
 from tallystick_node.applying.apply import apply_entry
 from tallystick_node.applying.history_index import History
-from tallystick_node.applying.snapshot_writer import CheckpointWriter
-from tallystick_node.environment import Machine
+from tallystick_node.applying.snapshot_writer import SnapshotWriter
+from tallystick_node.environment import Environment
 from tallystick_node.storage import Store, database
 
 NODES = (1, 2, 3)
@@ -29,7 +29,7 @@ class AtOnce:
         work(*what)
 
 
-class OneThread(Machine):
+class OneThread(Environment):
     worker = AtOnce  # type: ignore[assignment]
 
 
@@ -43,7 +43,7 @@ def test_chunks_of_the_history_and_checkpoints_are_written_in_turn(tmp_path: Pat
     for raft_id in NODES:
         store, kernel = store_of(tmp_path, raft_id), Kernel(GENESIS)
         history = History(kernel, store, chunk_records=6, machine=OneThread())
-        saver = CheckpointWriter(kernel, store, history, 1 << 40, OneThread())
+        saver = SnapshotWriter(kernel, store, history, 1 << 40, OneThread())
         covered = []
         for index in range(1, 18):
             status = kernel.status()

@@ -14,7 +14,7 @@ from tests.simulator.network import CLIENT, Network, Way
 from tests.simulator.virtual_loop import Process
 
 from tallystick import limits
-from tallystick.transport.direct_connection import Link
+from tallystick.transport.direct_connection import DirectConnection
 
 PORT: Final = 7402
 
@@ -129,7 +129,7 @@ async def secure(connection: Socket, above: asyncio.Protocol, *_: object, **__: 
     connection.tell(connection.other.above.begin)  # type: ignore[attr-defined]
 
 
-class _Opening(Link):
+class _Opening(DirectConnection):
     """The SDK's end, which begins once the node has taken it."""
 
     def __init__(self, connection: Socket) -> None:
@@ -143,7 +143,7 @@ class _Opening(Link):
             self.opened.set_result(None)
 
 
-async def open_link(network: Network, place: int, listener: Listener | None) -> Link:
+async def open_link(network: Network, place: int, listener: Listener | None) -> DirectConnection:
     """Stands in for that of the SDK.
 
     Args:

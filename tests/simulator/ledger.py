@@ -17,7 +17,7 @@ from tests.simulator.disk import Image
 
 from tallystick import Signer
 from tallystick_ledger.genesis import Genesis, GenesisNode
-from tallystick_ledger.governance.membership import Roster
+from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.ids import AccountId, UnitId
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.peers.identity import NodeIdentity
@@ -125,7 +125,7 @@ def make_ledger(node_count: int, newcomers: int = 0) -> Ledger:
             ledger_seed=_seed("ledger", raft_id),
             cosigner_seed=_seed("cosigner", raft_id),
         )
-        for raft_id, member in Roster.from_genesis(genesis).members.items()
+        for raft_id, member in Membership.from_genesis(genesis).members.items()
     }
     return Ledger(genesis, identities, operator, tuple(raft_ids[:node_count]))
 

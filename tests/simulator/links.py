@@ -8,11 +8,11 @@ from tests.simulator.network import Network
 from tests.simulator.trace import Trace
 from tests.simulator.virtual_loop import Process
 
-from tallystick_ledger.governance.membership import Roster
-from tallystick_node.peers.health_probes import Vitals
+from tallystick_ledger.governance.membership import Membership
+from tallystick_node.peers.health_probes import HealthProbe
 from tallystick_node.peers.identity import NodeIdentity
 from tallystick_node.peers.inbound_streams import Inlet
-from tallystick_node.peers.incarnations import Pins
+from tallystick_node.peers.incarnations import Incarnations
 from tallystick_node.peers.node_recovery import Operators, Recoveries, Witness
 from tallystick_node.peers.transport import LinkEvents
 from tallystick_node.storage import Store
@@ -39,13 +39,13 @@ class SimLinks:
         switch: Switch,
         config: object,
         identity: NodeIdentity,
-        roster: Roster,
+        roster: Membership,
         store: Store,
         witness: Witness,
         operators: Operators,
         inlet: Inlet,
         events: LinkEvents,
-        vitals: Callable[[], Vitals],
+        vitals: Callable[[], HealthProbe],
         sign_checkpoint: object,
     ) -> None:
         """Makes them.
@@ -67,7 +67,7 @@ class SimLinks:
         self._raft_id = identity.raft_id
         self._incarnation = identity.incarnation
         self._store = store
-        self._pins = Pins(store)
+        self._pins = Incarnations(store)
         self.recoveries = Recoveries(
             identity, roster, self._pins, witness, operators, lambda _: None
         )
@@ -80,7 +80,7 @@ class SimLinks:
             raise RuntimeError("links belong to a process")
         self.context = process.context
 
-    def change_members(self, roster: Roster) -> None:
+    def change_members(self, roster: Membership) -> None:
         self.recoveries.change_members(roster)
 
     async def open(self) -> None:

@@ -5,14 +5,14 @@ Theory of operation
 Simulated ledgers have released rules, which do not know MEMBERS: the block stands in the log, and
 moves nothing. This file decides instead whether it counts, from the log alone, as the newest rules
 do, but without orders: the record names the number of its configuration, nodes learn before they
-vote, and one that is gone never returns. Each run of a node has a `Membership` of its own, so a
+vote, and one that is gone never returns. Each run of a node has a `MembershipLog` of its own, so a
 node whose log is another one has other members.
 """
 
 from dataclasses import replace
 from typing import Final
 
-from tallystick_ledger.governance.membership import Member, Roster
+from tallystick_ledger.governance.membership import Member, Membership
 from tallystick_ledger.records import Members, NodeKeys, NodeRole
 from tallystick_node.consensus.chain import changes_members
 
@@ -26,10 +26,10 @@ def members_record(node: Member, role: NodeRole, number: int) -> bytes:
     return Members(role, node.raft_id, number, keys).encode(_NONCE)
 
 
-class Membership:
+class MembershipLog:
     """By the log of one node."""
 
-    def __init__(self, everybody: Roster, voters: tuple[int, ...]) -> None:
+    def __init__(self, everybody: Membership, voters: tuple[int, ...]) -> None:
         """The ledger begins with these voters.
 
         Args:
@@ -37,15 +37,15 @@ class Membership:
             voters: Raft ids.
         """
         self._everybody = everybody.members
-        first = Roster({raft_id: self._everybody[raft_id] for raft_id in voters})
+        first = Membership({raft_id: self._everybody[raft_id] for raft_id in voters})
         self._rosters = [(0, first)]
 
     @property
-    def newest(self) -> Roster:
+    def newest(self) -> Membership:
         """Who belongs to it now."""
         return self._rosters[-1][1]
 
-    def applied(self, index: int, payload: bytes) -> Roster | None:
+    def applied(self, index: int, payload: bytes) -> Membership | None:
         """A node has applied an entry; returns the members from then on if it changes them."""
         if not changes_members(payload):
             return None

@@ -14,10 +14,10 @@ from tests.simulator.client_links import Listener
 from tests.simulator.disk import Batch, Image, SimDisk
 from tests.simulator.links import SimLinks
 from tests.simulator.machine import SimMachine
-from tests.simulator.membership import Membership
+from tests.simulator.membership import MembershipLog
 from tests.simulator.virtual_loop import Process
 
-from tallystick_ledger.governance.membership import Roster
+from tallystick_ledger.governance.membership import Membership
 from tallystick_node.app import Node
 from tallystick_node.config import NodeConfig, PeerAddress, RaftSettings, WorkSettings
 from tallystick_node.errors import NodeError
@@ -45,10 +45,10 @@ class _Observed(Node):
 
     sim: "SimNode"
 
-    def _recovered_roster(self) -> Roster:
+    def _recovered_roster(self) -> Membership:
         """By the whole log, where nodes can join."""
         ledger = self.sim.simulation.ledger
-        self.sim.membership = Membership(super()._recovered_roster(), ledger.voters)
+        self.sim.membership = MembershipLog(super()._recovered_roster(), ledger.voters)
         if ledger.may_grow:
             for index, payload in self.store.payloads(1, self.store.commit_index + 1):
                 self.sim.membership.applied(index, payload)
@@ -85,8 +85,8 @@ class SimNode:
         self.disk = SimDisk(simulation.loop.time, self._sync)
         self.process: Process | None = None
         self.node: _Observed | None = None
-        self.membership = Membership(
-            Roster.from_genesis(identity.genesis), simulation.ledger.voters
+        self.membership = MembershipLog(
+            Membership.from_genesis(identity.genesis), simulation.ledger.voters
         )
         self.why_ended = ""
         self._syncing: deque[tuple[float, StateRow]] = deque()  # until when

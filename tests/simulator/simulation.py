@@ -42,7 +42,7 @@ from tests.simulator.virtual_loop import Process, ProcessEndedError, Result, Vir
 from tallystick import AsyncClient, Signer
 from tallystick.environment import Environment
 from tallystick.transport import nodes as sdk_nodes
-from tallystick.transport.direct_connection import Link
+from tallystick.transport.direct_connection import DirectConnection
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node import app, fatal_errors
 from tallystick_node.clients import direct_connections
@@ -229,7 +229,7 @@ class Simulation:
     def _dial(self, address: str, *_: object) -> Channel:
         return Channel(self.network, self._at(address).server)
 
-    async def _open_link(self, address: str, *_: object) -> Link:
+    async def _open_link(self, address: str, *_: object) -> DirectConnection:
         node = self._at(address)
         link = await open_link(self.network, node.raft_id, node.listener())
         self.seen["links"] += 1

@@ -20,7 +20,7 @@ from tallystick_ledger.state_rows import CardRow, CardStatus, HoldRow, PriceLine
 from tallystick_proto.v1 import ledger_pb2
 
 
-class Catalogue:
+class CardReader:
     """The cards and priced holds of a ledger, as one client reads them."""
 
     def __init__(self, connection: Connection) -> None:

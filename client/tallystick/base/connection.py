@@ -17,15 +17,15 @@ from tallystick.environment import Environment
 from tallystick.errors import ConfigurationError, InvalidArgument, TooLate
 from tallystick.keys.keyfile import Signer
 from tallystick.keys.signers import Signers
-from tallystick.reading.card_cache import KeptCards
-from tallystick.reading.confirmation import Witnesses
-from tallystick.reading.membership import Members
+from tallystick.reading.card_cache import CardCache
+from tallystick.reading.confirmation import Confirmer
+from tallystick.reading.membership import MembershipTracker
 from tallystick.reading.reads import Reader
-from tallystick.reading.spending_limits import Bounds
+from tallystick.reading.spending_limits import SpendingLimits
 from tallystick.results import Created, Receipt
 from tallystick.texts.named_ids import NamedIds, Party
 from tallystick.transport import forks, gevent_threads
-from tallystick.transport.background_tasks import Finisher
+from tallystick.transport.background_tasks import BackgroundTasks
 from tallystick.transport.nodes import Answer, NodePool, ReadMethod
 from tallystick.transport.retry import TimeLeft
 from tallystick.transport.stream import SubmitStream
@@ -91,12 +91,12 @@ class Connection:
         self.valid_for_s = valid_for_s
         self.attempt_timeout_s = attempt_timeout_s
         self.read_deadline_s = read_deadline_s
-        self.kept_cards = KeptCards()
+        self.kept_cards = CardCache()
         self.has_other_drafts = False
-        self.finisher = Finisher()
-        self.members = Members(genesis, pool, environment, members)
+        self.finisher = BackgroundTasks()
+        self.members = MembershipTracker(genesis, pool, environment, members)
         self._questions = Reader(pool, ledger_id, environment, attempt_timeout_s)
-        self._witnesses = Witnesses(
+        self._witnesses = Confirmer(
             pool, self._questions, signers, environment.now_ns, attempt_timeout_s
         )
         self._queue = self._new_queue()
@@ -111,7 +111,7 @@ class Connection:
         return self._questions
 
     @property
-    def witnesses(self) -> Witnesses:
+    def witnesses(self) -> Confirmer:
         """Asks several nodes, in the running event loop."""
         self._enter_loop()
         return self._witnesses
@@ -210,7 +210,7 @@ class Connection:
         options: ledger_pb2.ReadOptions,
         signer: Signer | SigningKey | None,
         deadline_s: float | None,
-    ) -> Bounds:
+    ) -> SpendingLimits:
         """Reads a principal's limits and its pending recovery.
 
         Raises:

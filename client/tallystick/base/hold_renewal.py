@@ -14,7 +14,7 @@ from typing import Final, Protocol
 
 from tallystick import limits
 from tallystick.errors import ConnectionFailed, OutcomeUnknown, TallystickError
-from tallystick.transport.background_tasks import Finisher
+from tallystick.transport.background_tasks import BackgroundTasks
 from tallystick_ledger.ids import HoldId
 
 # The share of a hold's life that is left when something is due: in an open block, and without one.
@@ -23,7 +23,7 @@ _LAST_PART: Final = 0.25
 _LEAST_PAUSE_S: Final = 0.5
 
 
-class Kept(Protocol):
+class RenewableHold(Protocol):
     """A hold that is kept alive."""
 
     id: HoldId
@@ -46,10 +46,10 @@ class Kept(Protocol):
         """Charges what was observed, if this process may."""
 
 
-class Upkeep:
+class HoldRenewer:
     """Keeps one hold alive until it ends."""
 
-    def __init__(self, hold: Kept, finisher: Finisher) -> None:
+    def __init__(self, hold: RenewableHold, finisher: BackgroundTasks) -> None:
         """Does nothing yet."""
         self._hold = hold
         self._finisher = finisher

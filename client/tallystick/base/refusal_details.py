@@ -8,7 +8,7 @@ from typing import Final
 
 from tallystick.building.draft import Draft
 from tallystick.errors import FundsHeld, InsufficientFunds, RecordRefused
-from tallystick.reading.card_cache import KeptCards
+from tallystick.reading.card_cache import CardCache
 from tallystick.texts.named_ids import NamedIds
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import AccountId
@@ -19,7 +19,7 @@ _AMOUNTS: Final = ("amount", "maximum", "additional", "deposit")
 _ACCOUNTS: Final = ("debit_account", "payer_account")
 
 
-def explain(error: RecordRefused, draft: Draft, ids: NamedIds, cards: KeptCards) -> RecordRefused:
+def explain(error: RecordRefused, draft: Draft, ids: NamedIds, cards: CardCache) -> RecordRefused:
     """Returns the error, after adding details of the refused record."""
     record, written, reason = draft.record_at(error.index), "", error.reason
     if isinstance(error, InsufficientFunds | FundsHeld):
@@ -41,7 +41,7 @@ def explain(error: RecordRefused, draft: Draft, ids: NamedIds, cards: KeptCards)
     return error
 
 
-def in_unit(amount: int, record: Record | Raw, ids: NamedIds, cards: KeptCards) -> str:
+def in_unit(amount: int, record: Record | Raw, ids: NamedIds, cards: CardCache) -> str:
     """Writes an amount that a record takes, such as `12.50 USD`; empty if its unit is not known.
 
     The unit is that of the accounts, or of the quote or card that prices the record.

@@ -16,7 +16,7 @@ _FLAGS: Final = (int(Flags.NONE), int(Flags.UNIQUE))
 _U128_BYTES: Final = 16
 
 
-class PlainTransfer(bytes):
+class FastPathTransfer(bytes):
     """The bytes of a TRANSFER up to its nonce. Made by `plain_transfer`."""
 
     __slots__ = ()
@@ -31,7 +31,7 @@ class PlainTransfer(bytes):
 
 def plain_transfer(
     debit: object, credit: object, amount: object, reference: object, unique: object
-) -> PlainTransfer | None:
+) -> FastPathTransfer | None:
     """Returns the record of `Transfer` with these arguments; None if any of them is unusual."""
     if (
         type(debit) is bytes
@@ -55,5 +55,5 @@ def plain_transfer(
             b"",
             b"",
         )
-        return PlainTransfer(whole[:-NONCE_BYTES])
+        return FastPathTransfer(whole[:-NONCE_BYTES])
     return None

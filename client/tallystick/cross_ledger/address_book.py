@@ -31,7 +31,7 @@ _NAMING_BYTES: Final = 4  # of a ledger's id, in a destination
 PROBABLY_FORGED: Final = "A payment cannot tell them apart. One of the two is probably forged."
 
 
-class Known:
+class RemoteAddressBook:
     """The introductions of one address book; reads a file again when it has changed."""
 
     def __init__(self, directory: Path | None) -> None:
@@ -214,7 +214,7 @@ def known_histories(where: Book | Path) -> dict[str, History]:
     """
     if isinstance(where, Book):
         where = where.path.parent
-    known, found = Known(where), dict[str, History]()
+    known, found = RemoteAddressBook(where), dict[str, History]()
     for name, payee in known.payees().items():
         history = known.history(payee)
         if len(history.steps) > len(found.setdefault(_ledger_of(name), history).steps):

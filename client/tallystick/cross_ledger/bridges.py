@@ -22,13 +22,13 @@ from tallystick import limits
 from tallystick.base.connection import Connection
 from tallystick.building.draft import build, require_amount
 from tallystick.building.references import reference_number
-from tallystick.cross_ledger.address_book import PROBABLY_FORGED, Known, share_a_name
+from tallystick.cross_ledger.address_book import PROBABLY_FORGED, RemoteAddressBook, share_a_name
 from tallystick.cross_ledger.history_search import first_confirmed
 from tallystick.cross_ledger.introductions import Introduction, make_introduction
 from tallystick.cross_ledger.offers import MAX_DELIVERED
 from tallystick.cross_ledger.outcomes import Outcomes
 from tallystick.cross_ledger.payments import BegunPayment, BridgedPayment, Route
-from tallystick.cross_ledger.routing import Wish, order
+from tallystick.cross_ledger.routing import RouteRequest, order
 from tallystick.errors import InvalidArgument, NoRoute, ReferenceTaken, ReferenceUsed
 from tallystick.keys.keyfile import Signer
 from tallystick.reading.history import HistoryRecord
@@ -51,7 +51,7 @@ class Bridges(Resource):
     def __init__(self, connection: Connection) -> None:
         """Made by the client."""
         super().__init__(connection)
-        self._known = Known(connection.ids.directory)
+        self._known = RemoteAddressBook(connection.ids.directory)
         self._units: dict[AccountId, UnitId] = {}
         self._of_loop: Outcomes | None = None
 
@@ -196,7 +196,7 @@ class Bridges(Resource):
             longest_s = genesis.hold_max_lifetime_ns / _NS_PER_S
             most_held_s = min(most_held_s, longest_s)
         highest = None if at_most is None else require_amount(at_most)
-        wish = Wish(
+        wish = RouteRequest(
             payee, introduced, require_amount(amount), spend, highest, patience_s, most_held_s
         )
         if "@" in via:
@@ -304,7 +304,7 @@ class Bridges(Resource):
                 )
             else:
                 self._require_usable(
-                    route, Wish(payee, introduced, amount, False, at_most, 0, math.inf), via
+                    route, RouteRequest(payee, introduced, amount, False, at_most, 0, math.inf), via
                 )
             expiry, price = self._connection.time_in(route.held_s), Amount(route.price)
             fields = (
@@ -443,7 +443,12 @@ class Bridges(Resource):
         return self._units[account]
 
     async def _route(
-        self, wish: Wish, name: str, agent: Introduction, unit: UnitId, since_s: float | None
+        self,
+        wish: RouteRequest,
+        name: str,
+        agent: Introduction,
+        unit: UnitId,
+        since_s: float | None,
     ) -> Route | str:
         if (agent.ledger_id, agent.unit) != (self._connection.ledger_id, unit):
             return f"takes {agent.symbol}, which the account does not hold"
@@ -452,7 +457,7 @@ class Bridges(Resource):
             return offers
         return wish.route(name, agent, offers, self._connection.time_in(0))
 
-    def _require_usable(self, route: Route, wish: Wish, via: str) -> None:
+    def _require_usable(self, route: Route, wish: RouteRequest, via: str) -> None:
         if (route.payee, route.amount) != (wish.name, wish.amount) or via not in {"", route.agent}:
             raise InvalidArgument("The route is for another payee, amount or agent.")
         agent = self._known.get(route.agent)

@@ -55,7 +55,7 @@ class _Watch:
                 each.set_result(news)
 
 
-class Ends:
+class HoldWatcher:
     """The watches of one client in one event loop."""
 
     def __init__(self, connection: Connection) -> None:

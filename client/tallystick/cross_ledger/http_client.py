@@ -19,7 +19,7 @@ _READ_BYTES: Final = 4 << 10
 _NOT_NOW: Final = frozenset({429, 500, 502, 503, 504})
 
 
-class BadAnswerError(Exception):
+class BadResponseError(Exception):
     """An agent gave no usable answer. The text continues a sentence that begins with its name."""
 
     def __init__(self, reason: str, *, may_pass: bool = False) -> None:
@@ -31,24 +31,24 @@ async def get(url: str, max_bytes: int, within_s: float) -> str:
     """Returns the text at a URL that `require_url` has checked.
 
     Raises:
-        BadAnswerError: There is none within these bounds.
+        BadResponseError: There is none within these bounds.
     """
     try:
         async with asyncio.timeout(within_s):
             return (await _get(url, max_bytes)).decode()
     except TimeoutError:
-        raise BadAnswerError(f"does not answer within {within_s:.3g} s", may_pass=True) from None
+        raise BadResponseError(f"does not answer within {within_s:.3g} s", may_pass=True) from None
     except ssl.SSLError as error:
-        raise BadAnswerError(f"cannot be reached with TLS ({error.reason})") from error
+        raise BadResponseError(f"cannot be reached with TLS ({error.reason})") from error
     except OSError as error:
         cause = os.strerror(error.errno) if error.errno and error.errno > 0 else error.strerror
-        raise BadAnswerError(
+        raise BadResponseError(
             f"cannot be reached ({cause or 'no connection'})", may_pass=True
         ) from error
     except EOFError as error:
-        raise BadAnswerError("breaks its answer off", may_pass=True) from error
+        raise BadResponseError("breaks its answer off", may_pass=True) from error
     except (ValueError, h11.ProtocolError) as error:
-        raise BadAnswerError("does not answer with text over HTTP") from error
+        raise BadResponseError("does not answer with text over HTTP") from error
 
 
 async def _get(url: str, max_bytes: int) -> bytes:
@@ -72,7 +72,7 @@ async def _read_response(
     """Returns the body of a 200 response.
 
     Raises:
-        BadAnswerError: The status is not 200, or the body is larger than `max_bytes`.
+        BadResponseError: The status is not 200, or the body is larger than `max_bytes`.
         EOFError: The server closed the connection before the end of the response.
         h11.ProtocolError: The response is not valid HTTP/1.1.
     """
@@ -83,10 +83,10 @@ async def _read_response(
         elif isinstance(event, h11.Response | h11.InformationalResponse):
             if (status := event.status_code) != HTTPStatus.OK:
                 reason = f"answers with HTTP status {status}"
-                raise BadAnswerError(reason, may_pass=status in _NOT_NOW)
+                raise BadResponseError(reason, may_pass=status in _NOT_NOW)
             announced_bytes = int(dict(event.headers).get(b"content-length", 0))
         if max(len(body), announced_bytes) > max_bytes:
-            raise BadAnswerError(f"answers with more than {max_bytes:,} bytes")
+            raise BadResponseError(f"answers with more than {max_bytes:,} bytes")
     return bytes(body)
 
 

@@ -10,12 +10,12 @@ from contextlib import suppress
 
 from tallystick import limits
 from tallystick.base.connection import Connection
-from tallystick.cross_ledger.address_book import Known
-from tallystick.cross_ledger.hold_watcher import Ends
-from tallystick.cross_ledger.http_client import BadAnswerError
+from tallystick.cross_ledger.address_book import RemoteAddressBook
+from tallystick.cross_ledger.hold_watcher import HoldWatcher
+from tallystick.cross_ledger.http_client import BadResponseError
 from tallystick.cross_ledger.introductions import Introduction
 from tallystick.cross_ledger.payments import BegunPayment, BridgedPayment
-from tallystick.cross_ledger.relayer_client import Agents
+from tallystick.cross_ledger.relayer_client import RelayerClient
 from tallystick.errors import (
     ConnectionFailed,
     InvalidArgument,
@@ -46,12 +46,12 @@ class Outcomes:
         agents: Asks agents.
     """
 
-    def __init__(self, connection: Connection, known: Known) -> None:
+    def __init__(self, connection: Connection, known: RemoteAddressBook) -> None:
         self.loop = asyncio.get_running_loop()
-        self.agents = Agents(connection, known)
+        self.agents = RelayerClient(connection, known)
         self._connection = connection
         self._known = known
-        self._ends = Ends(connection)
+        self._ends = HoldWatcher(connection)
         self._proofs = Proofs(connection)
         self._turns = asyncio.Semaphore(limits.RECEIPTS_AT_ONCE)
         self._node_missed_s = -math.inf
@@ -105,7 +105,7 @@ class Outcomes:
             proved = crossing.hold, crossing.payee, crossing.amount
             if proved != (payment.hold, payment.destination.account, payment.destination.amount):
                 raise ProofError("they are of another payment")
-        except (TimeoutError, BadAnswerError, ProofError, TallystickError) as error:
+        except (TimeoutError, BadResponseError, ProofError, TallystickError) as error:
             why = f"{name} {error}"
             if isinstance(error, TimeoutError):
                 why = f"{name if capture else 'the ledger'} gave no receipt in time"
@@ -155,7 +155,7 @@ class Outcomes:
 
     async def _transfer(self, payment: BegunPayment, sequence: int) -> SignedReceipt:
         if not sequence:
-            raise BadAnswerError("has named no transfer")
+            raise BadResponseError("has named no transfer")
         agent, payee = self._parties(payment)
         return await self.agents.receipt(agent, payee, sequence, payment.hold)
 

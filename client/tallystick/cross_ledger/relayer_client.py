@@ -12,8 +12,8 @@ from typing import Final
 from tallystick import limits
 from tallystick.base.connection import Connection
 from tallystick.cross_ledger import http_client
-from tallystick.cross_ledger.address_book import Known
-from tallystick.cross_ledger.http_client import BadAnswerError
+from tallystick.cross_ledger.address_book import RemoteAddressBook
+from tallystick.cross_ledger.http_client import BadResponseError
 from tallystick.cross_ledger.introductions import Introduction
 from tallystick.cross_ledger.offers import RouteOffer, read_offers
 from tallystick.errors import InvalidArgument
@@ -28,7 +28,7 @@ _SHOWN_CHARACTERS: Final = 200
 
 
 @dataclass(frozen=True, slots=True)
-class _Heard:
+class _Response:
     """An agent's offers, or why there are none; times are the event loop's."""
 
     offers: list[RouteOffer] | str
@@ -36,19 +36,19 @@ class _Heard:
     kept_s: float
 
 
-class Agents:
+class RelayerClient:
     """Asks agents, for one client in one event loop."""
 
-    def __init__(self, connection: Connection, known: Known) -> None:
+    def __init__(self, connection: Connection, known: RemoteAddressBook) -> None:
         self._connection = connection
         self._known = known
         self._clock_s = asyncio.get_running_loop().time
-        self._heard: dict[tuple[str, bytes], _Heard] = {}
-        self._asking: dict[tuple[str, bytes], asyncio.Task[_Heard]] = {}
+        self._heard: dict[tuple[str, bytes], _Response] = {}
+        self._asking: dict[tuple[str, bytes], asyncio.Task[_Response]] = {}
         self._turns: dict[str, asyncio.Semaphore] = {}
 
     async def offers(self, agent: Introduction, since_s: float | None) -> list[RouteOffer] | str:
-        """Returns an agent's signed offers, or a `BadAnswerError`'s text.
+        """Returns an agent's signed offers, or a `BadResponseError`'s text.
 
         Args:
             agent: Whom to ask.
@@ -67,19 +67,19 @@ class Agents:
         """Has the next payment ask again."""
         self._heard = {key: each for key, each in self._heard.items() if not _has_offers(each)}
 
-    async def _ask(self, agent: Introduction) -> _Heard:
+    async def _ask(self, agent: Introduction) -> _Response:
         url, began_s = f"{agent.url}/offers/{agent.ledger_id.hex()}", self._clock_s()
         offers: list[RouteOffer] | str
         try:
             text = await http_client.get(url, limits.MAX_OFFERS_BYTES, limits.OFFERS_TIMEOUT_S)
             offers = read_offers(text, agent.key)
-        except BadAnswerError as error:
+        except BadResponseError as error:
             offers = str(error)
         except InvalidArgument as error:
             offers = f"sends offers that are not valid ({_shown(error.__cause__ or error.details)})"
         # An agent that hangs must not hold up each payment that another one takes.
         is_silent = isinstance(offers, str) and self._clock_s() - began_s > limits.OFFERS_KEPT_S / 2
-        heard = _Heard(
+        heard = _Response(
             offers, self._clock_s(), limits.SILENT_AGENT_S if is_silent else limits.OFFERS_KEPT_S
         )
         self._heard[agent.url, agent.key] = heard
@@ -93,7 +93,7 @@ class Agents:
         The caller checks what it is about.
 
         Raises:
-            BadAnswerError: The agent shows none.
+            BadResponseError: The agent shows none.
         """
         ledger, history = payee.ledger_id.hex(), self._known.history(payee)
         path = f"receipts/{ledger}/{sequence}/{hold.hex()}"
@@ -104,7 +104,7 @@ class Agents:
             except LedgerError:
                 _verify(receipt, await self._newer(agent, history))
         except LedgerError as error:
-            raise BadAnswerError(
+            raise BadResponseError(
                 f"shows a receipt that proves nothing ({_shown(error)})"
             ) from error
         return receipt
@@ -115,7 +115,7 @@ class Agents:
         try:
             file = MembersFile.parse(await self._get(agent, path, limits.MAX_INTRODUCTION_BYTES))
             newer = file.verify(history.genesis)
-        except (BadAnswerError, LedgerError):
+        except (BadResponseError, LedgerError):
             return history
         if not newer.continues(history):
             return history
@@ -133,13 +133,13 @@ class Agents:
                     return await http_client.get(
                         f"{agent.url}/{path}", max_bytes, limits.RECEIPT_TIMEOUT_S
                     )
-                except BadAnswerError as error:
+                except BadResponseError as error:
                     if not error.may_pass or self._clock_s() >= until_s:
                         raise
                 await asyncio.sleep(backoff.next_delay_s())
 
 
-def _has_offers(heard: _Heard) -> bool:
+def _has_offers(heard: _Response) -> bool:
     return not isinstance(heard.offers, str)
 
 

@@ -11,7 +11,7 @@ from tallystick_ledger.limits import MAX_AMOUNT
 
 
 @dataclass(frozen=True, slots=True)
-class Wish:
+class RouteRequest:
     """The payment that the caller wants; the fields are the arguments of `bridges.routes`."""
 
     name: str

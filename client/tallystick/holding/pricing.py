@@ -11,7 +11,7 @@ from tallystick_ledger.state_rows import TermsRow
 
 
 @dataclass(frozen=True, slots=True)
-class Tariff:
+class HoldPricing:
     """The price terms of a hold.
 
     Attributes:
@@ -60,9 +60,9 @@ def mandated(terms: CardTerms | None, mandate: MandateId) -> CardTerms:
     return build(replace, terms, mandate=mandate)
 
 
-def tariff_of(terms: CardTerms | TermsRow, since_ns: TimestampNs) -> Tariff:
+def tariff_of(terms: CardTerms | TermsRow, since_ns: TimestampNs) -> HoldPricing:
     """Returns the tariff of a hold that was made with these terms at this time."""
-    return Tariff(
+    return HoldPricing(
         terms.card,
         terms.model,
         terms.overrun,

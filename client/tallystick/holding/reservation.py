@@ -15,9 +15,9 @@ from dataclasses import dataclass
 from types import TracebackType
 from typing import Any, Final, Protocol, TypeAlias
 
-from tallystick.base.card_reader import Catalogue
+from tallystick.base.card_reader import CardReader
 from tallystick.base.connection import Connection
-from tallystick.base.hold_renewal import Upkeep
+from tallystick.base.hold_renewal import HoldRenewer
 from tallystick.base.refusal_details import in_unit
 from tallystick.building.draft import require_amount
 from tallystick.errors import (
@@ -30,13 +30,13 @@ from tallystick.errors import (
     Refused,
     TallystickError,
 )
-from tallystick.holding.pricing import Tariff
+from tallystick.holding.pricing import HoldPricing
 from tallystick.holding.sizing import Sizing, WorstCase
 from tallystick.keys.keyfile import Signer
 from tallystick.prices.lines import STANDARD
 from tallystick.prices.usage import Usage, parse_usage
 from tallystick.results import Receipt
-from tallystick.transport.background_tasks import Finisher, report
+from tallystick.transport.background_tasks import BackgroundTasks, report
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import HoldId, TimestampNs
 from tallystick_ledger.records import CaptureSource, Overrun, Reserve, ServedUsage
@@ -117,7 +117,7 @@ class Hold:
         payer: Signer | None,
         payee: Signer | None,
         ask_payer: AskPayer | None = None,
-        tariff: Tariff | None = None,
+        tariff: HoldPricing | None = None,
     ) -> None:
         """Made by `client.holds.reserve` and `client.holds.serve`."""
         self.id = hold
@@ -148,7 +148,7 @@ class Hold:
         self._is_cut = False
         self._refusal: TallystickError | None = None
         self._turn = asyncio.Lock()  # one change at a time, of the block or its upkeep
-        self._upkeep = Upkeep(self, self._connection.finisher)
+        self._upkeep = HoldRenewer(self, self._connection.finisher)
 
     def sized_by(self, sizing: Sizing, ceiling: int) -> None:
         """Makes `observe` extend the hold by this strategy, up to `ceiling`."""
@@ -294,13 +294,13 @@ class Hold:
             self._is_cut = True
             raise self._exhausted(self._observed) from self._refusal
 
-    async def _price(self, tariff: Tariff) -> _Bill:
+    async def _price(self, tariff: HoldPricing) -> _Bill:
         """Prices the latest usage, and accepts it at once if it fits the hold."""
         reading = self._reading
         if reading is None:
             raise InvalidArgument("Nothing was observed.")
         reader = self._payee or self._payer
-        card = await Catalogue(self._connection).card_of(
+        card = await CardReader(self._connection).card_of(
             tariff.card, tariff.model, reader, None, quote=tariff.quote
         )
         self._reading = None
@@ -317,7 +317,7 @@ class Hold:
         self._take(bill, tariff)
         return bill
 
-    def _take(self, bill: _Bill, tariff: Tariff) -> bool:
+    def _take(self, bill: _Bill, tariff: HoldPricing) -> bool:
         """Accepts this bill for the final capture if it fits the hold."""
         if bill.amount > self.maximum + tariff.debt_limit and not self._is_capped:
             return False
@@ -381,7 +381,7 @@ class Hold:
         else:
             await self._ask_payer(self.id, additional)
             reader = self._payee_or(None)
-            row, _ = await Catalogue(self._connection).hold_with_terms(self.id, reader, None)
+            row, _ = await CardReader(self._connection).hold_with_terms(self.id, reader, None)
             self.maximum, self.expires_at_ns = int(row.maximum), row.expires_at_ns
 
     def _is_half_over(self) -> bool:
@@ -519,11 +519,13 @@ class Reservation:
     """A hold that is opened once, when this is awaited or entered."""
 
     def __init__(
-        self, opened: Callable[[], Coroutine[Any, Any, Hold]], finisher: Finisher | None = None
+        self,
+        opened: Callable[[], Coroutine[Any, Any, Hold]],
+        finisher: BackgroundTasks | None = None,
     ) -> None:
         """Made by `client.holds.reserve` and `client.holds.serve`."""
         self._opened = opened
-        self._finisher = Finisher() if finisher is None else finisher
+        self._finisher = BackgroundTasks() if finisher is None else finisher
         self._hold: Hold | None = None
 
     def __await__(self) -> Generator[Any, None, Hold]:

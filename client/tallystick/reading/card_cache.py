@@ -17,7 +17,7 @@ from tallystick_ledger.state_rows import CardRow
 _Key = tuple[CardId, NameId | None]
 
 
-class KeptCards:
+class CardCache:
     """Cards by id and model; None as the model stands for all lines. Drops the least used first."""
 
     def __init__(self) -> None:

@@ -80,7 +80,7 @@ class _Question:
     valid_until_ns: int
 
 
-class Witnesses:
+class Confirmer:
     """The configured nodes of one ledger, asked for a second opinion.
 
     Attributes:

@@ -34,7 +34,7 @@ from tallystick import limits
 from tallystick.environment import Environment
 from tallystick.errors import ConfigurationError, TallystickError
 from tallystick.texts.members_files import authorities, keep, read_kept
-from tallystick.transport.background_tasks import Finisher
+from tallystick.transport.background_tasks import BackgroundTasks
 from tallystick.transport.nodes import GET_MEMBERS, Node, NodePool, NotConnected
 from tallystick_ledger.errors import LedgerError, ProofError
 from tallystick_ledger.genesis import Genesis
@@ -49,14 +49,14 @@ _NO_GENESIS: Final = (
 
 
 @dataclass(frozen=True, slots=True)
-class _News:
+class _Update:
     """What a node said, verified; `addresses` and `certificates` are its word."""
 
     file: MembersFile
     history: History
 
 
-class Members:
+class MembershipTracker:
     """What one client knows of the nodes."""
 
     def __init__(
@@ -78,10 +78,10 @@ class Members:
         self._environment = surroundings
         self._path = path
         self._looked_s = -math.inf
-        self._known: _News | None = None
+        self._known: _Update | None = None
         if genesis is not None:
             file = MembersFile(genesis) if path is None else read_kept(path, genesis)
-            self._known = _News(file, History.kept(file))
+            self._known = _Update(file, History.kept(file))
             self._prefer()
 
     @property
@@ -99,7 +99,7 @@ class Members:
         return self._news.file
 
     @property
-    def _news(self) -> _News:
+    def _news(self) -> _Update:
         if self._known is None:
             raise ConfigurationError(
                 _NO_GENESIS,
@@ -107,7 +107,7 @@ class Members:
             )
         return self._known
 
-    def look(self, finisher: Finisher) -> None:
+    def look(self, finisher: BackgroundTasks) -> None:
         """Begins to ask what is new, if that may be: `finisher` sees to it."""
         if self._path is None and not self._pool.has_news:
             return
@@ -136,12 +136,12 @@ class Members:
             await self._visit(newest)
         return self.history
 
-    async def _ask_all(self, addresses: Collection[str], within_s: float) -> list[_News]:
+    async def _ask_all(self, addresses: Collection[str], within_s: float) -> list[_Update]:
         asked = (self._ask(self._pool.node(each), within_s) for each in addresses)
         answers = await asyncio.gather(*asked)
         return [each for each in answers if each is not None]
 
-    def _has_known(self, news: _News) -> bool:
+    def _has_known(self, news: _Update) -> bool:
         """Whether this client has learned all that before, and found all nodes there."""
         known, said = _places(self._news), _places(news)
         return (
@@ -151,7 +151,7 @@ class Members:
             and all(each[0] in said.get(raft_id, ()) for raft_id, each in known.items())
         )
 
-    async def _visit(self, news: _News) -> None:
+    async def _visit(self, news: _Update) -> None:
         """Asks all nodes of today, and keeps what they prove."""
         places = [(raft_id, each) for raft_id, few in _places(news).items() for each in few]
         heard = await asyncio.gather(*(self._meet(*place) for place in places))
@@ -168,7 +168,7 @@ class Members:
             addresses={raft_id: each for raft_id, each in addresses.items() if raft_id in there},
             certificates=newest.history.named((*before.certificates, *newest.file.certificates)),
         )
-        self._known = _News(file, newest.history)
+        self._known = _Update(file, newest.history)
         self._prefer()
         if self._path is not None:
             with suppress(OSError, TallystickError):  # a profile may be for reading only
@@ -182,7 +182,7 @@ class Members:
         if self.file.steps:
             self._pool.trust(lambda tls: authorities(tls, self.file, self.history))
 
-    async def _meet(self, raft_id: int, address: str) -> _News | None:
+    async def _meet(self, raft_id: int, address: str) -> _Update | None:
         """Asks at an address, if the node with this id answers there."""
         try:
             node = self._pool.named(address, f"node-{raft_id}")
@@ -196,7 +196,7 @@ class Members:
         finally:
             await node.close()
 
-    async def _ask(self, node: Node, within_s: float) -> _News | None:
+    async def _ask(self, node: Node, within_s: float) -> _Update | None:
         """Asks a node for all steps that follow; None if it does not answer, or lies."""
         known = self._news
         with suppress(TallystickError, LedgerError, NotConnected, grpc.aio.AioRpcError):
@@ -205,12 +205,12 @@ class Members:
                 return await _read(node, known)
             # Whoever told this client what it knows may have left out a TLS authority.
             genesis = known.history.genesis
-            whole = await _read(node, _News(MembersFile(genesis), History.from_genesis(genesis)))
+            whole = await _read(node, _Update(MembersFile(genesis), History.from_genesis(genesis)))
             return whole if whole.history.continues(known.history) else None
         return None
 
 
-async def _read(node: Node, known: _News) -> _News:
+async def _read(node: Node, known: _Update) -> _Update:
     """Returns what a node adds to what is known; raises ProofError if it does not follow."""
     file, history = known.file, known.history
     while True:
@@ -226,14 +226,14 @@ async def _read(node: Node, known: _News) -> _News:
             certificates=history.named(answer.certificates),
         )
         if not steps or len(file.steps) >= answer.step_count:
-            return _News(file, history)
+            return _Update(file, history)
 
 
-def _length(news: _News) -> int:
+def _length(news: _Update) -> int:
     return len(news.file.steps)
 
 
-def _places(news: _News) -> dict[int, list[str]]:
+def _places(news: _Update) -> dict[int, list[str]]:
     """Where clients find each voter, by the file; none that nobody has said."""
     said = {each: news.file.addresses.get(each, "") for each in sorted(news.history.newest.voters)}
     return {raft_id: text.split(" ")[1:] for raft_id, text in said.items() if " " in text}

@@ -35,7 +35,7 @@ from tallystick.reading.history import HistoryRecord, decode_records
 from tallystick.reading.netting_state import NettingState, decode_netting
 from tallystick.reading.node_status import NodeStatus, decode_status
 from tallystick.reading.pagination import Paged
-from tallystick.reading.spending_limits import Bounds
+from tallystick.reading.spending_limits import SpendingLimits
 from tallystick.results import Receipt, outcome_of
 from tallystick.transport.nodes import (
     GET_ACCOUNTS,
@@ -198,10 +198,10 @@ class Reader:
 
     async def limits(
         self, request: ledger_pb2.GetLimitsRequest, key: SigningKey, deadline_s: float
-    ) -> Bounds:
+    ) -> SpendingLimits:
         """Returns a principal's limits, and the zones that these or the request name."""
         answer = await self.ask(GET_LIMITS, request, key, deadline_s)
-        return Bounds(
+        return SpendingLimits(
             all_rows(LimitRow, answer.rows),
             all_rows(ZoneRow, answer.zones),
             all_rows(RecoveryRow, answer.recovery),

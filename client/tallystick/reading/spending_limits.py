@@ -6,7 +6,7 @@ from tallystick_ledger.state_rows import LimitRow, RecoveryRow, ZoneRow
 
 
 @dataclass(frozen=True, slots=True)
-class Bounds:
+class SpendingLimits:
     """The limits of a principal.
 
     Attributes:

@@ -13,7 +13,7 @@ from functools import partial
 from typing import Final
 
 from tallystick import limits
-from tallystick.base.card_reader import Catalogue
+from tallystick.base.card_reader import CardReader
 from tallystick.base.connection import Connection
 from tallystick.building.draft import Draft, build
 from tallystick.errors import InvalidArgument
@@ -52,7 +52,7 @@ class Cards(Resource):
     def __init__(self, connection: Connection) -> None:
         """Made by the client."""
         super().__init__(connection)
-        self._catalogue = Catalogue(connection)
+        self._catalogue = CardReader(connection)
         self._names = Names(connection)
 
     async def __call__(

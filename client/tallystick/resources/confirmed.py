@@ -101,7 +101,7 @@ async def agreed(
     signer: Signer | SigningKey | None,
     deadline_s: float | None,
 ) -> _Fact:
-    """Asks all nodes until two agree on the part that `read` extracts; see `Witnesses.same`."""
+    """Asks all nodes until two agree on the part that `read` extracts; see `Confirmer.same`."""
     key, within_s = connection.asking(signer, deadline_s)
     time, backoff = TimeLeft(within_s), Backoff(connection.environment.jitter)
     while (fact := await connection.witnesses.same(method, request, key, read)) is None:

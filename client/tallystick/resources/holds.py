@@ -30,7 +30,7 @@ from typing import Final
 
 from tallystick import limits
 from tallystick.base.blocking_calls import Blocking, awaited, call, run, waits
-from tallystick.base.card_reader import Catalogue
+from tallystick.base.card_reader import CardReader
 from tallystick.base.connection import Connection
 from tallystick.building.draft import Draft, build, require_amount
 from tallystick.building.references import reference_number
@@ -90,7 +90,7 @@ class Holds(Resource):
     def __init__(self, connection: Connection) -> None:
         """Made by the client."""
         super().__init__(connection)
-        self._catalogue = Catalogue(connection)
+        self._catalogue = CardReader(connection)
 
     def reserve(
         self,

@@ -29,7 +29,7 @@ from tallystick.transport.nodes import NAME_LOST
 from tallystick_ledger import rules
 from tallystick_ledger.codes import Code
 from tallystick_ledger.genesis import Genesis, reference_cap
-from tallystick_ledger.governance.membership import Roster
+from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.limits import MAX_REFERENCE_WINDOW_NS
 from tallystick_ledger.records import Approval, ReferenceWindow, Upgrade
 from tallystick_ledger.signing.keys import SigningKey
@@ -267,7 +267,7 @@ class Rules(Resource):
             )
         return self._connection.genesis
 
-    def _roster(self) -> Roster:
+    def _roster(self) -> Membership:
         return self._connection.members.history.newest
 
     async def _ask(self, address: str, within_s: float) -> NodeStatus | TallystickError:
@@ -319,14 +319,14 @@ def _listed(raft_ids: Iterable[int]) -> str:
     return ", ".join(map(str, sorted(raft_ids)))
 
 
-def _are_all_there(state: RulesState, roster: Roster, lost: Collection[int]) -> bool:
+def _are_all_there(state: RulesState, roster: Membership, lost: Collection[int]) -> bool:
     """Whether only lost nodes did not answer; addresses do not say whose they are."""
     there = {node.raft_id for node in state.nodes}
     return roster.members.keys() <= there.union(lost)
 
 
 def _problems(
-    state: RulesState, version: int, roster: Roster, lost: Collection[int]
+    state: RulesState, version: int, roster: Membership, lost: Collection[int]
 ) -> Iterator[TallystickError]:
     """Why the ledger cannot change over yet: a node that does not follow would take no block."""
     for node in state.nodes:

@@ -26,7 +26,7 @@ class Charged(Protocol):
         """Charges what was observed."""
 
 
-class Finisher:
+class BackgroundTasks:
     """The unfinished work of one client."""
 
     def __init__(self) -> None:

@@ -5,7 +5,7 @@ import math
 from collections.abc import Callable
 
 
-class Alarm:
+class DeadlineTimer:
     """Rings at the earliest deadline that it knows. Times are those of the running event loop.
 
     The timer rarely moves: most things are answered long before their deadline, and later ones have

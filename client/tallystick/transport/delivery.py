@@ -21,7 +21,7 @@ from tallystick import limits
 from tallystick.building.envelopes import Sendable
 from tallystick.environment import Environment
 from tallystick.errors import ConfigurationError
-from tallystick.transport.deadline_timer import Alarm
+from tallystick.transport.deadline_timer import DeadlineTimer as Alarm
 from tallystick.transport.nodes import Node, NodePool, NotConnected
 from tallystick.transport.outcomes import Outcome, Step, Waiting, note_rpc_failure, rpc_error
 from tallystick.transport.retry import Backoff

@@ -26,9 +26,9 @@ import grpc
 import grpc.aio
 
 from tallystick import limits
-from tallystick.transport.deadline_timer import Alarm
+from tallystick.transport.deadline_timer import DeadlineTimer
 from tallystick_proto.transport import wire
-from tallystick_proto.transport.framing import LENGTH_BYTES, Cutter
+from tallystick_proto.transport.framing import LENGTH_BYTES, FrameDecoder
 from tallystick_proto.transport.tls import SecureTransport
 
 Answering = asyncio.Future[wire.SubmitResponse]
@@ -36,7 +36,7 @@ OnDone = Callable[[Answering], None]
 
 
 @dataclass(slots=True)
-class _Asked:
+class _PendingRequest:
     """A message without an answer. Times are those of the event loop."""
 
     answer: Answering
@@ -55,7 +55,7 @@ class _Asked:
             self.on_done(self.answer)
 
 
-class Link(asyncio.Protocol):
+class DirectConnection(asyncio.Protocol):
     """Belongs to the event loop that opened it.
 
     Attributes:
@@ -69,9 +69,9 @@ class Link(asyncio.Protocol):
         self.is_mute = False
         self._has_answered = False
         self._transport: SecureTransport | None = None
-        self._unanswered: deque[_Asked] = deque()
-        self._alarm = Alarm(self._end_late)
-        self._cutter = Cutter(limits.MAX_GRPC_MESSAGE_BYTES)
+        self._unanswered: deque[_PendingRequest] = deque()
+        self._alarm = DeadlineTimer(self._end_late)
+        self._cutter = FrameDecoder(limits.MAX_GRPC_MESSAGE_BYTES)
         self._loop = asyncio.get_running_loop()
         self._asked_s = self._heard_s = self._loop.time()
 
@@ -96,7 +96,7 @@ class Link(asyncio.Protocol):
         self._transport.write(len(message).to_bytes(LENGTH_BYTES, "little") + message)
         self.is_mute = not self._has_answered
         self._asked_s = now_s = self._loop.time()
-        asked = _Asked(asyncio.Future(loop=self._loop), on_done, now_s, now_s + timeout_s)
+        asked = _PendingRequest(asyncio.Future(loop=self._loop), on_done, now_s, now_s + timeout_s)
         self._unanswered.append(asked)
         self._alarm.watch(asked.due_s)
         return asked.answer
@@ -164,7 +164,7 @@ class Link(asyncio.Protocol):
             asked.end(response)
 
 
-async def open_link(address: str, port: int, tls: bytes, name: str) -> Link:
+async def open_link(address: str, port: int, tls: bytes, name: str) -> DirectConnection:
     """Opens a link to a node.
 
     Args:
@@ -177,7 +177,7 @@ async def open_link(address: str, port: int, tls: bytes, name: str) -> Link:
         OSError: It cannot be reached, or shows no good certificate.
     """
     host = address.rpartition(":")[0].strip("[]")
-    link = Link()
+    link = DirectConnection()
     secure = SecureTransport(link, _context(tls), name or host, None)
     async with asyncio.timeout(limits.CONNECT_TIMEOUT_S):
         await asyncio.get_running_loop().create_connection(lambda: secure, host, port)

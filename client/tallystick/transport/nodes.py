@@ -36,9 +36,9 @@ from google.protobuf.message import Message
 from tallystick import limits
 from tallystick.errors import ConfigurationError
 from tallystick.transport import forks
-from tallystick.transport.direct_connection import Answering, Link, OnDone, open_link
+from tallystick.transport.direct_connection import Answering, DirectConnection, OnDone, open_link
 from tallystick.transport.grpc_channels import Trust, dial, proxy_advice, proxy_variable
-from tallystick.transport.persistent_stream import Line, LineUnavailable
+from tallystick.transport.persistent_stream import PersistentStream, StreamUnavailable
 from tallystick_ledger.signing.read_token import METADATA_KEY
 from tallystick_proto.transport import wire
 from tallystick_proto.v1 import ledger_pb2
@@ -139,8 +139,8 @@ class Node:
         self._name = name
         self._lost = lost
         self._channel = dial(address, credentials, name)
-        self._line = Line(self.submit_stream, self._found_links)
-        self._link: Link | None = None
+        self._line = PersistentStream(self.submit_stream, self._found_links)
+        self._link: DirectConnection | None = None
         self._linking: asyncio.Task[None] | None = None
         self._no_links_until_s = -math.inf
         self._waiting = 0  # calls without an answer yet
@@ -155,10 +155,10 @@ class Node:
     ) -> wire.SubmitResponse:
         """Sends a message of envelopes; returns the answer."""
         if self.has_link_for(len(message)):
-            return await self._answer(cast("Link", self._link).send(message, timeout))
+            return await self._answer(cast("DirectConnection", self._link).send(message, timeout))
         line = self._line
         if line.is_worthwhile:
-            with suppress(LineUnavailable):
+            with suppress(StreamUnavailable):
                 return await self._submitted(line, line.ask(message, timeout))
         call: grpc.aio.UnaryUnaryMultiCallable[bytes, wire.SubmitResponse]
         call = self._channel.unary_unary(
@@ -173,19 +173,22 @@ class Node:
         return self._link is not None and self._link.takes(size_bytes)
 
     def submit_by_link(self, message: bytes, timeout_s: float, on_done: OnDone) -> Answering:
-        """Like `submit` where `has_link_for` holds, but needs no task; see `Link.send`."""
+        """Like `submit` where `has_link_for` holds, but needs no task.
+
+        See `DirectConnection.send`.
+        """
 
         def done(answer: Answering) -> None:
             error = answer.exception()
             self._call_ended(is_silent=error is not None and _is_silence(error))
             on_done(answer)
 
-        answer = cast("Link", self._link).send(message, timeout_s, done)
+        answer = cast("DirectConnection", self._link).send(message, timeout_s, done)
         self._call_began()
         return answer
 
     async def _submitted(
-        self, line: Line, call: Awaitable[wire.SubmitResponse]
+        self, line: PersistentStream, call: Awaitable[wire.SubmitResponse]
     ) -> wire.SubmitResponse:
         answer = await self._answer(call)
         line.answered()
@@ -300,7 +303,7 @@ class Node:
         """Makes the next call use a new connection, which trusts these authorities."""
         self._tls = tls
         self.let_go()
-        self._line = Line(self.submit_stream, self._found_links)
+        self._line = PersistentStream(self.submit_stream, self._found_links)
         self._channel = dial(self.address, tls, self._name)
         self._silent_since_s = math.inf
 

@@ -35,11 +35,11 @@ _PORT_DIGITS: Final = 5
 _ENDED: Final = "the node ended the call"
 
 
-class LineUnavailable(Exception):  # noqa: N818 - says what happened; never leaves the SDK
+class StreamUnavailable(Exception):  # noqa: N818 - says what happened; never leaves the SDK
     """The node accepts no stream and has not read the message: send it in a call of its own."""
 
 
-class Line:
+class PersistentStream:
     """The open call of one channel. Belongs to its event loop."""
 
     def __init__(
@@ -77,7 +77,7 @@ class Line:
         """Sends a message of envelopes; returns the answer.
 
         Raises:
-            LineUnavailable: The node takes no stream.
+            StreamUnavailable: The node takes no stream.
             grpc.aio.AioRpcError: The line broke, or nothing came in time.
         """
         self._is_busy = True
@@ -103,7 +103,7 @@ class Line:
                 error.trailing_metadata() or ()
             )
             if self._is_refused:
-                raise LineUnavailable from error
+                raise StreamUnavailable from error
             raise
         finally:
             self._is_busy = False

@@ -25,7 +25,7 @@ from tallystick_node.config import NodeConfig
 from tallystick_node.errors import NodeError
 from tallystick_node.launch import processor_count
 from tallystick_node.peers.identity import NodeIdentity
-from tallystick_node.throttle import Pace
+from tallystick_node.throttle import Throttle
 
 app = typer.Typer(help="Copy what is new in the log, and check it.")
 
@@ -129,7 +129,7 @@ def _copy(client: Client, found: Backup, rate: float, quorum: int | None) -> lis
     try:
         with progress("copying the log") as advance:
             return back_up(
-                client, found, writer, Pace(rate * MIB), quorum=quorum, on_copied=advance
+                client, found, writer, Throttle(rate * MIB), quorum=quorum, on_copied=advance
             )
     finally:
         writer.close()

@@ -20,7 +20,7 @@ from tallystick_cluster.commands.options import ReferenceDaysOption, RulesOption
 from tallystick_cluster.terms import DEFAULT_LIFETIME_S, DEFAULT_REFERENCE_DAYS, Terms
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis, GenesisNode
-from tallystick_ledger.governance.membership import Roster
+from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.ids import PublicKey
 from tallystick_ledger.limits import KEY_BYTES
 from tallystick_ledger.proofs import checkpoints
@@ -125,7 +125,7 @@ def policy(
 ) -> None:
     """Print the C2SP tlog-policy of a ledger's nodes, for other verifiers of receipts."""
     genesis = read_genesis(path)
-    count = len(Roster.from_genesis(genesis).members)
+    count = len(Membership.from_genesis(genesis).members)
     if quorum is not None and quorum > count:
         raise InvalidArgument(f"The ledger has {count} nodes.")
     typer.echo(checkpoints.policy(genesis, quorum), nl=False)

@@ -29,12 +29,12 @@ from tallystick_cluster.commands.failures import command_errors
 from tallystick_cluster.commands.places import Place, host_of, is_loopback, read_place, settings
 from tallystick_cluster.layout import AUTHORITY_DIRECTORY
 from tallystick_ledger.genesis import Genesis
-from tallystick_ledger.governance.membership import Roster
+from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.ids import TimestampNs
 from tallystick_ledger.limits import MAX_RAFT_ID
 from tallystick_ledger.records import Node, NodeDetails, NodeOperation, NodeRole
 from tallystick_ledger.signing.keys import SigningKey
-from tallystick_node.admin.join import FEWEST_DIGITS, JOINING_FILE, VALID_NS, Joining
+from tallystick_node.admin.join import FEWEST_DIGITS, JOINING_FILE, VALID_NS, JoinFile
 from tallystick_node.admin.key_backup import advice, keep
 from tallystick_node.config import CONFIG_FILE
 from tallystick_node.errors import JoiningError
@@ -73,7 +73,7 @@ def invite(
         if wanted in roster.known:
             raise JoiningError(f"the ledger has or had a node {wanted}, and no number counts twice")
         until_ns = time.time_ns() + VALID_NS
-        invitation = Joining(genesis, wanted, until_ns, roster.rows, authorities)
+        invitation = JoinFile(genesis, wanted, until_ns, roster.rows, authorities)
         write_text(file, invitation.text, replace=False)
     options.report(
         {"file": str(file), "raft_id": wanted, "until_ns": until_ns},
@@ -171,7 +171,7 @@ def sign(
     authority: Path | None = None,
     *,
     rekey: int | None = None,
-) -> tuple[Joining, int]:
+) -> tuple[JoinFile, int]:
     """Signs the order in a file, and writes the certificate into it.
 
     Args:
@@ -202,7 +202,7 @@ def sign(
     return found, receipt.missing_signatures if receipt else 0
 
 
-def make_keys(file: Joining, directory: Path, place: Place, operation: NodeOperation) -> Joining:
+def make_keys(file: JoinFile, directory: Path, place: Place, operation: NodeOperation) -> JoinFile:
     """Makes the keys of a node; returns what operators have to sign.
 
     Args:
@@ -236,11 +236,11 @@ def make_keys(file: Joining, directory: Path, place: Place, operation: NodeOpera
     )
 
 
-def _make(invitation: Joining, directory: Path, place: Place) -> Joining:
+def _make(invitation: JoinFile, directory: Path, place: Place) -> JoinFile:
     """Makes the directory of a new node; returns what operators have to sign."""
     genesis, raft_id = invitation.genesis, invitation.raft_id
     places = {raft_id: place}
-    for each in Roster.from_rows(genesis, invitation.nodes).peers(raft_id).values():
+    for each in Membership.from_rows(genesis, invitation.nodes).peers(raft_id).values():
         if each.peer_address:
             places[each.raft_id] = Place(each.client_address, each.peer_address)
     answer = make_keys(invitation, directory, place, NodeOperation.INVITE)
@@ -250,7 +250,9 @@ def _make(invitation: Joining, directory: Path, place: Place) -> Joining:
     return answer
 
 
-def _check(joining: Joining, fingerprint: str, roster: Roster, rekey: int | None = None) -> None:
+def _check(
+    joining: JoinFile, fingerprint: str, roster: Membership, rekey: int | None = None
+) -> None:
     """Finds out whether an operator can sign this without a look at the bytes.
 
     Raises:
@@ -293,7 +295,7 @@ def _check(joining: Joining, fingerprint: str, roster: Roster, rekey: int | None
             )
 
 
-def _certify(joining: Joining, directory: Path, authorities: bytes) -> bytes:
+def _certify(joining: JoinFile, directory: Path, authorities: bytes) -> bytes:
     """Returns the node's certificate, signed by the authority if it is not yet."""
     if is_good_certificate(
         joining.certificate, joining.details.keys.transport_identity, authorities
@@ -317,7 +319,7 @@ def _certify(joining: Joining, directory: Path, authorities: bytes) -> bytes:
         raise JoiningError(str(error)) from error
 
 
-def _order(opened: Session, joining: Joining, roster: Roster) -> Receipt | None:
+def _order(opened: Session, joining: JoinFile, roster: Membership) -> Receipt | None:
     """Signs the order; None if it has taken effect already."""
     known, keys = roster.known.get(joining.raft_id), joining.details.keys
     if known is not None and keys.transport_identity in {
@@ -332,7 +334,7 @@ def _order(opened: Session, joining: Joining, roster: Roster) -> Receipt | None:
     return receipt
 
 
-def ledger_of(options: Options, opened: Session) -> tuple[Genesis, bytes, Roster]:
+def ledger_of(options: Options, opened: Session) -> tuple[Genesis, bytes, Membership]:
     """Returns genesis, TLS authorities and present nodes of the profile's ledger."""
     genesis, authorities = opened.client.genesis, load_profile(options.profile).trusted()
     if genesis is None or authorities is None:
@@ -345,7 +347,7 @@ def ledger_of(options: Options, opened: Session) -> tuple[Genesis, bytes, Roster
     return genesis, authorities, roster
 
 
-def _read(path: Path) -> Joining:
-    found = Joining.parse(read_text(path, error_type=InvalidArgument))
+def _read(path: Path) -> JoinFile:
+    found = JoinFile.parse(read_text(path, error_type=InvalidArgument))
     found.require_time(time.time_ns())
     return found

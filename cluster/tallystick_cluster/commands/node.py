@@ -29,7 +29,7 @@ from tallystick_cluster.commands.rekey import rekey
 from tallystick_cluster.commands.unit import unit
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
-from tallystick_ledger.governance.membership import Roster
+from tallystick_ledger.governance.membership import Membership
 from tallystick_node.admin.audit import NodeBlocks, write_log
 from tallystick_node.admin.key_backup import advice as advice_on
 from tallystick_node.admin.key_backup import keep
@@ -182,7 +182,7 @@ def init(
 def _nodes_of(content: bytes) -> list[int]:
     """The Raft ids of a genesis; none for other files, which `initialise` rejects with a reason."""
     try:
-        return list(Roster.from_genesis(Genesis.decode(content)).members)
+        return list(Membership.from_genesis(Genesis.decode(content)).members)
     except LedgerError:
         return []
 

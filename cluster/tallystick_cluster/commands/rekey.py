@@ -22,7 +22,7 @@ from tallystick_cluster.errors import NotReadyError
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.statuses import POLL_S
 from tallystick_ledger.records import NodeOperation
-from tallystick_node.admin.join import JOINING_FILE, VALID_NS, Joining
+from tallystick_node.admin.join import JOINING_FILE, VALID_NS, JoinFile
 from tallystick_node.admin.key_rotation import NEXT_DIRECTORY
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import JoiningError
@@ -60,18 +60,18 @@ def rekey(
     ).print(as_json=as_json)
 
 
-def _make(directory: Path) -> Joining:
+def _make(directory: Path) -> JoinFile:
     """Makes the keys, unless some wait already; returns what operators have to sign."""
     config = NodeConfig.load(directory)
     identity = NodeIdentity.load(directory, config.raft_id)
     path = directory / NEXT_DIRECTORY / JOINING_FILE
     if path.exists():
-        return Joining.parse(path.read_text(encoding="utf-8", errors="replace"))
+        return JoinFile.parse(path.read_text(encoding="utf-8", errors="replace"))
     if path.parent.exists():
         shutil.rmtree(path.parent)  # the command was interrupted
     own = config.nodes[config.raft_id]
     until_ns = time.time_ns() + VALID_NS
-    file = Joining(identity.genesis, config.raft_id, until_ns, b"", identity.ca_pem)
+    file = JoinFile(identity.genesis, config.raft_id, until_ns, b"", identity.ca_pem)
     answer = make_keys(file, path.parent, Place(own.client, own.peer), NodeOperation.CHANGE)
     write_text(path, answer.text)
     return answer

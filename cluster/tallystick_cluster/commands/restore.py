@@ -28,7 +28,7 @@ from tallystick_cluster.commands.progress import progress
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance import restore as restoration
-from tallystick_ledger.governance.membership import Roster
+from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.governance.node_recovery import VALID_NS
 from tallystick_ledger.governance.restore import Restoration
 from tallystick_ledger.ids import NO_ID, PrincipalId, PublicKey
@@ -297,7 +297,7 @@ def _require_dead(found: Backup, key: SigningKey, profile: Path | None) -> None:
             is_it = client.ledger_id == found.genesis.ledger_id
     except TallystickError:
         return  # no profile, or nobody answers
-    if is_it and len(answering) >= Roster.from_genesis(found.genesis).majority:
+    if is_it and len(answering) >= Membership.from_genesis(found.genesis).majority:
         raise InvalidArgument(
             f"{counted(len(answering), 'node')} of this ledger answer: it lives.",
             advice="Bring back single nodes with `tallystick node recover`. To try a back-up out, "

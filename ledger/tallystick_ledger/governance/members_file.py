@@ -27,7 +27,7 @@ from typing import Final, Self
 from tallystick_ledger.config.documents import parse_json
 from tallystick_ledger.errors import LedgerError, ProofError
 from tallystick_ledger.genesis import Genesis
-from tallystick_ledger.governance.membership import Roster
+from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.ids import LedgerId, SequenceNumber
 from tallystick_ledger.proofs import checkpoints
 from tallystick_ledger.proofs.checkpoints import Checkpoint, Endorsement
@@ -57,14 +57,14 @@ class History:
     """
 
     genesis: Genesis
-    rosters: tuple[tuple[int, Roster], ...]
+    rosters: tuple[tuple[int, Membership], ...]
     authorities: frozenset[bytes] | None = None
     steps: tuple[tuple[int, int, Record | Raw], ...] = ()
 
     @classmethod
     def from_genesis(cls, genesis: Genesis) -> Self:
         """Returns the history of a ledger whose nodes have never changed."""
-        return cls(genesis, ((0, Roster.from_genesis(genesis)),))
+        return cls(genesis, ((0, Membership.from_genesis(genesis)),))
 
     @classmethod
     def kept(cls, file: "MembersFile") -> "History":
@@ -79,11 +79,11 @@ class History:
         return history
 
     @property
-    def newest(self) -> Roster:
+    def newest(self) -> Membership:
         """The last roster that the file knows."""
         return self.rosters[-1][1]
 
-    def at(self, size: int) -> Roster:
+    def at(self, size: int) -> Membership:
         """Returns who the nodes were when the log had so many envelopes."""
         return next(roster for since, roster in reversed(self.rosters) if since <= size)
 

@@ -64,7 +64,7 @@ class Member(GenesisNode):
 
 
 @dataclass(frozen=True, slots=True)
-class Roster:
+class Membership:
     """The nodes of a ledger.
 
     Attributes:

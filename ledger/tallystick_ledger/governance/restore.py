@@ -29,7 +29,7 @@ from typing import Final, Self
 from tallystick_ledger import limits
 from tallystick_ledger.errors import ProofError
 from tallystick_ledger.genesis import Genesis
-from tallystick_ledger.governance.membership import Roster
+from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.ids import PublicKey, require_length, require_uint
 from tallystick_ledger.proofs.checkpoints import log_key, origin_of
 from tallystick_ledger.proofs.notes import KeyType, Note, NoteKey, to_base64
@@ -114,7 +114,7 @@ class Decision:
     missing: int
 
     def lacking(
-        self, is_in_office: Callable[[PublicKey], object], quorum: int, roster: Roster
+        self, is_in_office: Callable[[PublicKey], object], quorum: int, roster: Membership
     ) -> int:
         """Returns how many more operators have to sign it by the state of the ledger, too.
 
@@ -142,7 +142,7 @@ def sign(text: str, genesis: Genesis, operator: SigningKey) -> Note:
 
 def sign_end(text: str, genesis: Genesis, raft_id: int, ledger_key: SigningKey) -> Note:
     """Signs as a node that its own log has nothing after what is left, and that it has ended."""
-    member = Roster.from_genesis(genesis).members[raft_id]
+    member = Membership.from_genesis(genesis).members[raft_id]
     return Note(text, (log_key(genesis, member).sign(text, ledger_key),))
 
 
@@ -156,7 +156,7 @@ def check(note: Note, genesis: Genesis) -> Decision:
     if restoration.origin != origin_of(genesis):
         raise ProofError(f"the restoration is of {restoration.origin}, not {origin_of(genesis)}")
     operators = {_operator_key(genesis, key): key for key in genesis.operators}
-    roster = Roster.from_genesis(genesis)
+    roster = Membership.from_genesis(genesis)
     nodes = {log_key(genesis, member): member.raft_id for member in roster.members.values()}
     signers = note.signers([*operators, *nodes])
     signed = frozenset(operators[key] for key in signers if key in operators)

@@ -22,7 +22,7 @@ from typing import Final, Self
 from tallystick_ledger import limits
 from tallystick_ledger.errors import FieldError, ProofError, UnknownNodesError
 from tallystick_ledger.genesis import Genesis, GenesisNode
-from tallystick_ledger.governance.membership import Roster
+from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.ids import require_length, require_uint
 from tallystick_ledger.proofs.merkle import EMPTY_ROOT
 from tallystick_ledger.proofs.notes import KeyType, Note, NoteKey, to_base64
@@ -139,7 +139,7 @@ def policy(genesis: Genesis, quorum: int | None = None) -> str:
         genesis: Of the ledger.
         quorum: How many nodes have to cosign; None for all.
     """
-    nodes = Roster.from_genesis(genesis).members.values()
+    nodes = Membership.from_genesis(genesis).members.values()
     witnesses = [f"node-{node.raft_id}" for node in nodes]
     lines = [f"log {log_key(genesis, node).encode()}" for node in nodes]
     lines += [
@@ -178,7 +178,7 @@ def sign(
     return Note(text, (published, cosigned))
 
 
-def without_strangers(note: Note, genesis: Genesis, roster: Roster | None = None) -> Note:
+def without_strangers(note: Note, genesis: Genesis, roster: Membership | None = None) -> Note:
     """Returns the note with the lines of the ledger's own keys only.
 
     Keep notes from others in this form: they may come with any number of lines of unknown keys.
@@ -188,20 +188,20 @@ def without_strangers(note: Note, genesis: Genesis, roster: Roster | None = None
         genesis: Of the ledger.
         roster: Its nodes; None for those of the genesis.
     """
-    nodes = (roster or Roster.from_genesis(genesis)).members.values()
+    nodes = (roster or Membership.from_genesis(genesis)).members.values()
     known = [key(genesis, node) for node in nodes for key in (log_key, cosigner_key)]
     ids = {(key.name, key.key_id) for key in known}
     own = tuple(line for line in note.signatures if (line.name, line.key_id) in ids)
     return Note(note.text, own)
 
 
-def signed_at_s(note: Note, genesis: Genesis, roster: Roster | None = None) -> int:
+def signed_at_s(note: Note, genesis: Genesis, roster: Membership | None = None) -> int:
     """Returns when the nodes had the log that a note is about, by its cosignatures; 0 if unknown.
 
     That is the time of the last block in it, in seconds since 1970. Call `check` before, with the
     same nodes.
     """
-    nodes = (roster or Roster.from_genesis(genesis)).members.values()
+    nodes = (roster or Membership.from_genesis(genesis)).members.values()
     ids = {cosigner_key(genesis, node).key_id for node in nodes}
     stamps = [line.blob[:_STAMP_BYTES] for line in note.signatures if line.key_id in ids]
     return max((int.from_bytes(stamp, "big") for stamp in stamps), default=0)
@@ -227,7 +227,7 @@ def _lack(has_unknown: bool) -> type[ProofError]:
 
 
 def check(
-    note: Note, genesis: Genesis, roster: Roster | None = None, *, has_unknown: bool = False
+    note: Note, genesis: Genesis, roster: Membership | None = None, *, has_unknown: bool = False
 ) -> Endorsement:
     """Returns the checkpoint in a note, and the nodes that signed it.
 
@@ -246,7 +246,7 @@ def check(
     checkpoint = Checkpoint.parse(note.text)
     if checkpoint.origin != origin_of(genesis):
         raise ProofError(f"the checkpoint is of {checkpoint.origin}, not {origin_of(genesis)}")
-    asked = roster or Roster.from_genesis(genesis)
+    asked = roster or Membership.from_genesis(genesis)
     nodes = [asked.members[raft_id] for raft_id in sorted(asked.voters)]
     publishers = {log_key(genesis, node): node.raft_id for node in nodes}
     cosigners = {cosigner_key(genesis, node): node.raft_id for node in nodes}

@@ -25,7 +25,7 @@ from tallystick_ledger.encoding import cont
 from tallystick_ledger.encoding.envelope import SIGNATURE_DOMAIN, Header
 from tallystick_ledger.errors import FieldError, LedgerError, ProofError
 from tallystick_ledger.genesis import Genesis
-from tallystick_ledger.governance.membership import Roster
+from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.ids import SequenceNumber, TimestampNs
 from tallystick_ledger.proofs import checkpoints, merkle
 from tallystick_ledger.proofs.checkpoints import Endorsement
@@ -216,7 +216,7 @@ class SignedReceipt:
             checkpoint,
         )
 
-    def verify(self, genesis: Genesis, roster: Roster | None = None) -> Endorsement:
+    def verify(self, genesis: Genesis, roster: Membership | None = None) -> Endorsement:
         """Checks everything that the receipt claims.
 
         Args:

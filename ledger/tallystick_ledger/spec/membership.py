@@ -8,7 +8,7 @@ has a node in common with a majority of the next. Source: docs/semantics.md, "No
 from dataclasses import replace
 
 from tallystick_ledger.codes import Code
-from tallystick_ledger.governance.membership import Roster
+from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.ids import SequenceNumber, TimestampNs, node_principal
 from tallystick_ledger.limits import (
     MAX_AUTHORITIES,
@@ -48,7 +48,7 @@ from tallystick_ledger.state_rows import (
 
 def found_nodes(state: State) -> None:
     """Enters the nodes of the genesis, before the first block of rules that let nodes change."""
-    for listed in Roster.from_genesis(state.genesis).members.values():
+    for listed in Membership.from_genesis(state.genesis).members.values():
         keys = NodeKeys(listed.transport_identity, listed.ledger_key, listed.cosigner_key)
         row = NodeRow.new(listed.raft_id, NodeRole.VOTER, keys)
         state.nodes.put(row.raft_id, row)

@@ -29,7 +29,7 @@ import structlog
 from tallystick_ledger.config.documents import parse_json
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
-from tallystick_ledger.governance.membership import Roster
+from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.proofs.notes import to_base64
 from tallystick_ledger.records import Node, NodeDetails, NodeOperation, NodeRole, decode
 from tallystick_ledger.state_rows import NodeRow
@@ -63,7 +63,7 @@ _log = structlog.get_logger(__name__)
 
 
 @dataclass(frozen=True, slots=True)
-class Joining:
+class JoinFile:
     """What the file says.
 
     Attributes:
@@ -120,7 +120,7 @@ class Joining:
                 _bytes(content["order"]),
                 content["certificate"].encode("ascii"),
             )
-            Roster.from_rows(found.genesis, found.nodes)
+            Membership.from_rows(found.genesis, found.nodes)
         except (LedgerError, ValueError, LookupError, TypeError, AttributeError) as error:
             raise JoiningError(
                 "this is no invitation to join a ledger, or it was damaged on its way"
@@ -173,7 +173,7 @@ class Joining:
     def nodes_with_newcomer(self) -> bytes:
         """The table of nodes as it is once the order has taken effect."""
         details = self.details
-        if self.raft_id in Roster.from_rows(self.genesis, self.nodes).known:
+        if self.raft_id in Membership.from_rows(self.genesis, self.nodes).known:
             return self.nodes
         row = NodeRow.new(self.raft_id, NodeRole.INVITED, details.keys, details.addresses)
         return self.nodes + row.encode()
@@ -189,7 +189,7 @@ def complete(directory: Path) -> None:
     path = directory / JOINING_FILE
     if not path.exists():
         return
-    joining = Joining.parse(path.read_text(encoding="utf-8", errors="replace"))
+    joining = JoinFile.parse(path.read_text(encoding="utf-8", errors="replace"))
     keys = directory / IDENTITY_DIRECTORY
     own = transport_identity((keys / CERTIFICATE_FILE).read_bytes())
     is_same = joining.genesis.encode() == (directory / GENESIS_FILE).read_bytes()

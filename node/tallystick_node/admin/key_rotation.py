@@ -25,10 +25,10 @@ from typing import Final
 
 import structlog
 
-from tallystick_ledger.governance.membership import Roster
+from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.records import NodeKeys
 from tallystick_ledger.state_rows import NodeRow
-from tallystick_node.admin.join import JOINING_FILE, Joining
+from tallystick_node.admin.join import JOINING_FILE, JoinFile
 from tallystick_node.admin.key_backup import keep, replace_kept
 from tallystick_node.admin.previous_keys import put_aside
 from tallystick_node.directory_sync import replace_file, sync_directory
@@ -61,7 +61,7 @@ class Known:
     """
 
     raft_id: int
-    roster: Roster
+    roster: Membership
     is_proved: bool
     is_unknown: bool
     is_refused: bool
@@ -97,7 +97,7 @@ def adopt(directory: Path, table: bytes) -> None:
         OSError: Something cannot be written.
     """
     taken = directory / NEXT_DIRECTORY
-    joining = Joining.parse((taken / JOINING_FILE).read_text(encoding="utf-8"))
+    joining = JoinFile.parse((taken / JOINING_FILE).read_text(encoding="utf-8"))
     replace_file(taken / IDENTITY_DIRECTORY / CERTIFICATE_FILE, joining.certificate)
     replace_file(taken / NODES_FILE, table)
     put_aside(directory)
@@ -130,7 +130,7 @@ def _granted(content: bytes, directory: Path, authorities: bytes) -> NodeKeys | 
     """The keys of the file, if it is back from an operator; warns once of one that is no good."""
     own = transport_identity((directory / IDENTITY_DIRECTORY / CERTIFICATE_FILE).read_bytes())
     try:
-        joining = Joining.parse(content.decode(errors="replace"))
+        joining = JoinFile.parse(content.decode(errors="replace"))
         keys = joining.details.keys
         if keys.transport_identity != own:
             raise JoiningError("it is for other keys than those beside it")

@@ -34,7 +34,7 @@ import grpc
 from grpc import aio
 
 from tallystick_ledger.errors import LedgerError
-from tallystick_ledger.governance.membership import Member, Roster
+from tallystick_ledger.governance.membership import Member, Membership
 from tallystick_ledger.governance.node_recovery import (
     LOST,
     VALID_NS,
@@ -72,7 +72,7 @@ Ask = Callable[[int, bytes], Awaitable[bytes]]
 AskAmong = Callable[[Mapping[int, Member], int, bytes], Awaitable[bytes]]
 """The same with the nodes among which the peer is, and their addresses."""
 
-ReadTable = Callable[[bytes], Roster]
+ReadTable = Callable[[bytes], Membership]
 
 
 class SilentError(Exception):
@@ -108,7 +108,7 @@ def begin(directory: Path, copy: Path, raft_id: int) -> NodeIdentity:
     return NodeIdentity.with_incarnation(directory, raft_id, incarnation)
 
 
-async def find_nodes(roster: Roster, own: int, ask: AskAmong, read: ReadTable) -> Roster:
+async def find_nodes(roster: Membership, own: int, ask: AskAmong, read: ReadTable) -> Membership:
     """Returns the nodes of today, as the others know them.
 
     Nobody has to be believed: nodes take a recovery only if it names all that they know.

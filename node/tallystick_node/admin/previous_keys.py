@@ -7,7 +7,7 @@ its new keys earlier than that (key_rotation.py), and the majority may need it.
 from pathlib import Path
 from typing import Final
 
-from tallystick_ledger.governance.membership import Member, Roster
+from tallystick_ledger.governance.membership import Member, Membership
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.directory_sync import replace_file
 from tallystick_node.peers.identity import (
@@ -32,7 +32,7 @@ def put_aside(directory: Path) -> None:
     replace_file(path, _read(path) + seeds, is_private=True)
 
 
-def as_before(directory: Path, roster: Roster) -> list[tuple[Member, SigningKey, SigningKey]]:
+def as_before(directory: Path, roster: Membership) -> list[tuple[Member, SigningKey, SigningKey]]:
     """Who among these a node was by its former keys, with its ledger key and cosigner key then."""
     seeds = _read(directory / FORMER_FILE)
     keys = [
@@ -47,7 +47,7 @@ def as_before(directory: Path, roster: Roster) -> list[tuple[Member, SigningKey,
     ]
 
 
-def forget(directory: Path, proved: Roster) -> None:
+def forget(directory: Path, proved: Membership) -> None:
     """Removes a node's former keys if its present ones are among the proved."""
     path = directory / FORMER_FILE
     if path.exists():

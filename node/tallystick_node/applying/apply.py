@@ -37,9 +37,9 @@ from tallystick_node.applying.citations import citations_of
 from tallystick_node.applying.history_index import History
 from tallystick_node.applying.membership_changes import steps_of
 from tallystick_node.applying.sealer import Sealer
-from tallystick_node.applying.snapshot_writer import CheckpointWriter
+from tallystick_node.applying.snapshot_writer import SnapshotWriter
 from tallystick_node.consensus.replica import CommittedEntry
-from tallystick_node.environment import Machine
+from tallystick_node.environment import Environment
 from tallystick_node.limits import GATHER_S, GATHERED_BLOCKS, GATHERED_BYTES, SMALL_WORK_BYTES
 from tallystick_node.metrics import WritePathMetrics
 from tallystick_node.storage import Store
@@ -128,7 +128,7 @@ class Applier:
     metrics: WritePathMetrics
     checkpoint_every_bytes: int
     threads: int
-    machine: Machine
+    machine: Environment
     charge: Callable[[bytes], None] = lambda _: None
     on_new_nodes: Callable[[bytes], None] = lambda _: None
     answer: OnApplied = lambda *_: None
@@ -138,7 +138,7 @@ class Applier:
     def __post_init__(self) -> None:
         """Begins its workers."""
         self._sealer = Sealer(self.store, self.applied_index, self.machine)
-        self._saver = CheckpointWriter(
+        self._saver = SnapshotWriter(
             self.kernel, self.store, self.history, self.checkpoint_every_bytes, self.machine
         )
         self._worker = self.machine.worker("apply")

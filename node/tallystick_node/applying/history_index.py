@@ -41,7 +41,7 @@ from tallystick_core import (
     KernelHistory,
 )
 
-from tallystick_node.environment import THIS_MACHINE, Machine
+from tallystick_node.environment import THIS_MACHINE, Environment
 from tallystick_node.fatal_errors import fatal
 from tallystick_node.limits import (
     HISTORY_CHUNK_RECORDS,
@@ -81,7 +81,7 @@ class History:
         store: Store,
         *,
         chunk_records: int = HISTORY_CHUNK_RECORDS,
-        machine: Machine = THIS_MACHINE,
+        machine: Environment = THIS_MACHINE,
     ) -> None:
         """Makes it go on from what is on disk.
 

@@ -8,12 +8,14 @@ from tallystick_core import Applied
 from tallystick_ledger.limits import ENVELOPE_PREFIX_BYTES, HASH_BYTES, RECORD_BYTES
 from tallystick_ledger.records import Kind
 from tallystick_node.applying.applied_rows import AppliedBlock
-from tallystick_node.storage.membership_changes import Step
+from tallystick_node.storage.membership_changes import MembershipChange
 
 _KINDS: Final = {kind.to_bytes(2, "little") for kind in (Kind.MEMBERS, Kind.AUTHORITY)}
 
 
-def steps_of(index: int, payload: bytes, row: bytes, applied: Applied) -> Iterator[Step]:
+def steps_of(
+    index: int, payload: bytes, row: bytes, applied: Applied
+) -> Iterator[MembershipChange]:
     """Yields the steps of a block that has changed the table of nodes.
 
     Args:
@@ -31,4 +33,4 @@ def steps_of(index: int, payload: bytes, row: bytes, applied: Applied) -> Iterat
             at = offset + ENVELOPE_PREFIX_BYTES + RECORD_BYTES * number
             is_step = payload[at : at + 2] in _KINDS
             if is_step and not any(block.results_of(first + number)):
-                yield Step(first + number, index, size)
+                yield MembershipChange(first + number, index, size)

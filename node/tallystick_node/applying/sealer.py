@@ -19,7 +19,7 @@ import errno
 
 import structlog
 
-from tallystick_node.environment import Machine
+from tallystick_node.environment import Environment
 from tallystick_node.errors import DamagedLogError
 from tallystick_node.limits import (
     BUSY_SEALING_SHARE,
@@ -113,7 +113,7 @@ class Sealer:
         self,
         store: Store,
         applied_index: int,
-        machine: Machine,
+        machine: Environment,
         *,
         segment_entries: int = SEGMENT_ENTRIES,
     ) -> None:

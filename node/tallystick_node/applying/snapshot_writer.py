@@ -11,12 +11,12 @@ history index is written up to the snapshot, and all rows are synced, before the
 from tallystick_core import Kernel, Snapshot
 
 from tallystick_node.applying.history_index import History
-from tallystick_node.environment import Machine
+from tallystick_node.environment import Environment
 from tallystick_node.limits import CHECKPOINT_SIZE_FACTOR, WRITE_TURNS
 from tallystick_node.storage import Store
 
 
-class CheckpointWriter:
+class SnapshotWriter:
     """Says when a checkpoint is due, and has it written. `applied` belongs to who applies."""
 
     def __init__(
@@ -25,7 +25,7 @@ class CheckpointWriter:
         store: Store,
         history: History,
         checkpoint_every_bytes: int,
-        machine: Machine,
+        machine: Environment,
     ) -> None:
         """Make it.
 

@@ -33,7 +33,7 @@ from typing import IO, TYPE_CHECKING, Any, Final, Self
 from tallystick_ledger import rules
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
-from tallystick_ledger.governance.membership import Roster
+from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.governance.restore import check_all, encode_all, parse_all
 from tallystick_ledger.ids import require_uint
 from tallystick_ledger.limits import MAX_U64
@@ -120,13 +120,13 @@ class Contents:
         require_uint("rules_version", self.rules_version, rules.NEWEST, rules.FIRST)
         require_uint("signers", self.signers, len(self.members))
 
-    def roster(self, genesis: Genesis, changes: int | None = None) -> Roster:
+    def roster(self, genesis: Genesis, changes: int | None = None) -> Membership:
         """Returns who the nodes are at the end, or were after so many changes.
 
         Raises:
             LedgerError: The records make no sense.
         """
-        roster = Roster.from_genesis(genesis)
+        roster = Membership.from_genesis(genesis)
         for record in self.members[:changes]:
             roster = roster.after(Members.decode(bytes.fromhex(record)))
         return roster

@@ -19,7 +19,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from tallystick_ledger.governance.membership import Roster
+from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.governance.restore import encode_all, sign_end
 from tallystick_ledger.proofs.notes import Note
 from tallystick_node.admin.audit import FileBlocks, NodeBlocks
@@ -48,7 +48,7 @@ def add_all(backup: Backup, directories: Mapping[int, Path], *, threads: int) ->
         AuditError: A log is wrong, or not that of the back-up.
         StartRefusedError: A store cannot be opened.
     """
-    voters = Roster.from_genesis(backup.genesis).voters
+    voters = Membership.from_genesis(backup.genesis).voters
     if absent := voters - directories.keys():
         raise BackupError(f"node {min(absent)} is missing: it may have acknowledged more")
     with _stores(directories) as stores, ExitStack() as stack:

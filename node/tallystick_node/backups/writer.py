@@ -17,7 +17,7 @@ from tallystick_core import block_header, check_block
 
 from tallystick_ledger.codes import Code
 from tallystick_ledger.errors import LedgerError
-from tallystick_ledger.governance.membership import Roster
+from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.proofs import checkpoints
 from tallystick_ledger.proofs.merkle import Frontier
 from tallystick_ledger.proofs.notes import Note
@@ -109,7 +109,7 @@ class Writer:
         return self._new.tree
 
     @property
-    def roster(self) -> Roster:
+    def roster(self) -> Membership:
         """The nodes that have to sign what `keep` is given next."""
         return self._new.roster(self._backup.genesis, self._new.signers)
 

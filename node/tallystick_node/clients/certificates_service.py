@@ -12,7 +12,7 @@ from tallystick_node.clients.authentication import Caller, RawContext, abort
 from tallystick_node.clients.read_service import ReadService, Work
 from tallystick_node.fair_queue import host_of
 from tallystick_node.limits import MAX_CERTIFICATE_BYTES, MAX_OFFERED_CERTIFICATES
-from tallystick_node.peers.certificate_updates import Offers
+from tallystick_node.peers.certificate_updates import CertificateUpdates
 from tallystick_node.reading.proofs import Proofs
 from tallystick_proto.v1 import ledger_pb2 as pb
 
@@ -27,7 +27,7 @@ class CertificatesService(ReadService):
         named: SHA-256 of the TLS authorities that operators have named.
     """
 
-    offers: Offers
+    offers: CertificateUpdates
     proofs: Proofs
     named: Callable[[], Collection[bytes]]
 

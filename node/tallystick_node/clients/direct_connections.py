@@ -40,7 +40,7 @@ from tallystick_node.limits import (
 )
 from tallystick_node.listener import Listener
 from tallystick_node.peers.certificates import LinkCertificates
-from tallystick_node.peers.direct_connections import Link, keep_alive
+from tallystick_node.peers.direct_connections import DirectConnection, keep_alive
 from tallystick_node.peers.identity import NodeIdentity
 from tallystick_node.peers.tls import secure
 from tallystick_node.writing.pipeline import Pipeline
@@ -56,7 +56,7 @@ _log = structlog.get_logger(__name__)
 _MS: Final = 1000
 
 
-class ClientLinks:
+class DirectConnections:
     """The port. Belongs to the event loop.
 
     Attributes:
@@ -136,7 +136,7 @@ class _Client:
     """The node's end of a link."""
 
     def __init__(self, pipeline: Pipeline, name: str) -> None:
-        self.link = Link(self._take, MAX_LINK_MESSAGE_BYTES)
+        self.link = DirectConnection(self._take, MAX_LINK_MESSAGE_BYTES)
         self._pipeline = pipeline
         self._name = name
         self._unanswered: deque[Submission | SubmitResponse] = deque()

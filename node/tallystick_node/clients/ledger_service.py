@@ -26,7 +26,7 @@ from tallystick_ledger.records import Scope
 from tallystick_ledger.state_rows import KeyRow, Table
 from tallystick_node.clients import access
 from tallystick_node.clients.authentication import Caller, Handler, RawContext, abort
-from tallystick_node.clients.direct_connections import ClientLinks
+from tallystick_node.clients.direct_connections import DirectConnections
 from tallystick_node.clients.port import write
 from tallystick_node.clients.read_service import ReadService, Work, envelope_message, wait_for_state
 from tallystick_node.limits import STREAM_IDLE_S, STREAM_WINDOW
@@ -60,7 +60,7 @@ class LedgerService(ReadService):
     """
 
     pipeline: Pipeline
-    links: ClientLinks
+    links: DirectConnections
     status: StatusSource
     max_lifetime_ns: int
     digests: StateDigests

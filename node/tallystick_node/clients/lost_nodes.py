@@ -13,7 +13,7 @@ from typing import Final
 
 from tallystick_core import Kernel
 
-from tallystick_ledger.governance.membership import Roster
+from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.ids import LedgerId, PrincipalId
 from tallystick_ledger.limits import KEY_BYTES, MAX_U16, SIGNATURE_BYTES
 from tallystick_ledger.records import Scope
@@ -35,7 +35,7 @@ class LostNodes:
     """
 
     ledger_id: LedgerId
-    roster: Roster
+    roster: Membership
     raft_id: int
     _named: dict[int, frozenset[int]] = field(default_factory=dict)
 

@@ -9,19 +9,19 @@ from dataclasses import dataclass
 from tallystick_node.clients.authentication import Caller, RawContext
 from tallystick_node.clients.read_service import ReadService, Work
 from tallystick_node.fair_queue import host_of
-from tallystick_node.reading.membership_proofs import ProvedSteps
+from tallystick_node.reading.membership_proofs import MembershipProofs
 from tallystick_proto.v1 import ledger_pb2 as pb
 
 
 @dataclass(frozen=True, kw_only=True)
-class MembersService(ReadService):
+class MembershipService(ReadService):
     """The RPC of the members file.
 
     Attributes:
         steps: Has the proofs.
     """
 
-    steps: ProvedSteps
+    steps: MembershipProofs
 
     def methods(self) -> dict[str, Work]:
         """Returns the methods by RPC name."""

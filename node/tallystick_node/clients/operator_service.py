@@ -24,7 +24,7 @@ from tallystick_node.limits import (
     MAX_PAGE_BYTES,
     MAX_PAGE_READS,
 )
-from tallystick_node.reading.audit_log import ReadTrail
+from tallystick_node.reading.audit_log import AuditLog
 from tallystick_node.reading.shared_threads import SharedThreads
 from tallystick_node.storage import Store
 from tallystick_node.storage.audit_log import Wanted
@@ -36,10 +36,10 @@ _NOBODY: Final = bytes(ID_BYTES)
 
 
 @dataclass(frozen=True, kw_only=True)
-class OversightService(ReadService):
+class OperatorService(ReadService):
     """The RPCs for those who look after the ledger."""
 
-    trail: ReadTrail
+    trail: AuditLog
     store: Store
     lookups: SharedThreads
     raft_id: int

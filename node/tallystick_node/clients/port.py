@@ -35,7 +35,7 @@ from grpc import aio
 from tallystick_ledger.codes import Code
 from tallystick_node.clients.access import RULES
 from tallystick_node.clients.authentication import abort
-from tallystick_node.fair_queue import ConnectionBook
+from tallystick_node.fair_queue import ConnectionTable
 from tallystick_node.launch import client_connections
 from tallystick_node.limits import (
     ANSWER_WRITE_TIMEOUT_S,
@@ -58,7 +58,7 @@ PUSHBACK_KEY: Final = "grpc-retry-pushback-ms"
 _CONNECTIONS_OPTION: Final = "grpc.max_allowed_incoming_connections"
 
 
-def client_server(connections: ConnectionBook) -> aio.Server:
+def client_server(connections: ConnectionTable) -> aio.Server:
     """The server of the client port, without services yet.
 
     Args:
@@ -75,7 +75,7 @@ def client_server(connections: ConnectionBook) -> aio.Server:
 class CallLimits(aio.ServerInterceptor):
     """Wraps the handler of every call."""
 
-    def __init__(self, connections: ConnectionBook) -> None:
+    def __init__(self, connections: ConnectionTable) -> None:
         self._connections = connections
         self._turned_away = 0
         self._wrapped_handlers: dict[str, Handler] = {}

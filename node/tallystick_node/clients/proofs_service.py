@@ -21,7 +21,7 @@ from tallystick_node.clients.read_service import ReadService, Work, wait_for_sta
 from tallystick_node.errors import DamagedLogError
 from tallystick_node.fair_queue import host_of
 from tallystick_node.reading.history_pages import HistoryReads, Listing, shows_record
-from tallystick_node.reading.membership_proofs import ProvedSteps
+from tallystick_node.reading.membership_proofs import MembershipProofs
 from tallystick_node.reading.proofs import NoSuchTreeError, NotReachedError, Proofs
 from tallystick_proto.v1 import ledger_pb2 as pb
 
@@ -36,7 +36,7 @@ class ProofService(ReadService):
 
     history: HistoryReads
     proofs: Proofs
-    steps: ProvedSteps
+    steps: MembershipProofs
     restorations: bytes
 
     def methods(self) -> dict[str, Work]:

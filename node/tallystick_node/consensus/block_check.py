@@ -13,7 +13,7 @@ from typing import Final
 from tallystick_core import check_block
 
 from tallystick_node.consensus.actions import BadBlock, BlockJob, Check
-from tallystick_node.environment import Machine
+from tallystick_node.environment import Environment
 from tallystick_node.limits import SMALL_VERIFY_BYTES
 from tallystick_node.metrics import NodeMetrics
 from tallystick_node.peers.identity import NodeIdentity
@@ -38,7 +38,7 @@ class BlockChecker:
         threads: int,
         metrics: NodeMetrics,
         on_checked: OnChecked,
-        machine: Machine,
+        machine: Environment,
     ) -> None:
         """Make it.
 

@@ -10,14 +10,18 @@ from collections.abc import Callable
 from tallystick_node.consensus.actions import Fetch
 from tallystick_node.environment import Worker
 from tallystick_node.storage import LogEntry, Store
-from tallystick_node.throttle import Pace
+from tallystick_node.throttle import Throttle
 
 
-class OldLog:
+class CatchUpReader:
     """Belongs to the event loop."""
 
     def __init__(
-        self, store: Store, reader: Worker, pace: Pace, give: Callable[[int, list[LogEntry]], None]
+        self,
+        store: Store,
+        reader: Worker,
+        pace: Throttle,
+        give: Callable[[int, list[LogEntry]], None],
     ) -> None:
         """Make it.
 

@@ -10,7 +10,7 @@ from tallystick_core import FrameInfo, RaftCore, RaftMessageType, RaftRole, Raft
 
 from tallystick_node.consensus.chain import Chain
 from tallystick_node.consensus.pending_writes import Writes
-from tallystick_node.consensus.stale_replica import Doubt, LogEnd
+from tallystick_node.consensus.stale_replica import LogEnd, StaleReplicaGuard
 
 MESSAGE_TYPE_OFFSET: Final = 4
 # What only a leader sends; ignored from one that is not trusted.
@@ -25,7 +25,7 @@ _NOTHING: Final = frozenset[int]()
 
 
 @dataclass(frozen=True, slots=True)
-class Patience:
+class Timeouts:
     """How long things may take.
 
     Attributes:
@@ -91,7 +91,7 @@ def successor_of(status: RaftStatus, avoid: int = 0) -> int:
     return -max(ranked)[2] if ranked else 0
 
 
-def may_hear(doubt: Doubt, frame: FrameInfo, log_end: LogEnd) -> bool:
+def may_hear(doubt: StaleReplicaGuard, frame: FrameInfo, log_end: LogEnd) -> bool:
     """Whether the core of a node in doubt may see a frame.
 
     Args:
@@ -109,7 +109,7 @@ def may_hear(doubt: Doubt, frame: FrameInfo, log_end: LogEnd) -> bool:
     return frame.msg_type not in LEADER_WORDS or doubt.may_follow(frame.term)
 
 
-def unsaid_in_doubt(doubt: Doubt, term: int, log_end: LogEnd) -> frozenset[int]:
+def unsaid_in_doubt(doubt: StaleReplicaGuard, term: int, log_end: LogEnd) -> frozenset[int]:
     """Types of frames that a node in doubt does not send.
 
     Args:

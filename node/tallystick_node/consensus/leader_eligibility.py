@@ -31,12 +31,18 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final, Protocol
 
-from tallystick_ledger.governance.membership import Roster
+from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.limits import MAX_ID_AHEAD_NS
 from tallystick_node.consensus.actions import Alarm, AlarmKind, Role
 from tallystick_node.consensus.chain import ChainTip
-from tallystick_node.consensus.membership import Farewell
-from tallystick_node.consensus.stale_replica import Doubt, LogEnd, is_copy, is_new, note_original
+from tallystick_node.consensus.membership import RemovalNotice
+from tallystick_node.consensus.stale_replica import (
+    LogEnd,
+    StaleReplicaGuard,
+    is_copy,
+    is_new,
+    note_original,
+)
 from tallystick_node.limits import (
     ALONE_NS,
     CLOCK_LEAP_NS,
@@ -47,7 +53,7 @@ from tallystick_node.limits import (
     VITALS_TIMEOUT_S,
     VITALS_VALID_NS,
 )
-from tallystick_node.peers.health_probes import Clocks, Moment, Vitals
+from tallystick_node.peers.health_probes import Clocks, HealthProbe, Moment
 from tallystick_node.peers.wire import Refusal
 
 _NS_PER_S: Final = 1_000_000_000
@@ -96,7 +102,7 @@ class Candidate(Protocol):
     def acknowledged_by(self, peer: int) -> int:
         """As leader, how far a peer has said that it has the log."""
 
-    def set_doubt(self, doubt: Doubt | None) -> None:
+    def set_doubt(self, doubt: StaleReplicaGuard | None) -> None:
         """What this node has to know before it votes."""
 
     def hand_over(self, avoid: int = 0) -> int:
@@ -109,7 +115,7 @@ class Candidate(Protocol):
         """It neither leads nor stands for election for a while."""
 
 
-class Fitness:
+class LeaderEligibility:
     """Judges one node. Belongs to the event loop."""
 
     def __init__(
@@ -163,26 +169,26 @@ class Fitness:
         self._began_ns = self.now().monotonic_ns
         self._last_index = 0
         self._rounds_kept_up: dict[int, int] = {}
-        self._farewell: Farewell | None = None
+        self._farewell: RemovalNotice | None = None
         self._removed_by: set[int] = set()
         self._unknown_to: set[int] = set()
         self._gave_way_s = -LASTING_ALARM_S
         self._other_voters: frozenset[int] = frozenset(peers)
         self._lost = frozenset(lost)
         self._proved_until = proved_until
-        self._doubt: Doubt | None = None
+        self._doubt: StaleReplicaGuard | None = None
         self._companions = frozenset[int]()
         if directory is not None and is_copy(directory):
             self._companions = companions if is_new(directory) else frozenset()
-            self._doubt = Doubt(self._companions or set(peers) - self._lost)
+            self._doubt = StaleReplicaGuard(self._companions or set(peers) - self._lost)
             candidate.set_doubt(self._doubt)
 
     # -- what others ask ---------------------------------------------------------------------------
 
-    def vitals(self) -> Vitals:
+    def vitals(self) -> HealthProbe:
         """What this node tells the others."""
         log_time_ns = self._candidate.tip.min_next_timestamp_ns
-        return Vitals(
+        return HealthProbe(
             self._clock_ns(),
             log_time_ns,
             self._sync_ns(),
@@ -291,7 +297,7 @@ class Fitness:
         self._act(self._hand_over)
         return True
 
-    def change_members(self, roster: Roster) -> None:
+    def change_members(self, roster: Membership) -> None:
         """Others belong to the ledger from the next applied entry on."""
         self._peers = roster.others(self._raft_id)
         self._other_voters = roster.voters - {self._raft_id}
@@ -303,7 +309,7 @@ class Fitness:
                 self._doubt.change_others(self._peers.keys() - self._lost)
         if self._raft_id in roster.gone and self._farewell is None:
             removed_index = self._candidate.applied_index + 1  # after a restart a later one will do
-            self._farewell = Farewell(removed_index, roster.voters, roster.majority)
+            self._farewell = RemovalNotice(removed_index, roster.voters, roster.majority)
 
     # -- judging -----------------------------------------------------------------------------------
 
@@ -333,7 +339,7 @@ class Fitness:
                 answer = await ask(peer)
         except TimeoutError:
             return
-        vitals = Vitals.decode(answer or b"")
+        vitals = HealthProbe.decode(answer or b"")
         if vitals is not None:
             self._unknown_to.discard(peer)
             if self._farewell is not None:
@@ -342,7 +348,7 @@ class Fitness:
             is_comparable = term == self._candidate.term  # a new leader may have it drop a part
             self.compare_logs(peer, vitals, acknowledged if is_comparable else 0)
 
-    def compare_logs(self, peer: int, vitals: Vitals, acknowledged: int) -> None:
+    def compare_logs(self, peer: int, vitals: HealthProbe, acknowledged: int) -> None:
         """Finds out which node has forgotten a part of its log, if one has.
 
         Args:
@@ -425,7 +431,7 @@ class Fitness:
         elif is_leader and -leap_ns > LOG_TIME_AHEAD_NS and self._clocks.confirm(now):
             self._complain(AlarmKind.LOG_TIME_AHEAD, _log_time_is_ahead(own))
 
-    def _waits_in_vain(self, own: Vitals, now: Moment) -> bool:
+    def _waits_in_vain(self, own: HealthProbe, now: Moment) -> bool:
         """Whether the log ends with a block that the others take for one from the future."""
         is_waiting = self._candidate.uncommitted_entries > 0
         return is_waiting and self._clocks.refuse(own.log_time_ns, now)
@@ -462,7 +468,7 @@ def _clock_is_off(off_ns: int) -> str:
     )
 
 
-def _clock_leaps(own: Vitals) -> str:
+def _clock_leaps(own: HealthProbe) -> str:
     return (
         f"this node's clock says {_written(own.clock_ns)}, more than a year after the last block "
         f"({_written(own.log_time_ns)}): it does not lead, because a block dates the ledger for "
@@ -470,7 +476,7 @@ def _clock_leaps(own: Vitals) -> str:
     )
 
 
-def _log_time_is_ahead(own: Vitals) -> str:
+def _log_time_is_ahead(own: HealthProbe) -> str:
     ahead_s = (own.log_time_ns - own.clock_ns) // _NS_PER_S
     return (
         f"the log's time is {ahead_s} s ahead of the clocks, because they were wrong before, and "

@@ -31,8 +31,8 @@ Two rules more keep a ledger from standing still:
 * Nobody refuses to vote, or to be led, because its own configuration lacks the other node: that may
   be what it has missed.
 * A node that is gone goes on voting until a majority of those who stay has the commit index of its
-  removal on disk (`Farewell`). Before that, one of them may start with the old configuration, and
-  need its vote. They also need its signature, to prove to others who the nodes are.
+  removal on disk (`RemovalNotice`). Before that, one of them may start with the old configuration,
+  and need its vote. They also need its signature, to prove to others who the nodes are.
 """
 
 from collections.abc import Collection
@@ -50,7 +50,7 @@ def is_members_record(block: bytes) -> bool:
     return block[_FIRST_KIND] == _MEMBERS
 
 
-class Farewell:
+class RemovalNotice:
     """When a node that was removed may be switched off."""
 
     def __init__(self, removed_index: int, voters: Collection[int], majority: int) -> None:
@@ -67,7 +67,7 @@ class Farewell:
         self._knowing: set[int] = set()
 
     def heard(self, peer: int, durable_commit_index: int) -> None:
-        """A peer says up to where it knows what is committed, for good (`Vitals`)."""
+        """A peer says up to where it knows what is committed, for good (`HealthProbe`)."""
         if peer in self._voters and durable_commit_index >= self._removed_index:
             self._knowing.add(peer)
 

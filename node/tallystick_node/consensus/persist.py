@@ -18,7 +18,7 @@ from collections.abc import Callable
 from statistics import median
 
 from tallystick_node.consensus.actions import Persist
-from tallystick_node.environment import Machine
+from tallystick_node.environment import Environment
 from tallystick_node.limits import (
     CACHED_WAL_BYTES,
     DISK_CHECK_S,
@@ -42,7 +42,7 @@ class Persister:
         store: Store,
         metrics: NodeMetrics,
         on_durable: Callable[[int], None],
-        machine: Machine,
+        machine: Environment,
     ) -> None:
         """Make it.
 

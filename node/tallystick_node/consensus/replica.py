@@ -26,7 +26,7 @@ from typing import Final
 import structlog
 from tallystick_core import ProposalDropped, RaftCore, RaftMessageType
 
-from tallystick_ledger.governance.membership import Roster
+from tallystick_ledger.governance.membership import Membership
 from tallystick_node.config import NodeConfig
 from tallystick_node.consensus.actions import (
     Action,
@@ -48,16 +48,16 @@ from tallystick_node.consensus.actions import (
 )
 from tallystick_node.consensus.alarms import Alarms
 from tallystick_node.consensus.block_check import BlockChecker
-from tallystick_node.consensus.catch_up_reads import OldLog
+from tallystick_node.consensus.catch_up_reads import CatchUpReader
 from tallystick_node.consensus.chain import ChainTip
-from tallystick_node.consensus.elections import Patience
-from tallystick_node.consensus.leader_eligibility import Fitness
+from tallystick_node.consensus.elections import Timeouts
+from tallystick_node.consensus.leader_eligibility import LeaderEligibility
 from tallystick_node.consensus.persist import Persister
 from tallystick_node.consensus.read_index import ReadBatcher
 from tallystick_node.consensus.shell import Consensus
 from tallystick_node.consensus.stale_replica import keep_noting
 from tallystick_node.consensus.status import PeerProgress, ReplicaStatus, status_of
-from tallystick_node.environment import THIS_MACHINE, Machine, What
+from tallystick_node.environment import THIS_MACHINE, Environment, What
 from tallystick_node.errors import (
     NotLeaderError,
     ProposalRefusedError,
@@ -86,7 +86,7 @@ from tallystick_node.peers.incarnations import companions, lost_peers
 from tallystick_node.peers.node_recovery import NO_OPERATORS, Operators
 from tallystick_node.peers.transport import LinkEvents
 from tallystick_node.storage import LogEntry, Store
-from tallystick_node.throttle import Pace
+from tallystick_node.throttle import Throttle
 
 __all__ = [
     "ChainTip",
@@ -112,14 +112,14 @@ class Replica:
         self,
         config: NodeConfig,
         identity: NodeIdentity,
-        roster: Roster,
+        roster: Membership,
         store: Store,
         *,
         applied_index: int,
         applied_tip: ChainTip,
         metrics: NodeMetrics,
         sign_checkpoint: Callable[[int], Awaitable[bytes]],
-        machine: Machine = THIS_MACHINE,
+        machine: Environment = THIS_MACHINE,
         connections: type[Connections] = Connections,
         operators: Operators = NO_OPERATORS,
         end_process: EndProcess = fatal,
@@ -169,8 +169,8 @@ class Replica:
             machine=machine,
         )
         self._reader = machine.worker("log reader")
-        pace = Pace(config.work.newcomer_bytes_per_s, machine.monotonic_s)
-        self._old_log = OldLog(store, self._reader, pace, self._on_fetched)
+        pace = Throttle(config.work.newcomer_bytes_per_s, machine.monotonic_s)
+        self._old_log = CatchUpReader(store, self._reader, pace, self._on_fetched)
         self._alarms = Alarms(
             config.directory, metrics.replica, clock_ns=machine.clock_ns, off_loop=self._reader.put
         )
@@ -193,9 +193,9 @@ class Replica:
         gauges.commit_index.set_function(lambda: self._consensus.commit_index)
         gauges.applied_index.set_function(lambda: self._consensus.applied_index)
 
-    def _make_fitness(self) -> Fitness:
+    def _make_fitness(self) -> LeaderEligibility:
         config, roster = self._config, self._roster
-        return Fitness(
+        return LeaderEligibility(
             config.raft_id,
             self._consensus,
             Clocks(roster.majority, config.raft.max_clock_ahead_ms * _NS_PER_MS),
@@ -241,7 +241,7 @@ class Replica:
             seed=int.from_bytes(self._machine.random(8), "little"),
             nonce=int.from_bytes(self._machine.random(8), "little"),
         )
-        patience = Patience(
+        patience = Timeouts(
             max_clock_ahead_ns=settings.max_clock_ahead_ms * _NS_PER_MS,
             stalled_ticks=_ticks(STALLED_LEADER_S, settings.tick_ms),
             silent_ticks=_ticks(NO_CAMPAIGN_S, settings.tick_ms),
@@ -369,7 +369,7 @@ class Replica:
         """
         return await self._reads.read_index()
 
-    def change_members(self, roster: Roster) -> None:
+    def change_members(self, roster: Membership) -> None:
         """The ledger has other nodes from the next applied entry on; call it before `applied`."""
         self.links.change_members(roster)
         if roster.number == self._roster.number:

@@ -68,14 +68,14 @@ from tallystick_node.consensus.elections import (
     MESSAGE_TYPE_OFFSET,
     PRE_VOTE,
     Candidature,
-    Patience,
+    Timeouts,
     may_hear,
     successor_of,
     unsaid_in_doubt,
 )
 from tallystick_node.consensus.inbox import Append, FutureBlock, Inbox, Passes, parse_append
 from tallystick_node.consensus.pending_writes import Writes
-from tallystick_node.consensus.stale_replica import Doubt, LogEnd
+from tallystick_node.consensus.stale_replica import LogEnd, StaleReplicaGuard
 from tallystick_node.errors import NotLeaderError
 from tallystick_node.storage.rows import LogEntry
 
@@ -103,7 +103,7 @@ class Consensus:
         applied_index: int,
         applied_tip: ChainTip,
         tail: Sequence[LogEntry],
-        patience: Patience,
+        patience: Timeouts,
     ) -> None:
         """Take over a core that was made from the same log.
 
@@ -137,7 +137,7 @@ class Consensus:
         self._progress_tick = 0
         self._silent_until_tick = 0
         self._is_reluctant = False
-        self._doubt: Doubt | None = None
+        self._doubt: StaleReplicaGuard | None = None
         self._leaderless_tick = 0
         self._last_clock_alarm = (0, 0)
         self._pump()
@@ -406,7 +406,7 @@ class Consensus:
             self._pump()
         return successor
 
-    def set_doubt(self, doubt: Doubt | None) -> None:
+    def set_doubt(self, doubt: StaleReplicaGuard | None) -> None:
         """What this node has to know before it votes; None if it has forgotten nothing."""
         self._doubt = doubt
 

@@ -186,7 +186,7 @@ def _was_original(directory: Path) -> bool:
     return _made_ns(path) <= path.stat().st_mtime_ns and _made_ns(incarnation) <= changed_ns
 
 
-class Doubt:
+class StaleReplicaGuard:
     """What a copy has heard of the others."""
 
     def __init__(self, others: Collection[int]) -> None:

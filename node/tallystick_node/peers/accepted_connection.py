@@ -4,8 +4,8 @@ import asyncio
 import ssl
 from collections.abc import Awaitable, Callable, Coroutine
 
-from tallystick_node.peers.direct_connections import Link
-from tallystick_node.peers.inbound_streams import Inlet, OpenLanes, Taken
+from tallystick_node.peers.direct_connections import DirectConnection
+from tallystick_node.peers.inbound_streams import InboundStreams, Inlet, Taken
 from tallystick_node.peers.wire import (
     HELLO,
     LANES,
@@ -19,7 +19,7 @@ from tallystick_node.peers.wire import (
 )
 
 
-class AcceptedLink:
+class AcceptedConnection:
     """Belongs to the event loop.
 
     Attributes:
@@ -29,7 +29,7 @@ class AcceptedLink:
 
     def __init__(
         self,
-        open_lanes: OpenLanes,
+        open_lanes: InboundStreams,
         inlet: Inlet,
         vitals: Callable[[], bytes],
         signed: Callable[[int], Awaitable[bytes]],
@@ -42,7 +42,7 @@ class AcceptedLink:
             vitals: says how this node is.
             signed: returns a signed checkpoint of the log with this size.
         """
-        self.link = Link(self._take)
+        self.link = DirectConnection(self._take)
         self.admitted = asyncio.Event()
         self._open_lanes = open_lanes
         self._inlet = inlet

@@ -36,7 +36,7 @@ from tallystick_node.peers.identity import CA_CERTIFICATE_FILE, NodeIdentity
 _log = structlog.get_logger(__name__)
 
 
-class Offers:
+class CertificateUpdates:
     """Takes them for one node, on any thread."""
 
     def __init__(self, identity: NodeIdentity) -> None:

@@ -8,18 +8,18 @@ from dataclasses import replace
 import structlog
 
 from tallystick_ledger.errors import LedgerError
-from tallystick_ledger.governance.membership import Member, Roster
+from tallystick_ledger.governance.membership import Member, Membership
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import ConfigError
 from tallystick_node.limits import DEPARTURE_S, OLD_KEYS_S
 from tallystick_node.peers.certificates import LinkCertificates
-from tallystick_node.peers.handshake import LinkProofs
-from tallystick_node.peers.health_probes import Vitals
+from tallystick_node.peers.handshake import Handshakes
+from tallystick_node.peers.health_probes import HealthProbe
 from tallystick_node.peers.identity import NodeIdentity
-from tallystick_node.peers.inbound_streams import Inlet, OpenLanes
-from tallystick_node.peers.incarnations import Pins
+from tallystick_node.peers.inbound_streams import InboundStreams, Inlet
+from tallystick_node.peers.incarnations import Incarnations
 from tallystick_node.peers.node_recovery import Operators, Recoveries, Witness
-from tallystick_node.peers.restore_epochs import Lineage
+from tallystick_node.peers.restore_epochs import RestoreEpoch
 from tallystick_node.peers.service import PeerServer
 from tallystick_node.peers.transport import LinkEvents, Transport
 from tallystick_node.storage import Store
@@ -34,13 +34,13 @@ class Connections(Transport):
         self,
         config: NodeConfig,
         identity: NodeIdentity,
-        roster: Roster,
+        roster: Membership,
         store: Store,
         witness: Witness,
         operators: Operators,
         inlet: Inlet,
         events: LinkEvents,
-        vitals: Callable[[], Vitals],
+        vitals: Callable[[], HealthProbe],
         sign_checkpoint: Callable[[int], Awaitable[bytes]],
     ) -> None:
         """Make them; `open` opens them.
@@ -65,11 +65,11 @@ class Connections(Transport):
         self._given = self._told  # with the node's directory, by an operator
         self._teller = 0
         self._is_closed = False
-        self._lineage = lineage = Lineage(identity, vitals(), roster, operators)
-        pins, certificates = Pins(store), LinkCertificates(identity)
-        self._proofs = LinkProofs(identity, roster)
+        self._lineage = lineage = RestoreEpoch(identity, vitals(), roster, operators)
+        pins, certificates = Incarnations(store), LinkCertificates(identity)
+        self._proofs = Handshakes(identity, roster)
         super().__init__(identity, certificates, self._proofs, lineage, (), pins, events)
-        self._open_lanes = OpenLanes((), lineage, pins, self.call_back)
+        self._open_lanes = InboundStreams((), lineage, pins, self.call_back)
         self._recoveries = Recoveries(
             identity, roster, pins, witness, operators, self._open_lanes.end
         )
@@ -96,7 +96,7 @@ class Connections(Transport):
         _log.info("peer port open", address=self._address, port=port)
         self.start()
 
-    def change_members(self, roster: Roster) -> None:
+    def change_members(self, roster: Membership) -> None:
         """Others belong to the ledger, or are invited.
 
         A node that has just left stays connected for a while if it had a vote: others may need it.
@@ -128,7 +128,7 @@ class Connections(Transport):
         Nobody can change what this node's own log says of a node.
         """
         answer = await super().ask_vitals(peer)
-        vitals = Vitals.decode(answer or b"")
+        vitals = HealthProbe.decode(answer or b"")
         if vitals is not None and vitals.nodes and vitals.nodes != self._told.rows:
             with suppress(LedgerError, ConfigError):
                 told = self._config.roster(self._identity.genesis, vitals.nodes)
@@ -138,7 +138,7 @@ class Connections(Transport):
                     self.start()
         return answer
 
-    def _tell_vitals(self) -> Vitals:
+    def _tell_vitals(self) -> HealthProbe:
         return replace(self._vitals(), nodes=self._roster.rows if self._roster.number else b"")
 
     def _connect(self) -> None:

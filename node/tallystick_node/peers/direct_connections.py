@@ -1,6 +1,6 @@
 """Links between nodes: messages over plain TLS, as wire.py describes them.
 
-`Link` is one end of an open link, whoever dialled. `dial` opens one; port.py takes
+`DirectConnection` is one end of an open link, whoever dialled. `dial` opens one; port.py takes
 them.
 """
 
@@ -32,7 +32,7 @@ from tallystick_node.peers.wire import (
     Hello,
     PeerRefusalError,
 )
-from tallystick_proto.transport.framing import LENGTH_BYTES, Cutter
+from tallystick_proto.transport.framing import LENGTH_BYTES, FrameDecoder
 
 if TYPE_CHECKING:
     from tallystick_proto.transport.tls import SecureTransport
@@ -47,7 +47,7 @@ class NoLinksError(Exception):
     """Who answers knows no links."""
 
 
-class Link(asyncio.Protocol):
+class DirectConnection(asyncio.Protocol):
     """One end of a link. Belongs to the event loop.
 
     Attributes:
@@ -65,7 +65,7 @@ class Link(asyncio.Protocol):
         """
         self.ended: asyncio.Future[Exception | None] = asyncio.get_running_loop().create_future()
         self._on_message = on_message
-        self._cutter = Cutter(most_bytes)
+        self._cutter = FrameDecoder(most_bytes)
         self._transport: SecureTransport | None = None
 
     @property
@@ -129,7 +129,7 @@ class Link(asyncio.Protocol):
             self.ended.set_result(exc)
 
 
-class DialledLink:
+class OutboundConnection:
     """The dialling end of a link: frames go out, answers come in.
 
     Attributes:
@@ -137,7 +137,7 @@ class DialledLink:
     """
 
     def __init__(self) -> None:
-        self._link = Link(self._take)
+        self._link = DirectConnection(self._take)
         self.send = self._link.send
         self._hello: asyncio.Future[bytes | None] = asyncio.get_running_loop().create_future()
         self._refusal: PeerRefusalError | None = None
@@ -242,7 +242,7 @@ class DialledLink:
 
 async def dial(
     certificates: LinkCertificates, peer: int, address: str, proof: bytes
-) -> DialledLink:
+) -> OutboundConnection:
     """Open a link to the peer port of a node, host:port.
 
     Args:
@@ -258,7 +258,7 @@ async def dial(
     connection = await _connect(address)
     try:
         await _introduce(connection, proof)
-        link = DialledLink()
+        link = OutboundConnection()
         await link.open(connection, certificates, peer)
     except BaseException:
         connection.close()

@@ -38,8 +38,8 @@ def channel_to(identity: NodeIdentity, raft_id: int, address: str) -> aio.Channe
     return aio.secure_channel(address, credentials, options=options)
 
 
-class DialledStream:
-    """The dialling end of a stream; as `DialledLink`."""
+class GrpcStream:
+    """The dialling end of a stream; as `OutboundConnection`."""
 
     identity: Final = b""  # gRPC does not tell a client whose key answers
 

@@ -12,7 +12,7 @@ import os
 from collections.abc import Iterable
 from contextlib import suppress
 
-from tallystick_ledger.governance.membership import Member, Roster
+from tallystick_ledger.governance.membership import Member, Membership
 from tallystick_ledger.ids import LedgerId
 from tallystick_ledger.signing import peer_handshake
 from tallystick_ledger.state_rows import NodeRow
@@ -20,10 +20,10 @@ from tallystick_node.limits import MAX_SEEN_PROOFS
 from tallystick_node.peers.identity import NodeIdentity
 
 
-class LinkProofs:
+class Handshakes:
     """Belongs to the event loop."""
 
-    def __init__(self, identity: NodeIdentity, roster: Roster) -> None:
+    def __init__(self, identity: NodeIdentity, roster: Membership) -> None:
         """Make it for a node and all others."""
         self._identity = identity
         self._own = identity.ledger_key.public_key

@@ -2,9 +2,9 @@
 
 Theory of operation
 -------------------
-Each node asks the others for their `Vitals` about once a second (consensus/leader_eligibility.py).
-What a peer's clock said is kept against a clock that nobody sets, so a node whose own clock jumps
-knows it at once.
+Each node asks the others for their `HealthProbe` about once a second
+(consensus/leader_eligibility.py). What a peer's clock said is kept against a clock that nobody
+sets, so a node whose own clock jumps knows it at once.
 
 One node can be wrong, or lie, and must not move the others. So nothing here follows from the word
 of a single peer while more are there: a majority has to say the same. Where only just a majority is
@@ -37,7 +37,7 @@ _FORMER_BYTES: Final = 7 * 8
 
 
 @dataclass(frozen=True, slots=True)
-class Vitals:
+class HealthProbe:
     """What a node says of itself.
 
     Attributes:
@@ -93,7 +93,7 @@ class Moment:
 class _Reading:
     """`doubt_ns`: how far the peer's clock may have been from what was understood."""
 
-    vitals: Vitals
+    vitals: HealthProbe
     heard_ns: int
     doubt_ns: int
 
@@ -121,7 +121,7 @@ class Clocks:
         """Others decide from now on, so many of them."""
         self._voters, self._majority = voters, majority
 
-    def heard(self, peer: int, vitals: Vitals, asked_ns: int, answered_ns: int) -> None:
+    def heard(self, peer: int, vitals: HealthProbe, asked_ns: int, answered_ns: int) -> None:
         """A peer has answered; both times are this node's monotonic clock."""
         self._first_heard_ns = self._first_heard_ns or asked_ns
         half_ns = (answered_ns - asked_ns) // 2

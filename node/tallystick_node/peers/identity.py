@@ -36,7 +36,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
-from tallystick_ledger.governance.membership import Member, Roster
+from tallystick_ledger.governance.membership import Member, Membership
 from tallystick_ledger.governance.restore import check_all, lineage, parse_all
 from tallystick_ledger.proofs.notes import Note
 from tallystick_ledger.signing.keys import SigningKey
@@ -236,7 +236,7 @@ def _checked_member(genesis: Genesis, nodes: bytes, raft_id: int, keys: Path) ->
     """The node's entry in the ledger, if the keys in its directory are those."""
     place = "table of nodes" if nodes else "genesis"
     try:
-        roster = Roster.from_rows(genesis, nodes)
+        roster = Membership.from_rows(genesis, nodes)
     except (LedgerError, ValueError) as error:
         raise WrongStoreError(f"the table of nodes is damaged: {error}") from error
     listed = roster.members.get(raft_id) or roster.invited.get(raft_id)

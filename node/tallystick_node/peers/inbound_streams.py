@@ -20,8 +20,8 @@ import structlog
 
 from tallystick_ledger.governance.membership import Member
 from tallystick_node.peers.identity import transport_identity
-from tallystick_node.peers.incarnations import Pins
-from tallystick_node.peers.restore_epochs import Lineage
+from tallystick_node.peers.incarnations import Incarnations
+from tallystick_node.peers.restore_epochs import RestoreEpoch
 from tallystick_node.peers.wire import Hello, PeerRefusalError, Refusal
 
 _log = structlog.get_logger(__name__)
@@ -56,14 +56,14 @@ class _Open:
     end: Callable[[], object]
 
 
-class OpenLanes:
+class InboundStreams:
     """Belongs to the event loop."""
 
     def __init__(
         self,
         others: Collection[Member],
-        lineage: Lineage,
-        pins: Pins,
+        lineage: RestoreEpoch,
+        pins: Incarnations,
         opened: Callable[[int], None] = lambda _: None,
     ) -> None:
         """Make it.

@@ -30,7 +30,7 @@ def companions(store: Store, raft_id: int) -> frozenset[int]:
     return frozenset(recovery.counting) - {raft_id}
 
 
-class Pins:
+class Incarnations:
     """Belongs to the event loop.
 
     Attributes:

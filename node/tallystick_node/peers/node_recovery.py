@@ -32,7 +32,7 @@ from typing import Final, Protocol, Self
 import structlog
 
 from tallystick_ledger.errors import SavedTextError
-from tallystick_ledger.governance.membership import Roster
+from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.governance.node_recovery import (
     VALID_NS,
     Recovery,
@@ -46,7 +46,7 @@ from tallystick_node.errors import RecoveryRefusedError
 from tallystick_node.limits import LISTEN_NS
 from tallystick_node.peers.health_probes import Moment
 from tallystick_node.peers.identity import NodeIdentity
-from tallystick_node.peers.incarnations import Pins
+from tallystick_node.peers.incarnations import Incarnations
 
 _STANDING: Final = struct.Struct("<I32s16sQQHI")
 _NS_PER_S: Final = 1_000_000_000
@@ -118,7 +118,7 @@ class Standing:
 
 
 class Witness(Protocol):
-    """What this node knows of itself and the others; `Fitness` does."""
+    """What this node knows of itself and the others; `LeaderEligibility` does."""
 
     def is_original(self) -> bool:
         """Whether this node has forgotten nothing."""
@@ -142,8 +142,8 @@ class Recoveries:
     def __init__(
         self,
         identity: NodeIdentity,
-        roster: Roster,
-        pins: Pins,
+        roster: Membership,
+        pins: Incarnations,
         witness: Witness,
         operators: Operators,
         end_lanes: Callable[[int], None],
@@ -167,7 +167,7 @@ class Recoveries:
         self._began_ns = witness.now().monotonic_ns
         self._said: dict[int, str] = {}
 
-    def change_members(self, roster: Roster) -> None:
+    def change_members(self, roster: Membership) -> None:
         """Others belong to the ledger from now on."""
         self._roster = roster
 

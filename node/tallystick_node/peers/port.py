@@ -35,10 +35,10 @@ from tallystick_node.limits import (
     PEER_HANDSHAKE_TIMEOUT_MS,
 )
 from tallystick_node.listener import Listener
-from tallystick_node.peers.accepted_connection import AcceptedLink
+from tallystick_node.peers.accepted_connection import AcceptedConnection
 from tallystick_node.peers.certificates import LinkCertificates
 from tallystick_node.peers.direct_connections import keep_alive
-from tallystick_node.peers.handshake import LinkProofs
+from tallystick_node.peers.handshake import Handshakes
 from tallystick_node.peers.tls import secure
 
 _log = structlog.get_logger(__name__)
@@ -53,9 +53,9 @@ class PeerPort:
     def __init__(
         self,
         certificates: LinkCertificates,
-        proofs: LinkProofs,
+        proofs: Handshakes,
         grpc_port: int,
-        make_link: Callable[[], AcceptedLink],
+        make_link: Callable[[], AcceptedConnection],
     ) -> None:
         """Make it; `start` opens the port.
 

@@ -23,7 +23,7 @@ a decision which leaves it alone moves log time past that (`given_up_ns`, writin
 from pathlib import Path
 from typing import Final
 
-from tallystick_ledger.governance.membership import Roster
+from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.governance.restore import (
     Restoration,
     check,
@@ -34,7 +34,7 @@ from tallystick_ledger.governance.restore import (
 from tallystick_ledger.proofs.notes import Note
 from tallystick_node.directory_sync import replace_file
 from tallystick_node.errors import ReplacedError, WrongStoreError
-from tallystick_node.peers.health_probes import Vitals
+from tallystick_node.peers.health_probes import HealthProbe
 from tallystick_node.peers.identity import RESTORED_FILE, NodeIdentity
 from tallystick_node.peers.node_recovery import Operators
 from tallystick_node.peers.wire import Hello, PeerRefusalError, Refusal
@@ -42,7 +42,7 @@ from tallystick_node.peers.wire import Hello, PeerRefusalError, Refusal
 REPLACED_FILE: Final = "REPLACED"
 
 
-class Lineage:
+class RestoreEpoch:
     """What a node has lived through.
 
     Attributes:
@@ -51,7 +51,7 @@ class Lineage:
     """
 
     def __init__(
-        self, identity: NodeIdentity, start: Vitals, roster: Roster, operators: Operators
+        self, identity: NodeIdentity, start: HealthProbe, roster: Membership, operators: Operators
     ) -> None:
         """Makes it.
 
@@ -67,7 +67,7 @@ class Lineage:
         self._identity = identity
         self._start = start
 
-    def change_members(self, roster: Roster) -> None:
+    def change_members(self, roster: Membership) -> None:
         """Others belong to the ledger from now on."""
         self._roster = roster
 
@@ -121,7 +121,7 @@ def check_replaced(directory: Path) -> None:
 
 
 def check_decided(
-    identity: NodeIdentity, roster: Roster, operators: Operators, next_sequence: int
+    identity: NodeIdentity, roster: Membership, operators: Operators, next_sequence: int
 ) -> None:
     """Refuses to let a ledger go on by a restoration that its own operators could not decide.
 
@@ -146,6 +146,6 @@ def check_decided(
         )
 
 
-def _lacking(note: Note, identity: NodeIdentity, roster: Roster, operators: Operators) -> int:
+def _lacking(note: Note, identity: NodeIdentity, roster: Membership, operators: Operators) -> int:
     found = check(note, identity.genesis)
     return found.lacking(operators.office_of, operators.quorum(), roster)

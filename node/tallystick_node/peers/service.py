@@ -21,12 +21,12 @@ import structlog
 from grpc import aio
 
 from tallystick_node.errors import DamagedLogError, RecoveryRefusedError
-from tallystick_node.peers.accepted_connection import AcceptedLink
+from tallystick_node.peers.accepted_connection import AcceptedConnection
 from tallystick_node.peers.certificates import LinkCertificates, server_credentials
-from tallystick_node.peers.handshake import LinkProofs
-from tallystick_node.peers.health_probes import Vitals
+from tallystick_node.peers.handshake import Handshakes
+from tallystick_node.peers.health_probes import HealthProbe
 from tallystick_node.peers.identity import NodeIdentity
-from tallystick_node.peers.inbound_streams import Inlet, OpenLanes, Taken
+from tallystick_node.peers.inbound_streams import InboundStreams, Inlet, Taken
 from tallystick_node.peers.node_recovery import Recoveries
 from tallystick_node.peers.port import PeerPort
 from tallystick_node.peers.wire import (
@@ -58,11 +58,11 @@ class PeerServer:
         self,
         identity: NodeIdentity,
         certificates: LinkCertificates,
-        proofs: LinkProofs,
-        open_lanes: OpenLanes,
+        proofs: Handshakes,
+        open_lanes: InboundStreams,
         inlet: Inlet,
         payload_of: Callable[[int], bytes | None],
-        vitals: Callable[[], Vitals],
+        vitals: Callable[[], HealthProbe],
         signed: Callable[[int], Awaitable[bytes]],
         recoveries: Recoveries,
     ) -> None:
@@ -128,8 +128,8 @@ class PeerServer:
         if self._server is not None:
             await self._server.stop(grace=None)
 
-    def _make_link(self) -> AcceptedLink:
-        return AcceptedLink(
+    def _make_link(self) -> AcceptedConnection:
+        return AcceptedConnection(
             self._open_lanes, self._inlet, lambda: self._vitals_of().encode(), self._signed
         )
 

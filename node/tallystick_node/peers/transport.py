@@ -2,7 +2,7 @@
 
 Theory of operation
 -------------------
-The task of a `Lane` dials, shows who this node is and checks who answered (wire.py). Then
+The task of a `PeerStream` dials, shows who this node is and checks who answered (wire.py). Then
 frames leave as they come, until something breaks; what has not left is dropped (Raft sends again
 what matters), the replica is told, and the peer is dialled again after a short, growing pause, or
 as soon as it dials this node: it may just have started, and be needed for a majority.
@@ -34,7 +34,7 @@ from typing import Final
 import structlog
 from grpc import aio
 
-from tallystick_ledger.governance.membership import Member, Roster
+from tallystick_ledger.governance.membership import Member, Membership
 from tallystick_node.fatal_errors import fatal_if_died
 from tallystick_node.limits import (
     MAX_BULK_QUEUE_BYTES,
@@ -46,12 +46,12 @@ from tallystick_node.limits import (
     UNREACHABLE_S,
 )
 from tallystick_node.peers.certificates import LinkCertificates
-from tallystick_node.peers.direct_connections import DialledLink, NoLinksError, dial
-from tallystick_node.peers.grpc_streams import BROKEN, DialledStream, channel_to, is_cancelling
-from tallystick_node.peers.handshake import LinkProofs
+from tallystick_node.peers.direct_connections import NoLinksError, OutboundConnection, dial
+from tallystick_node.peers.grpc_streams import BROKEN, GrpcStream, channel_to, is_cancelling
+from tallystick_node.peers.handshake import Handshakes
 from tallystick_node.peers.identity import NodeIdentity
-from tallystick_node.peers.incarnations import Pins
-from tallystick_node.peers.restore_epochs import Lineage
+from tallystick_node.peers.incarnations import Incarnations
+from tallystick_node.peers.restore_epochs import RestoreEpoch
 from tallystick_node.peers.wire import LANES, Hello, PeerRefusalError, Refusal
 
 _log = structlog.get_logger(__name__)
@@ -88,10 +88,10 @@ class Transport:
         self,
         identity: NodeIdentity,
         certificates: LinkCertificates,
-        proofs: LinkProofs,
-        lineage: Lineage,
+        proofs: Handshakes,
+        lineage: RestoreEpoch,
         peers: Collection[Member],
-        pins: Pins,
+        pins: Incarnations,
         events: LinkEvents,
     ) -> None:
         """Make it; `start` dials.
@@ -106,8 +106,8 @@ class Transport:
             events: what is reported.
         """
         self._shared = (identity, certificates, proofs, lineage, pins, events)
-        self._lanes: dict[tuple[int, bool], Lane] = {}
-        self._tasks: dict[Lane, asyncio.Task[None]] = {}
+        self._lanes: dict[tuple[int, bool], PeerStream] = {}
+        self._tasks: dict[PeerStream, asyncio.Task[None]] = {}
         self._add(peers)
 
     def start(self) -> None:
@@ -133,7 +133,7 @@ class Transport:
         """End lanes to these that are open to keys which have ended; `change_peers` adds them."""
         self._drop(lambda lane: lane.peer in raft_ids and lane.is_outdated)
 
-    def _drop(self, is_meant: Callable[["Lane"], bool]) -> None:
+    def _drop(self, is_meant: Callable[["PeerStream"], bool]) -> None:
         for place, lane in list(self._lanes.items()):
             if is_meant(lane):
                 del self._lanes[place]
@@ -146,7 +146,7 @@ class Transport:
             for peer in peers:
                 place = peer.raft_id, lane == b"B"
                 if peer.peer_address and place not in self._lanes:
-                    self._lanes[place] = Lane(
+                    self._lanes[place] = PeerStream(
                         peer.raft_id, lane, peer.peer_address, limit, *self._shared
                     )
                 if place in self._lanes:
@@ -185,7 +185,7 @@ class Transport:
         return all(lane is not None and lane.is_open for lane in lanes)
 
 
-class Lane:
+class PeerStream:
     """One lane to one peer.
 
     Attributes:
@@ -200,9 +200,9 @@ class Lane:
         limit_bytes: int,
         identity: NodeIdentity,
         certificates: LinkCertificates,
-        proofs: LinkProofs,
-        lineage: Lineage,
-        pins: Pins,
+        proofs: Handshakes,
+        lineage: RestoreEpoch,
+        pins: Incarnations,
         events: LinkEvents,
     ) -> None:
         self.peer = peer
@@ -217,7 +217,7 @@ class Lane:
         self._lineage = lineage
         self._pins = pins
         self._events = events
-        self._way: DialledLink | DialledStream | None = None
+        self._way: OutboundConnection | GrpcStream | None = None
         self._listed: frozenset[bytes] | None = None  # None: any key
         self._warned = ""
         self._closed_s = time.monotonic()
@@ -236,7 +236,7 @@ class Lane:
 
     def expect(self, peer: Member) -> None:
         """This is who has to answer from the next dialling on."""
-        first = Roster.from_genesis(self._identity.genesis).members.get(self.peer)
+        first = Membership.from_genesis(self._identity.genesis).members.get(self.peer)
         is_first = first is not None and first.transport_identity == peer.transport_identity
         listed = frozenset({peer.transport_identity, peer.next_identity} - {b""})
         self._listed = None if is_first else listed
@@ -255,7 +255,7 @@ class Lane:
     async def ask_note(self, size: int) -> bytes | None:
         """As `Transport.ask_note`; nodes of release 0.1 know no ledger that needs it."""
         way = self._way
-        return await way.ask_note(size) if isinstance(way, DialledLink) else None
+        return await way.ask_note(size) if isinstance(way, OutboundConnection) else None
 
     async def run(self) -> None:
         """Keep the lane open, for ever."""
@@ -287,7 +287,7 @@ class Lane:
         finally:
             link.close()
 
-    async def _dial(self) -> DialledLink:
+    async def _dial(self) -> OutboundConnection:
         """Begin a link with the peer's present keys, or else with its next ones."""
         to = self._certificates, self.peer, self.address
         try:
@@ -300,18 +300,18 @@ class Lane:
     async def _serve_by_stream(self) -> None:
         """The same with a node of release 0.1."""
         channel = channel_to(self._identity, self.peer, self.address)
-        stream = DialledStream(channel, self.name, self._hello)
+        stream = GrpcStream(channel, self.name, self._hello)
         try:
             await self._greet(stream, stream.greet())
             await self._use(stream)
         finally:
             await stream.close()
 
-    def _may_answer(self, way: DialledLink | DialledStream) -> bool:
+    def _may_answer(self, way: OutboundConnection | GrpcStream) -> bool:
         return self._listed is None or way.identity in self._listed
 
     async def _greet(
-        self, way: DialledLink | DialledStream, greeting: Awaitable[Hello | None]
+        self, way: OutboundConnection | GrpcStream, greeting: Awaitable[Hello | None]
     ) -> None:
         """Wait for the answer to a hello, and check whose it is."""
         async with asyncio.timeout(STREAM_OPEN_TIMEOUT_S):
@@ -334,7 +334,7 @@ class Lane:
         if not await self._pins.accepts(self.peer, hello.incarnation):
             raise _PeerMismatchError("its directory was emptied or made anew; it is not talked to")
 
-    async def _use(self, way: DialledLink | DialledStream) -> None:
+    async def _use(self, way: OutboundConnection | GrpcStream) -> None:
         self._way = way
         self._warned = ""
         self._pause_s = RECONNECT_FIRST_S

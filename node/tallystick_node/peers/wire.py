@@ -30,9 +30,9 @@ times as much as the payment in it (ADR 0013):
 
 Each message has its length before it. The first byte tells a link from gRPC over TLS, which the
 same port serves. With nodes of earlier releases, which know no such links, there are
-client-streaming calls instead, with the hello as metadata and single calls of `Vitals`; a single
-call of `Entry` is made by a node that repairs its log (repair.py), and one of `Recover` for a node
-that has lost its directory (node_recovery.py).
+client-streaming calls instead, with the hello as metadata and single calls of `HealthProbe`; a
+single call of `Entry` is made by a node that repairs its log (repair.py), and one of `Recover` for
+a node that has lost its directory (node_recovery.py).
 
 The channel options were measured with frames of 1 MiB: they double what gRPC moves per second.
 """

@@ -23,10 +23,10 @@ from typing import Final, TypeVar
 
 import structlog
 
-from tallystick_node.environment import THIS_MACHINE, Machine
+from tallystick_node.environment import THIS_MACHINE, Environment
 from tallystick_node.errors import UntracedError
 from tallystick_node.limits import MAX_UNWRITTEN_READS, TRAIL_INTERVAL_S
-from tallystick_node.storage.audit_log import AuditRead, TrailFile, TrailPage, Wanted
+from tallystick_node.storage.audit_log import AuditLogFile, AuditLogPage, AuditRead, Wanted
 
 TRAIL_FILE: Final = "reads.sqlite"
 _DAMAGED: Final = ".damaged"
@@ -41,11 +41,11 @@ def _settle(answer: "asyncio.Future[_Answer]", found: _Answer) -> None:
         answer.set_result(found)
 
 
-class ReadTrail:
+class AuditLog:
     """The trail of one node. `note`, `page` and `stop` belong to the event loop."""
 
     def __init__(
-        self, path: Path, has_room: Callable[[], bool], machine: Machine = THIS_MACHINE
+        self, path: Path, has_room: Callable[[], bool], machine: Environment = THIS_MACHINE
     ) -> None:
         """Makes it.
 
@@ -58,7 +58,7 @@ class ReadTrail:
         self._has_room = has_room
         self._unwritten: list[AuditRead] = []
         self._is_due = False  # that they are written
-        self._file: TrailFile | None = None
+        self._file: AuditLogFile | None = None
         self._trouble = ""  # why they cannot be
         self._loop = asyncio.get_running_loop()
         self._worker = machine.worker("read trail")
@@ -83,13 +83,13 @@ class ReadTrail:
         self._unwritten.append(read)
         self._write_soon()
 
-    async def page(self, wanted: Wanted) -> TrailPage:
+    async def page(self, wanted: Wanted) -> AuditLogPage:
         """Returns reads of the trail, among them all that were noted before.
 
         Raises:
             UntracedError: The file cannot be read.
         """
-        answer: asyncio.Future[TrailPage | UntracedError] = self._loop.create_future()
+        answer: asyncio.Future[AuditLogPage | UntracedError] = self._loop.create_future()
         self._worker.put(self._find, wanted, answer)
         found = await answer
         if isinstance(found, UntracedError):
@@ -108,10 +108,10 @@ class ReadTrail:
 
     # -- the worker ------------------------------------------------------------------------------
 
-    def _find(self, wanted: Wanted, answer: "asyncio.Future[TrailPage | UntracedError]") -> None:
+    def _find(self, wanted: Wanted, answer: "asyncio.Future[AuditLogPage | UntracedError]") -> None:
         self._write()
         try:
-            found: TrailPage | UntracedError = self._try(lambda file: file.page(wanted))
+            found: AuditLogPage | UntracedError = self._try(lambda file: file.page(wanted))
         except UntracedError as error:
             found = error
         self._worker.tell(_settle, answer, found)
@@ -142,7 +142,7 @@ class ReadTrail:
             _log.warning("reads with AUDIT keys are noted and answered again")
         self._trouble = ""
 
-    def _try(self, work: Callable[[TrailFile], _Answer]) -> _Answer:
+    def _try(self, work: Callable[[AuditLogFile], _Answer]) -> _Answer:
         """Does something with the file, which is opened first where it is not open.
 
         Raises:
@@ -150,7 +150,7 @@ class ReadTrail:
         """
         try:
             if self._file is None:
-                self._file = TrailFile(self._path, time.time_ns())
+                self._file = AuditLogFile(self._path, time.time_ns())
             return work(self._file)
         except (sqlite3.Error, OSError) as error:
             if type(error) is sqlite3.DatabaseError:  # not one of its kinds, such as a full disk

@@ -11,7 +11,8 @@ cosigned (docs/format.md section 19). All nodes do the same work, each for itsel
 3. The proof is kept once it is enough, and the next step's turn comes.
 
 A node that leaves goes on until a majority of those who stay has the proof of its removal
-(`Fitness`, `StepRows.proved_until`): nobody else may be able to sign in its place.
+(`LeaderEligibility`, `MembershipChangeRows.proved_until`): nobody else may be able to sign in its
+place.
 
 Nothing here trusts a peer: a signature counts if the key of a voter of that time has made it.
 """
@@ -30,7 +31,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.members_file import History, MembersFile, file_name
-from tallystick_ledger.governance.membership import Roster
+from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.limits import ID_BYTES
 from tallystick_ledger.proofs import checkpoints
 from tallystick_ledger.proofs.checkpoints import Checkpoint
@@ -44,7 +45,7 @@ from tallystick_node.limits import MEMBERS_CHECK_S, STEP_PAGE_BYTES
 from tallystick_node.reading.proofs import NoSuchTreeError, NotReachedError, Proofs
 from tallystick_node.reading.reads import Reads
 from tallystick_node.storage import Store
-from tallystick_node.storage.membership_changes import Step
+from tallystick_node.storage.membership_changes import MembershipChange
 
 _log = structlog.get_logger(__name__)
 
@@ -55,7 +56,7 @@ _ASK_AGAIN_S: Final = 0.1
 
 
 @dataclass(kw_only=True, eq=False)
-class ProvedSteps:
+class MembershipProofs:
     """Proves the steps of one node's log.
 
     Attributes:
@@ -75,7 +76,7 @@ class ProvedSteps:
     store: Store
     reads: Reads
     proofs: Proofs
-    roster: Callable[[], Roster]
+    roster: Callable[[], Membership]
     ask: Callable[[int, int], Awaitable[bytes | None]]
     _known: tuple[int, History] = field(init=False)
     _shown: Note | None = field(default=None, init=False)  # the newest `for_everybody`
@@ -147,7 +148,7 @@ class ProvedSteps:
         Released SDKs know no other nodes and keys, and refuse what only a node signs that joined
         later. The others may apply the end of the log a moment after this node.
         """
-        genesis = Roster.from_genesis(self.genesis)
+        genesis = Membership.from_genesis(self.genesis)
         own = checkpoints.without_strangers(note, self.genesis, genesis)
         first = genesis.members.keys() & self.roster().members.keys()
         if own.signatures or not first:
@@ -227,7 +228,7 @@ class ProvedSteps:
         self._known = count, history
         return history
 
-    def _by_former_keys(self, receipt: SignedReceipt, roster: Roster) -> list[Note]:
+    def _by_former_keys(self, receipt: SignedReceipt, roster: Membership) -> list[Note]:
         """The receipt's tree, signed with keys that this node had when these were the nodes."""
         tree = Checkpoint.parse(receipt.checkpoint.text)
         time_ns = self.store.tree_time_ns(tree.size) or receipt.timestamp_ns
@@ -236,16 +237,16 @@ class ProvedSteps:
             for node, own, cosigner in previous_keys.as_before(self.directory, roster)
         ]
 
-    def _proof_of(self, step: Step) -> SignedReceipt:
+    def _proof_of(self, step: MembershipChange) -> SignedReceipt:
         return SignedReceipt.parse(self.store.proof_of(step) or "")
 
-    async def _receipt(self, step: Step) -> SignedReceipt:
+    async def _receipt(self, step: MembershipChange) -> SignedReceipt:
         found = await self.proofs.run(None, lambda: self.reads.find(step.sequence))
         if found is None:
             raise NotReachedError(f"record {step.sequence} is not there yet")
         return await self.proofs.receipt(found, step.sequence, _NO_ACCOUNT, size=step.size)
 
-    def _read(self, answer: bytes | None, own: Note, roster: Roster) -> Note | None:
+    def _read(self, answer: bytes | None, own: Note, roster: Membership) -> Note | None:
         """A peer's signatures of the same tree; None if it has no good ones."""
         if not answer:
             return None
@@ -260,7 +261,7 @@ class ProvedSteps:
             return None
         return note
 
-    def _signers(self, note: Note, roster: Roster) -> frozenset[int]:
+    def _signers(self, note: Note, roster: Membership) -> frozenset[int]:
         if not note.signatures:
             return frozenset()
         return checkpoints.check(note, self.genesis, roster).cosigners

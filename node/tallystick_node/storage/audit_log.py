@@ -87,7 +87,7 @@ class Wanted:
 
 
 @dataclass(frozen=True, slots=True)
-class TrailPage:
+class AuditLogPage:
     """What was found.
 
     Attributes:
@@ -99,7 +99,7 @@ class TrailPage:
     complete_since_ns: int
 
 
-class TrailFile:
+class AuditLogFile:
     """The file. Belongs to one thread."""
 
     def __init__(self, path: Path, now_ns: int, max_bytes: int = MAX_TRAIL_BYTES) -> None:
@@ -145,7 +145,7 @@ class TrailFile:
             while self._used_bytes() > self._max_bytes and self._drop_oldest():
                 pass
 
-    def page(self, wanted: Wanted) -> TrailPage:
+    def page(self, wanted: Wanted) -> AuditLogPage:
         """Returns the reads that are wanted."""
         above, below = 0, _MAX_INTEGER
         if wanted.behind and wanted.oldest_first:
@@ -167,7 +167,7 @@ class TrailFile:
                 AuditRead(at_ns, key, method, asked, ids, bool(has_more), bool(answered), number)
                 for at_ns, key, method, asked, ids, has_more, answered, number in rows
             ]
-        return TrailPage(reads, self._one("SELECT since_ns FROM complete"))
+        return AuditLogPage(reads, self._one("SELECT since_ns FROM complete"))
 
     def close(self) -> None:
         """Closes the file."""

@@ -22,7 +22,7 @@ from tallystick_ledger.limits import ID_BYTES
 from tallystick_node.fatal_errors import fatal
 from tallystick_node.limits import ID_SPAN_BITS
 from tallystick_node.storage.database import Database
-from tallystick_node.storage.membership_changes import Step, StepRows
+from tallystick_node.storage.membership_changes import MembershipChange, MembershipChangeRows
 from tallystick_node.storage.names import NameRows
 from tallystick_node.storage.operator_index import OperatorRows
 from tallystick_node.storage.rows import index_key, index_of_key
@@ -35,13 +35,13 @@ _OWNED_ID_BYTES: Final = 32  # id, principal
 _ID_TIME_SHIFT: Final = 80  # the upper 48 of 128 bits are milliseconds
 
 
-class DerivedRows(NameRows, OperatorRows, StepRows, TreeRows):
+class DerivedRows(NameRows, OperatorRows, MembershipChangeRows, TreeRows):
     """The applied side of a store. Writes belong to the apply thread; reads to any."""
 
     def __init__(self, database: Database) -> None:
         NameRows.__init__(self, database)
         OperatorRows.__init__(self, database)
-        StepRows.__init__(self, database)
+        MembershipChangeRows.__init__(self, database)
         TreeRows.__init__(self, database)
         applied: bytes | None = database.rows.get(APPLIED_KEY)
         self._applied_index = index_of_key(applied) if applied else 0
@@ -56,7 +56,7 @@ class DerivedRows(NameRows, OperatorRows, StepRows, TreeRows):
         ids: bytes,
         names: bytes = b"",
         leaves: Leaves | None = None,
-        steps: Sequence[Step] = (),
+        steps: Sequence[MembershipChange] = (),
     ) -> None:
         """Write what applying one block made, not synced. Fatal if it fails.
 

@@ -29,7 +29,7 @@ _LOOKS_AHEAD: Final = 4
 _log = structlog.get_logger(__name__)
 
 
-class DiskWatch:
+class DiskMonitor:
     """The watch of one node. Belongs to the event loop.
 
     Attributes:

@@ -40,7 +40,7 @@ class Fill(IntEnum):
     OUT = 3
 
 
-class Room:
+class DiskSpace:
     """The room of one store. `measure` and the reserve belong to one task, the rest to any thread.
 
     Attributes:

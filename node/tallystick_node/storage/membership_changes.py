@@ -25,7 +25,7 @@ _PROOF: Final = b"proof"
 
 
 @dataclass(frozen=True, slots=True)
-class Step:
+class MembershipChange:
     """A change of who runs the ledger.
 
     Attributes:
@@ -39,7 +39,7 @@ class Step:
     size: int
 
 
-class StepRows:
+class MembershipChangeRows:
     """Those of a store. `put_steps` belongs to the apply thread, `write_proof` to one other."""
 
     def __init__(self, database: Database) -> None:
@@ -48,12 +48,12 @@ class StepRows:
         self._proved_count = sum(self.proof_of(step) is not None for step in self._steps)
 
     @property
-    def steps(self) -> Sequence[Step]:
+    def steps(self) -> Sequence[MembershipChange]:
         """All that were applied, in order."""
         return self._steps
 
     @property
-    def proved_steps(self) -> Sequence[Step]:
+    def proved_steps(self) -> Sequence[MembershipChange]:
         """Those that have a proof; they are proved in order."""
         return self._steps[: self._proved_count]
 
@@ -62,7 +62,7 @@ class StepRows:
         unproved = self._steps[self._proved_count :]
         return min(index, unproved[0].index - 1) if unproved else index
 
-    def put_steps(self, batch: WriteBatch, steps: Sequence[Step]) -> None:
+    def put_steps(self, batch: WriteBatch, steps: Sequence[MembershipChange]) -> None:
         """Adds the steps of a block to a batch; a replay brings those again that are there."""
         last = self._steps[-1].sequence if self._steps else 0
         for step in steps:
@@ -72,7 +72,7 @@ class StepRows:
                 )
                 self._steps.append(step)
 
-    def proof_of(self, step: Step) -> str | None:
+    def proof_of(self, step: MembershipChange) -> str | None:
         """The receipt of a step; None if there is none yet."""
         text: bytes | None = self._database.rows.get(_PROOF + index_key(step.sequence))
         return None if text is None else text.decode()
@@ -90,12 +90,12 @@ class StepRows:
         self._proved_count += 1
 
 
-def _read_steps(database: Database) -> Iterator[Step]:
+def _read_steps(database: Database) -> Iterator[MembershipChange]:
     cursor = database.rows.iter()
     cursor.seek(_STEP)
     while cursor.valid() and cursor.key().startswith(_STEP):
         place = cursor.value()
-        yield Step(
+        yield MembershipChange(
             index_of_key(cursor.key()[len(_STEP) :]),
             index_of_key(place[:KEY_BYTES]),
             index_of_key(place[KEY_BYTES:]),

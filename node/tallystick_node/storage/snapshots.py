@@ -34,7 +34,7 @@ _SUFFIX: Final = ".checkpoint"
 _UNFINISHED: Final = "unfinished"
 
 
-class Checkpoints:
+class Snapshots:
     """The checkpoint files of one store. One writer at a time."""
 
     def __init__(self, directory: Path) -> None:

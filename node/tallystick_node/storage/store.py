@@ -35,7 +35,7 @@ from tallystick_node.fatal_errors import fatal
 from tallystick_node.limits import WRITE_TURNS
 from tallystick_node.storage.database import Database
 from tallystick_node.storage.derived import APPLIED_KEY, DerivedRows
-from tallystick_node.storage.disk_space import Room, make_room_to_open
+from tallystick_node.storage.disk_space import DiskSpace, make_room_to_open
 from tallystick_node.storage.history import HistoryRows
 from tallystick_node.storage.indexes import must_rebuild, rebuild_began
 from tallystick_node.storage.log import STATE_KEY, LogRows, check_log
@@ -48,7 +48,7 @@ from tallystick_node.storage.rows import (
     index_of_key,
 )
 from tallystick_node.storage.sealed_log import SealedLog, SealedRow
-from tallystick_node.storage.snapshots import Checkpoints
+from tallystick_node.storage.snapshots import Snapshots
 from tallystick_node.storage.sync_mark import SyncMark
 
 OWNER_KEY: Final = b"owner"
@@ -92,8 +92,8 @@ class Store(LogRows, DerivedRows, HistoryRows):
         self,
         database: Database,
         mark: SyncMark,
-        checkpoints: Checkpoints,
-        room: Room,
+        checkpoints: Snapshots,
+        room: DiskSpace,
         state: StateRow,
         sealed: SealedLog,
         runs: tuple[tuple[int, int], ...],
@@ -184,8 +184,8 @@ class Store(LogRows, DerivedRows, HistoryRows):
             sealed = SealedLog(rows, directory, owner.ledger_id)
             state = _read_state(rows, mark, sealed.row)
             runs = check_log(rows, state, sealed.row)
-            checkpoints = Checkpoints(directory / _CHECKPOINTS)
-            room = Room(directory, rows.unwritten_bytes)
+            checkpoints = Snapshots(directory / _CHECKPOINTS)
+            room = DiskSpace(directory, rows.unwritten_bytes)
             store = cls(rows, mark, checkpoints, room, state, sealed, runs, turn)
             if must_rebuild(directory):
                 store.reset_history()

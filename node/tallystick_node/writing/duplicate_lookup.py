@@ -56,7 +56,7 @@ _KEY_PRINCIPAL: Final = KeyRow.LAYOUT.slice_of("principal")
 
 
 @dataclass(kw_only=True, eq=False)
-class EarlierAnswers:
+class DuplicateLookup:
     """The look-ups of one node. Its methods are called on the event loop.
 
     Attributes:

@@ -2,7 +2,7 @@
 
 Theory of operation
 -------------------
-Operators order what they wish; the kernel says which steps can come next (`Roster.steps`). The
+Operators order what they wish; the kernel says which steps can come next (`Membership.steps`). The
 leader writes one of them as soon as that costs the ledger nothing:
 
 1. An invited node learns at once: nobody waits for it.
@@ -19,7 +19,7 @@ from typing import Protocol
 
 import structlog
 
-from tallystick_ledger.governance.membership import Roster
+from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.records import Members, NodeRole
 from tallystick_node.limits import MEMBERS_CHECK_S
 from tallystick_proto.transport.wire import SubmitResponse
@@ -36,7 +36,7 @@ class Proposer(Protocol):
 
 
 class Witness(Protocol):
-    """What this node knows of the others; `Fitness` does."""
+    """What this node knows of the others; `LeaderEligibility` does."""
 
     def keeps_up(self, peer: int) -> bool:
         """Whether a peer has had the newest log for some time."""
@@ -46,7 +46,7 @@ class Witness(Protocol):
 
 
 @dataclass(kw_only=True)
-class NextMembers:
+class MembershipChanger:
     """Writes the steps while its node leads.
 
     Attributes:
@@ -58,7 +58,7 @@ class NextMembers:
     """
 
     raft_id: int
-    roster: Callable[[], Roster]
+    roster: Callable[[], Membership]
     proposer: Proposer
     witness: Witness
     submit: Callable[[Members], Awaitable[SubmitResponse]]

@@ -43,7 +43,7 @@ from tallystick_ledger.limits import RESULT_BYTES
 from tallystick_node.applying.applied_rows import ROW_BYTES
 from tallystick_node.consensus.replica import ChainTip, CommittedEntry
 from tallystick_node.errors import NotLeaderError, ProposalRefusedError
-from tallystick_node.fair_queue import ConnectionBook, FairQueue, Standing
+from tallystick_node.fair_queue import ConnectionTable, FairQueue, Standing
 from tallystick_node.fatal_errors import fatal
 from tallystick_node.limits import (
     BULK_BLOCK_BYTES,
@@ -120,7 +120,7 @@ class Pipeline:
     metrics: WritePathMetrics
     clock_ns: Callable[[], int]
     leader_hint: Callable[[], LeaderHint | None]
-    connections: ConnectionBook = field(default_factory=ConnectionBook)
+    connections: ConnectionTable = field(default_factory=ConnectionTable)
     gives_way: Callable[[int], bool] = lambda _: False
     storage_full: Callable[[], bool] = lambda: False
     budget: Budget | None = None

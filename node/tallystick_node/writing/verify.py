@@ -28,7 +28,7 @@ _ENCODED_POINT = slice(0, 32)
 
 
 @dataclass(frozen=True, slots=True)
-class Stranger:
+class UnknownSigner:
     """What a message of a stranger came to.
 
     Attributes:
@@ -99,7 +99,7 @@ class Verifier:
             self._verify(admission, self._usual_threads)
         return admission
 
-    def check_stranger(self, message: bytes, now_ns: int) -> Stranger:
+    def check_stranger(self, message: bytes, now_ns: int) -> UnknownSigner:
         """As `check` for one message of a stranger, which is sampled first if it is large."""
         admission = self._kernel.admit([message], now_ns)
         codes = memoryview(admission.codes(0)).cast("H")
@@ -108,11 +108,11 @@ class Verifier:
             drawn = {self._draw(candidates) for _ in range(STRANGER_SAMPLE)}
             self.signatures_verified += len(drawn)
             if not any(header_signature_holds(admission.envelope(0, each)) for each in drawn):
-                return Stranger(admission, tuple(sorted(drawn)))
+                return UnknownSigner(admission, tuple(sorted(drawn)))
         self._verify(admission)
-        return Stranger(admission, ())
+        return UnknownSigner(admission, ())
 
-    async def check_stranger_in_thread(self, message: bytes, now_ns: int) -> Stranger:
+    async def check_stranger_in_thread(self, message: bytes, now_ns: int) -> UnknownSigner:
         """The same on the verify thread."""
         loop = asyncio.get_running_loop()
         return await loop.run_in_executor(self._executor, self.check_stranger, message, now_ns)

@@ -9,7 +9,7 @@ LENGTH_BYTES: Final = 4
 _MANY_PARTS: Final = 1024  # a byte that comes alone takes 300 until it is joined with others
 
 
-class Cutter:
+class FrameDecoder:
     """Cuts the bytes that arrive on one link into messages.
 
     Attributes:

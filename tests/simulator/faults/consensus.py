@@ -9,11 +9,11 @@ from tests.simulator.scenes import clocks, disks, elections, liars
 from tallystick_node.consensus import leader_eligibility
 from tallystick_node.consensus.actions import Check
 from tallystick_node.consensus.block_check import BlockChecker
-from tallystick_node.consensus.catch_up_reads import OldLog
+from tallystick_node.consensus.catch_up_reads import CatchUpReader
 from tallystick_node.consensus.inbox import Inbox, Passes
 from tallystick_node.consensus.replica import Replica
 from tallystick_node.consensus.shell import Consensus
-from tallystick_node.consensus.stale_replica import Doubt
+from tallystick_node.consensus.stale_replica import StaleReplicaGuard
 from tallystick_node.peers.health_probes import Clocks
 
 
@@ -49,7 +49,7 @@ def an_older_copy_votes(patch: pytest.MonkeyPatch) -> None:
 
 @planted(says="applied another entry", scene=disks.a_voter_is_put_back)
 def an_older_copy_follows_any_leader(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Doubt, "may_follow", lambda *_: True)
+    patch.setattr(StaleReplicaGuard, "may_follow", lambda *_: True)
 
 
 @planted(says="a payment took", scene=elections.nodes_restart_in_turn)
@@ -80,12 +80,12 @@ def a_leader_hands_over_to_anybody(patch: pytest.MonkeyPatch) -> None:
 
 @planted(says="a payment took", scene=clocks.a_leader_ahead_meets_the_third)
 def a_leader_waits_for_a_block_that_all_refuse(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(leader_eligibility.Fitness, "_waits_in_vain", lambda *_: False)
+    patch.setattr(leader_eligibility.LeaderEligibility, "_waits_in_vain", lambda *_: False)
 
 
 @planted(says="far ahead of all clocks", scene=liars.a_leader_makes_a_year_pass)
 def followers_take_a_block_of_any_time(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(leader_eligibility.Fitness, "taken_until_ns", lambda _: 2**63)
+    patch.setattr(leader_eligibility.LeaderEligibility, "taken_until_ns", lambda _: 2**63)
 
 
 @planted(says="a payment took", scene=elections.the_host_sleeps)
@@ -103,7 +103,7 @@ def missed_ticks_are_made_up_for(patch: pytest.MonkeyPatch) -> None:
 
 @planted(says="has the log", scene=elections.a_follower_was_long_away)
 def a_leader_sends_only_what_it_has_in_memory(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(OldLog, "fetch", lambda *_, **__: None)
+    patch.setattr(CatchUpReader, "fetch", lambda *_, **__: None)
 
 
 @planted(says="a payment took", scene=disks.a_leader_has_a_slow_disk)

@@ -7,15 +7,15 @@ from tallystick_core import RaftCore, RaftMessageType, Ready
 from tests.simulator.faults.planting import planted
 from tests.simulator.scenes import members
 
-from tallystick_ledger.governance.membership import Roster
+from tallystick_ledger.governance.membership import Membership
 from tallystick_node.consensus.actions import Persist
 from tallystick_node.consensus.elections import Candidature
-from tallystick_node.consensus.leader_eligibility import Fitness
+from tallystick_node.consensus.leader_eligibility import LeaderEligibility
 from tallystick_node.consensus.pending_writes import Writes
 from tallystick_node.consensus.replica import Replica
 from tallystick_node.consensus.shell import Consensus
 from tallystick_node.storage import Store
-from tallystick_node.throttle import Pace
+from tallystick_node.throttle import Throttle
 
 
 @planted(says="knows to be replaced", scene=members.a_voter_has_a_slow_kernel)
@@ -32,7 +32,7 @@ def guard_2_two_changes_are_under_way(patch: pytest.MonkeyPatch) -> None:
 def guard_3_the_core_hears_later_who_votes(patch: pytest.MonkeyPatch) -> None:
     change_members = Replica.change_members
 
-    def change_later(replica: Replica, roster: Roster) -> None:
+    def change_later(replica: Replica, roster: Membership) -> None:
         replica._loop.call_later(5.0, change_members, replica, roster)
 
     patch.setattr(Replica, "change_members", change_later)
@@ -75,14 +75,14 @@ def nodes_refuse_whom_they_do_not_know(patch: pytest.MonkeyPatch) -> None:
 
 @planted(says="was refused: NOT_LEADER", scene=members.two_nodes_become_one)
 def a_node_ends_as_soon_as_it_is_removed(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Fitness, "may_leave", lambda _: True)
+    patch.setattr(LeaderEligibility, "may_leave", lambda _: True)
 
 
 @planted(says="has no log", scene=members.a_learner_lacks_much)
 def learners_vote_at_once(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Fitness, "keeps_up", lambda *_: True)
+    patch.setattr(LeaderEligibility, "keeps_up", lambda *_: True)
 
 
 @planted(says="bytes at once", scene=members.a_newcomer_copies_the_log)
 def newcomers_get_the_log_at_any_rate(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Pace, "rest_s", lambda *_: 0.0)
+    patch.setattr(Throttle, "rest_s", lambda *_: 0.0)

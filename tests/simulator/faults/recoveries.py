@@ -5,7 +5,7 @@ from tests.simulator.faults.planting import planted
 from tests.simulator.scenes import recoveries
 
 from tallystick_node.admin import node_recovery
-from tallystick_node.peers.incarnations import Pins
+from tallystick_node.peers.incarnations import Incarnations
 from tallystick_node.storage import Store
 
 
@@ -16,5 +16,5 @@ def an_emptied_node_votes_at_once(patch: pytest.MonkeyPatch) -> None:
 
 @planted(says="applied another entry", scene=recoveries.a_lost_disk_is_found_again)
 def old_incarnations_are_heard(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Pins, "may_count", lambda *_: True)
+    patch.setattr(Incarnations, "may_count", lambda *_: True)
     patch.setattr(Store, "pin_incarnation", lambda _, __, incarnation: incarnation)

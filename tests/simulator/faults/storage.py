@@ -13,8 +13,8 @@ from tallystick_node.consensus.actions import Persist
 from tallystick_node.consensus.persist import Persister
 from tallystick_node.consensus.replica import Replica
 from tallystick_node.storage import Recovered, Store, log
-from tallystick_node.storage.disk_monitor import DiskWatch
-from tallystick_node.storage.disk_space import Room
+from tallystick_node.storage.disk_monitor import DiskMonitor
+from tallystick_node.storage.disk_space import DiskSpace
 from tallystick_node.storage.log import LogRows
 from tallystick_node.storage.rows import LogEntry
 from tallystick_node.storage.sync_mark import SyncMark
@@ -76,7 +76,7 @@ def checkpoints_are_written_before_a_sync(patch: pytest.MonkeyPatch) -> None:
 
 @planted(says="No space left on device", scene=disks.a_follower_has_no_room)
 def followers_do_not_look_for_room(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Room, "has_room", lambda *_: True)
+    patch.setattr(DiskSpace, "has_room", lambda *_: True)
 
 
 @planted(says="was refused: ", scene=disks.a_leader_has_no_room)
@@ -111,7 +111,7 @@ def a_longer_log_leaves_rows_behind(patch: pytest.MonkeyPatch) -> None:
 @planted(says="no node has room", scene=disks.nobody_has_room)
 def full_nodes_take_new_work(patch: pytest.MonkeyPatch) -> None:
     is_full = property(lambda _: False, lambda *_: None)
-    patch.setattr(DiskWatch, "is_full", is_full, raising=False)
+    patch.setattr(DiskMonitor, "is_full", is_full, raising=False)
 
 
 @planted(says="was acknowledged", scene=restores.a_ledger_goes_on_from_all_its_logs)

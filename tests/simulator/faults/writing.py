@@ -7,13 +7,13 @@ from tests.simulator.faults.planting import planted
 from tests.simulator.scenes import answers, clocks, liars, programs
 
 from tallystick.holding.reservation import Hold
-from tallystick.reading.confirmation import Witnesses
-from tallystick.transport.direct_connection import Link
+from tallystick.reading.confirmation import Confirmer
+from tallystick.transport.direct_connection import DirectConnection
 from tallystick.transport.nodes import NodePool
 from tallystick.transport.outcomes import Waiting
 from tallystick_node.storage import Store
 from tallystick_node.writing import duplicate_lookup, pipeline
-from tallystick_node.writing.duplicate_lookup import EarlierAnswers
+from tallystick_node.writing.duplicate_lookup import DuplicateLookup
 from tallystick_node.writing.submission import Proposed, Submission
 from tallystick_node.writing.ticker import Ticker
 
@@ -28,13 +28,13 @@ def answers_are_in_another_order_than_the_block(patch: pytest.MonkeyPatch) -> No
 
 @planted(says="does not have payment", scene=answers.one_pays_over_a_link)
 def answers_on_a_link_go_to_the_newest_message(patch: pytest.MonkeyPatch) -> None:
-    answered = Link._answered
+    answered = DirectConnection._answered
 
-    def answer_newest(self: Link, message: bytes) -> None:
+    def answer_newest(self: DirectConnection, message: bytes) -> None:
         self._unanswered.rotate()
         answered(self, message)
 
-    patch.setattr(Link, "_answered", answer_newest)
+    patch.setattr(DirectConnection, "_answered", answer_newest)
 
 
 @planted(says="has got ., and . was acknowledged", scene=answers.a_payer_asks_a_day_later)
@@ -44,9 +44,9 @@ def old_envelopes_are_not_looked_up(patch: pytest.MonkeyPatch) -> None:
 
 @planted(says="TOO_LATE was said of", scene=answers.a_payment_expires_under_way)
 def too_late_is_said_by_the_clock(patch: pytest.MonkeyPatch) -> None:
-    find = EarlierAnswers._find_one
+    find = DuplicateLookup._find_one
     patch.setattr(
-        EarlierAnswers, "_find_one", lambda self, envelope, _: find(self, envelope, 2**64)
+        DuplicateLookup, "_find_one", lambda self, envelope, _: find(self, envelope, 2**64)
     )
 
 
@@ -86,15 +86,15 @@ def the_sdk_takes_not_yet_for_never(patch: pytest.MonkeyPatch) -> None:
     async def log_time(*_: Any) -> int:
         return 2**64
 
-    patch.setattr(Witnesses, "_log_time", log_time)
+    patch.setattr(Confirmer, "_log_time", log_time)
 
 
 @planted(says="was refused: ", scene=clocks.clocks_were_an_hour_ahead)
 def the_sdk_does_not_learn_the_time(patch: pytest.MonkeyPatch) -> None:
-    async def ask_time(_: Witnesses) -> None:
+    async def ask_time(_: Confirmer) -> None:
         """It has a clock."""
 
-    patch.setattr(Witnesses, "ask_time", ask_time)
+    patch.setattr(Confirmer, "ask_time", ask_time)
 
 
 @planted(says="has got 31, and 71 was acknowledged", scene=programs.a_request_is_served)

@@ -14,7 +14,7 @@ from tallystick import limits
 from tallystick.cli.support.options import MAX_SECONDS, Options
 from tallystick.cli.support.output import Report
 from tallystick.cli.support.session import Session
-from tallystick.cross_ledger.address_book import Known
+from tallystick.cross_ledger.address_book import RemoteAddressBook
 from tallystick.cross_ledger.introductions import Introduction
 from tallystick.cross_ledger.payments import BegunPayment, BridgedPayment, Route
 from tallystick.cross_ledger.routing import writer
@@ -65,7 +65,7 @@ def transfer(
     """Shows the route, pays, and waits for both receipts."""
     (payer, name), out = sides, _directory(terms.out or Path())
     with options.session(sends=True, owner=payer) as opened:
-        account, payee = opened.book.account(payer), Known(opened.directory).get(name)
+        account, payee = opened.book.account(payer), RemoteAddressBook(opened.directory).get(name)
         amount, at_most = _amounts(opened, account, payee, words, terms.at_most)
         bridges, spend = opened.client.bridges, amount.symbol != payee.symbol
         begun = bridges.find(account, reference) if unique else None
@@ -245,7 +245,10 @@ def _advising(account: str) -> Iterator[None]:
 
 def _paid(opened: Session, paid: BridgedPayment, out: Path | None, name: str = "") -> Report:
     """Writes both receipts to `out`, unless that is None, and says what was paid."""
-    crossing, known = check_crossing(paid.capture, paid.transfer), Known(opened.directory)
+    crossing, known = (
+        check_crossing(paid.capture, paid.transfer),
+        RemoteAddressBook(opened.directory),
+    )
     there = crossing.delivered.ledger_id
     for each in () if name else known.names():
         with suppress(ConfigurationError):  # a damaged file must not hide that the payment was made

@@ -25,9 +25,9 @@ from tallystick.cli.support.posted_records import afterwards
 from tallystick.cli.support.price_options import (
     USED_OPTION,
     AnswerOption,
-    AnswerOptions,
     FreeOption,
     NullsOption,
+    ResponseOptions,
     UsageOption,
     check_split,
     model_notes,
@@ -312,7 +312,7 @@ def capture(
                 hold_id, billed, final=final, usage=served, destination=to, delivered=delivered
             )
         else:
-            counted, reading = read_used(usage, answer, AnswerOptions(nulls, free or ()))
+            counted, reading = read_used(usage, answer, ResponseOptions(nulls, free or ()))
             notes = _check_answer(opened, hold_id, reading)
             by_card = opened.client.holds.capture_usage(
                 hold_id,

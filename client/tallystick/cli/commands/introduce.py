@@ -10,7 +10,7 @@ from tallystick.cli.support.address_book import ReplaceOption
 from tallystick.cli.support.formatting import counted
 from tallystick.cli.support.options import Options
 from tallystick.cli.support.output import Report, Table, fields_of
-from tallystick.cross_ledger.address_book import Known
+from tallystick.cross_ledger.address_book import RemoteAddressBook
 from tallystick.cross_ledger.introductions import Introduction
 from tallystick.errors import InvalidArgument
 from tallystick.texts.text_files import read_text
@@ -42,7 +42,7 @@ def introduce(
         if file is None:
             if name or replace:
                 raise InvalidArgument("Name the file with the introduction.")
-            options.print(_listing(Known(opened.directory)))
+            options.print(_listing(RemoteAddressBook(opened.directory)))
             return
         text = read_text(file, max_bytes=limits.MAX_INTRODUCTION_BYTES, error_type=InvalidArgument)
         read = Introduction.parse(text)
@@ -70,7 +70,7 @@ def _data(introduction: Introduction) -> dict[str, Any]:
     return fields_of(introduction, names) | {"origin": introduction.genesis.origin}
 
 
-def _listing(known: Known) -> Report:
+def _listing(known: RemoteAddressBook) -> Report:
     payees, agents = known.payees(), known.agents()
     both = (payees | agents).items()
     rows = [

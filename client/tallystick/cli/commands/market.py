@@ -11,9 +11,9 @@ from tallystick.cli.support.options import Options
 from tallystick.cli.support.output import Report, Table
 from tallystick.cli.support.price_options import (
     AnswerOption,
-    AnswerOptions,
     FreeOption,
     NullsOption,
+    ResponseOptions,
     UsageOption,
     check_split,
     format_instant,
@@ -58,7 +58,7 @@ def market(
     """
     used, reading = None, None
     if usage or answer is not None:
-        used, reading = read_used(usage, answer, AnswerOptions(nulls, free or ()))
+        used, reading = read_used(usage, answer, ResponseOptions(nulls, free or ()))
         tier = tier or (STANDARD if reading is None else reading.tier)
         region = region or ("" if reading is None else reading.region)
     at_ns = TimestampNs(parse_instant(at) if at else time.time_ns())

@@ -12,12 +12,12 @@ from tallystick.cli.support.price_advice import advised
 from tallystick.cli.support.price_options import (
     BOOK_HELP,
     AnswerOption,
-    AnswerOptions,
     AsWrittenOption,
     FreeOption,
     FreeZerosOption,
     NullsOption,
     RepairOption,
+    ResponseOptions,
     SameAsOption,
     UsageOption,
     check_split,
@@ -157,7 +157,7 @@ def charge(
 ) -> None:
     """Price a usage by a book."""
     at_ns = parse_instant(at)
-    used, reading = read_used(usage, answer, AnswerOptions(nulls, free or ()))
+    used, reading = read_used(usage, answer, ResponseOptions(nulls, free or ()))
     served = model or (reading.model if reading is not None else "")
     if not served:
         raise InvalidArgument("The model is not known.", advice="Give --model.")

@@ -21,7 +21,7 @@ from tallystick.cli.support.record_descriptions import (
     refused,
 )
 from tallystick.cli.support.record_fields import plain_effect, plain_fields
-from tallystick.cli.support.trusted_ledgers import Trusted
+from tallystick.cli.support.trusted_ledgers import TrustedLedgers
 from tallystick.cli.support.usage_names import NamedUsage, cached_usage, look_up_usage
 from tallystick.errors import InvalidArgument
 from tallystick.texts.escaping import for_shell
@@ -129,7 +129,7 @@ def verify(
     earlier runs of `tallystick receipt`. Exit code 1 if a receipt does not prove what it says, or
     if two are not one payment.
     """
-    trusted = Trusted(genesis or (), profile)
+    trusted = TrustedLedgers(genesis or (), profile)
     files = [file] if other is None else [file, other]
     read = [_read(each) for each in files]
     ledgers = trusted.pick([(each, origin) for each, (_, origin) in zip(files, read, strict=True)])

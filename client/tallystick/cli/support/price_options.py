@@ -109,7 +109,7 @@ def _name(what: str, text: str) -> NameId:
 
 
 @dataclass(frozen=True, slots=True)
-class AnswerOptions:
+class ResponseOptions:
     """Options about an API's answer.
 
     Attributes:
@@ -122,7 +122,7 @@ class AnswerOptions:
 
 
 def read_used(
-    usage: str, answer: Path | None, options: AnswerOptions | None = None
+    usage: str, answer: Path | None, options: ResponseOptions | None = None
 ) -> tuple[Usage, Reading | None]:
     """Reads what was used, from text or from an answer, and all that the answer says.
 
@@ -192,7 +192,7 @@ def open_source(source: str, policy: ImportPolicy, seller: Seller | None = None)
     return open_book(Path(source), policy, seller)
 
 
-def read_answer(path: Path, options: AnswerOptions | None = None) -> Reading:
+def read_answer(path: Path, options: ResponseOptions | None = None) -> Reading:
     """Reads the usage of an API's answer, out of a file as people save it.
 
     Nulls that were not declared to be none are in the reading's `unstated`; see `check_split`.
@@ -201,7 +201,7 @@ def read_answer(path: Path, options: AnswerOptions | None = None) -> Reading:
         InvalidArgument: There is no such file, or it is not one answer in JSON.
         UsageRefused: Its usage cannot be read without guessing.
     """
-    options = options or AnswerOptions()
+    options = options or ResponseOptions()
     text = read_text(path, error_type=InvalidArgument)
     try:
         body = _one_answer(text)

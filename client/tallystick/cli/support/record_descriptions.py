@@ -19,7 +19,7 @@ from typing import Final, Self
 from tallystick.cli.support.address_book import Book
 from tallystick.cli.support.amounts import format_amount
 from tallystick.cli.support.session import Session
-from tallystick.cross_ledger.address_book import Known
+from tallystick.cross_ledger.address_book import RemoteAddressBook
 from tallystick.cross_ledger.routing import writer
 from tallystick.errors import ConfigurationError
 from tallystick.statements.posting import OF_EFFECTS, OF_RECORDS
@@ -188,7 +188,7 @@ class Names:
         if self._payees is None:
             self._payees = {}
             with suppress(ConfigurationError):  # only the notation depends on it
-                for name, each in Known(self.book.path.parent).payees().items():
+                for name, each in RemoteAddressBook(self.book.path.parent).payees().items():
                     self._payees[each.account, each.ledger_id[:4]] = name, writer(each)
         if found := self._payees.get((destination.account, destination.ledger)):
             name, write = found

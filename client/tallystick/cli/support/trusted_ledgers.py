@@ -13,7 +13,7 @@ from tallystick.cli.support.genesis_file import read_genesis
 from tallystick.cli.support.ledger_files import history_of
 from tallystick.cli.support.output import CommandFailed
 from tallystick.cli.support.record_descriptions import Names
-from tallystick.cross_ledger.address_book import PROBABLY_FORGED, Known, known_histories
+from tallystick.cross_ledger.address_book import PROBABLY_FORGED, RemoteAddressBook, known_histories
 from tallystick.errors import ConfigurationError
 from tallystick.profile import find_profile, load_profile
 from tallystick_ledger.genesis import Genesis
@@ -22,7 +22,7 @@ from tallystick_ledger.proofs.checkpoints import origin_of
 from tallystick_ledger.records import Destination
 
 
-class Trusted:
+class TrustedLedgers:
     """The ledgers that a user trusts.
 
     Attributes:
@@ -94,7 +94,7 @@ class Trusted:
 
     def names(self, genesis: Genesis) -> Names:
         """Returns the names of a ledger's accounts and units."""
-        known = Known(self.directory)
+        known = RemoteAddressBook(self.directory)
         if not self.name(genesis) and self._own in (None, genesis):
             agents = known.agents().items()
             more = {each.account: agent for agent, each in agents if each.genesis == genesis}
