@@ -51,7 +51,7 @@ def _require_changeable(status: GetStatusResponse) -> None:
         raise ClusterError("nodes can join and leave from version 3 of the ledger's rules on")
 
 
-def agreed_roster(
+def agreed_membership(
     genesis: Genesis, ca_pem: bytes, endpoints: Sequence[str], *, to_change: bool = False
 ) -> Membership:
     """Returns the nodes of a ledger, each with all addresses that any node says it has.
@@ -72,11 +72,11 @@ def agreed_roster(
             _require_changeable(statuses[0])
         said = list(_said(genesis, statuses))
         keys = [_keys(each.known.values()) for each in said]
-        for roster, own in zip(said, keys, strict=True):
+        for membership, own in zip(said, keys, strict=True):
             if len(said) == 1 or keys.count(own) > 1:
-                members = roster.members.values()
+                members = membership.members.values()
                 return replace(
-                    roster, members={each.raft_id: _reached(each, said) for each in members}
+                    membership, members={each.raft_id: _reached(each, said) for each in members}
                 )
         if not said:
             raise ClusterError("no node answers")
@@ -88,7 +88,7 @@ def agreed_roster(
         time.sleep(POLL_S)
 
 
-def require_proof(client: Client, roster: Membership) -> None:
+def require_proof(client: Client, membership: Membership) -> None:
     """Requires that a majority of the nodes has signed that these are the members.
 
     Raises:
@@ -98,14 +98,14 @@ def require_proof(client: Client, roster: Membership) -> None:
     while True:
         client.proofs.members()
         proved = {each.number: each for _, each in client.node_history.rosters}
-        if roster.number in proved:
+        if membership.number in proved:
             break
         if time.monotonic() > deadline_s:
             raise ClusterError("the last change of the nodes is not proved yet: try again")
         time.sleep(POLL_S)
     # A proof has the keys that count, and not those that a node is to have next.
-    members = [replace(each, next_identity=b"") for each in roster.members.values()]
-    if _keys(proved[roster.number].members.values()) != _keys(members):
+    members = [replace(each, next_identity=b"") for each in membership.members.values()]
+    if _keys(proved[membership.number].members.values()) != _keys(members):
         raise ClusterError("a node names other nodes than a majority has signed: find out why")
 
 

@@ -60,7 +60,7 @@ def back_up(
         TallystickError: No node answers, or the key may not read the log.
     """
     known = backup.contents.checkpoint
-    needed = writer.roster.majority if quorum is None else quorum
+    needed = writer.membership.majority if quorum is None else quorum
     endpoints, end = _survey(client, needed)
     restorations, complaints = client.proofs.restorations(quorum=needed), list[str]()
     if restorations != backup.restorations:
@@ -135,19 +135,19 @@ def _signed(client: Client, backup: Backup, writer: Writer, quorum: int | None) 
     Raises:
         BackupError: Fewer have.
     """
-    genesis, roster, tree = backup.genesis, writer.roster, writer.tree
-    needed = roster.majority if quorum is None else quorum
+    genesis, membership, tree = backup.genesis, writer.membership, writer.tree
+    needed = membership.majority if quorum is None else quorum
     text = Checkpoint(checkpoints.origin_of(genesis), tree.size, tree.root()).encode()
     found, cosigners, others = Note(text, ()), 0, 0
     for note in client.proofs.notes(tree.size):
         if note.text != text:
             others += 1
             continue
-        own = checkpoints.without_strangers(note, genesis, roster)
+        own = checkpoints.without_strangers(note, genesis, membership)
         with suppress(ProofError):
-            checkpoints.check(own, genesis, roster)
+            checkpoints.check(own, genesis, membership)
             found = found.with_signatures(own.signatures)
-            cosigners = len(checkpoints.check(found, genesis, roster).cosigners)
+            cosigners = len(checkpoints.check(found, genesis, membership).cosigners)
         if cosigners >= needed:
             return found
     why = f"; {others} have signed another one" if others else ""

@@ -16,7 +16,7 @@ from cryptography import x509
 
 from tallystick.cli.support.output import CommandFailed
 from tallystick_cluster import pki
-from tallystick_cluster.agreed import agreed_roster
+from tallystick_cluster.agreed import agreed_membership
 from tallystick_cluster.errors import ClusterError
 from tallystick_cluster.statuses import DIRECT, POLL_S
 from tallystick_ledger.genesis import Genesis
@@ -45,8 +45,8 @@ class Nodes:
 
     @classmethod
     def find(cls, genesis: Genesis, ca_pem: bytes, endpoints: Sequence[str]) -> "Nodes":
-        """Asks the nodes who they are; raises what `agreed_roster` does."""
-        return cls(ca_pem, tuple(agreed_roster(genesis, ca_pem, endpoints).members.values()))
+        """Asks the nodes who they are; raises what `agreed_membership` does."""
+        return cls(ca_pem, tuple(agreed_membership(genesis, ca_pem, endpoints).members.values()))
 
     def certificate_of(self, member: Member) -> bytes:
         """Returns the certificate that a node shows, PEM.

@@ -126,15 +126,15 @@ def remove_node(layout: ClusterLayout, raft_id: int) -> ClusterLayout:
         TallystickError: The order was refused.
     """
     smaller = replace(layout, nodes=tuple(e for e in layout.nodes if e.raft_id != raft_id))
-    roster = _roster(smaller, _newest(smaller))
-    if raft_id not in roster.known:
+    membership = _membership(smaller, _newest(smaller))
+    if raft_id not in membership.known:
         raise ClusterError(f"the ledger has no node {raft_id}")
     is_ordered = any(
-        step.raft_id == raft_id and step.role is NodeRole.GONE for step in roster.steps
+        step.raft_id == raft_id and step.role is NodeRole.GONE for step in membership.steps
     )
-    if raft_id not in roster.gone and not is_ordered:
+    if raft_id not in membership.gone and not is_ordered:
         _order(smaller, Node(NodeOperation.REMOVE, raft_id))
-    _wait(smaller, f"node {raft_id} is gone", lambda roster: raft_id in roster.gone)
+    _wait(smaller, f"node {raft_id} is gone", lambda membership: raft_id in membership.gone)
     deadline_s = time.monotonic() + STEP_TIMEOUT_S
     while process_of(layout, raft_id) is not None:  # it ends itself once nobody needs its vote
         if time.monotonic() > deadline_s:
@@ -151,10 +151,10 @@ def _alone(layout: ClusterLayout) -> AbstractContextManager[None]:
 
 def _join(layout: ClusterLayout, on_copied: OnCopied) -> ClusterLayout:
     """Has a node join, or calls it off; returns the cluster with it, as the last one."""
-    roster = _roster(layout, _newest(layout))
-    larger, address = _prepare(layout, _next_id(layout, roster))
+    membership = _membership(layout, _newest(layout))
+    larger, address = _prepare(layout, _next_id(layout, membership))
     try:
-        _bring_in(layout, larger, address, roster, on_copied)
+        _bring_in(layout, larger, address, membership, on_copied)
     except (KeyboardInterrupt, CalledOffError):
         _call_off(larger, address.raft_id)
         why = f"node {address.raft_id} was called off; the others are as before"
@@ -164,7 +164,7 @@ def _join(layout: ClusterLayout, on_copied: OnCopied) -> ClusterLayout:
 
 def _call_off(layout: ClusterLayout, raft_id: int) -> None:
     """Removes a newcomer from the ledger, and all that there is of it here."""
-    if raft_id in _roster(layout, _newest(layout)).known:
+    if raft_id in _membership(layout, _newest(layout)).known:
         remove_node(layout, raft_id)
     directory = layout.node_directory(raft_id)
     for each in (directory, keep_of(directory)):
@@ -175,21 +175,21 @@ def _bring_in(
     layout: ClusterLayout,
     larger: ClusterLayout,
     address: NodeAddress,
-    roster: Membership,
+    membership: Membership,
     on_copied: OnCopied,
 ) -> None:
     """Invites and starts a node, unless that is done; returns once it votes."""
     raft_id = address.raft_id
-    if raft_id not in roster.known:
+    if raft_id not in membership.known:
         details = _details(larger, address)
         _order(layout, Node(NodeOperation.INVITE, raft_id, NodeRole.VOTER, details))
-        _wait(layout, f"node {raft_id} is invited", lambda roster: raft_id in roster.known)
+        _wait(layout, f"node {raft_id} is invited", lambda membership: raft_id in membership.known)
     _initialise(larger, raft_id)
     _save(layout, larger)
     if process_of(larger, raft_id) is None:
         start_node(larger, raft_id)
-    while raft_id not in (roster := _roster(layout, now := _newest(layout))).voters:
-        if raft_id in roster.gone:
+    while raft_id not in (membership := _membership(layout, now := _newest(layout))).voters:
+        if raft_id in membership.gone:
             raise CalledOffError(f"operators have removed node {raft_id}")
         if process_of(larger, raft_id) is None:
             raise NodeFailedError(f"node {raft_id} ended: {log_tail(larger, raft_id)}")
@@ -204,14 +204,14 @@ def _finish(layout: ClusterLayout) -> None:
     (layout.node_directory(newest) / _UNFINISHED_FILE).unlink(missing_ok=True)
 
 
-def _next_id(layout: ClusterLayout, roster: Membership) -> int:
+def _next_id(layout: ClusterLayout, membership: Membership) -> int:
     """The node that an interrupted call has begun to add, or else a new one."""
     begun = [
         raft_id
-        for raft_id in roster.known.keys() - roster.gone.keys()
+        for raft_id in membership.known.keys() - membership.gone.keys()
         if (layout.node_directory(raft_id) / _UNFINISHED_FILE).exists()
     ]
-    return min(begun, default=max(roster.known) + 1)
+    return min(begun, default=max(membership.known) + 1)
 
 
 def _prepare(layout: ClusterLayout, raft_id: int) -> tuple[ClusterLayout, NodeAddress]:
@@ -282,13 +282,13 @@ def _newest(layout: ClusterLayout) -> GetStatusResponse:
     return who_runs(layout.ca_pem, layout.endpoints)
 
 
-def _roster(layout: ClusterLayout, status: GetStatusResponse) -> Membership:
+def _membership(layout: ClusterLayout, status: GetStatusResponse) -> Membership:
     return Membership.from_rows(Genesis.decode(layout.genesis), status.nodes)
 
 
 def _wait(layout: ClusterLayout, what: str, condition: Callable[[Membership], bool]) -> None:
     deadline_s = time.monotonic() + STEP_TIMEOUT_S
-    while not condition(_roster(layout, _newest(layout))):
+    while not condition(_membership(layout, _newest(layout))):
         if time.monotonic() > deadline_s:
             raise NotReadyError(
                 f"not within {STEP_TIMEOUT_S:.0f} s: {what}. More operators may have to sign: "

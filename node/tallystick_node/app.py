@@ -207,8 +207,8 @@ class Node:
         self.genesis = identity.genesis
         self.metrics = NodeMetrics()
         self.connections = ConnectionTable(machine.monotonic_s)
-        self.roster = config.roster(identity.genesis)
-        self.lost_nodes = LostNodes(self.genesis.ledger_id, self.roster, config.raft_id)
+        self.membership = config.membership(identity.genesis)
+        self.lost_nodes = LostNodes(self.genesis.ledger_id, self.membership, config.raft_id)
         self._started_s = machine.monotonic_s()
         self._tasks: list[asyncio.Task[None]] = []
         self.stopped = asyncio.Event()
@@ -229,17 +229,17 @@ class Node:
         self.kernel, applied, self.history = await loop.run_in_executor(
             None, partial(recover, identity.genesis_bytes, self.store, machine=machine)
         )
-        self.roster = self._recovered_roster()
+        self.membership = self._recovered_membership()
         self._warn_of_strangers()
-        self.lost_nodes.roster = self.roster
+        self.lost_nodes.membership = self.membership
         recovered, operators = self.kernel.status(), _who_decides(self.kernel)
-        check_decided(identity, self.roster, operators, recovered.next_sequence)
+        check_decided(identity, self.membership, operators, recovered.next_sequence)
         log.info("recovered", applied_index=applied, next_sequence=recovered.next_sequence)
         self.verifier = self._make_verifier()
         self.replica = Replica(
             self.config,
             identity,
-            self.roster,
+            self.membership,
             self.store,
             applied_index=applied,
             applied_tip=ChainTip(
@@ -289,22 +289,22 @@ class Node:
         ]
         log.info("serving", address=self.config.listen_client, raft_id=self.config.raft_id)
 
-    def _recovered_roster(self) -> Membership:
+    def _recovered_membership(self) -> Membership:
         """Returns the membership after the replay at startup."""
-        return self.config.roster(self.genesis, self.kernel.nodes())
+        return self.config.membership(self.genesis, self.kernel.nodes())
 
     def _warn_of_strangers(self) -> None:
         """Names nodes of the settings that the ledger never had: somebody may have mistyped one."""
-        roster, own = self.roster, self.config.raft_id
-        strangers = sorted(self.config.nodes.keys() - roster.known.keys())
-        if strangers and own in roster.known:
+        membership, own = self.membership, self.config.raft_id
+        strangers = sorted(self.config.nodes.keys() - membership.known.keys())
+        if strangers and own in membership.known:
             log.warning("the settings have nodes that the ledger does not", raft_ids=strangers)
 
     def _next_members(self) -> MembershipChanger:
         """Makes what writes the next configuration of the nodes."""
         return MembershipChanger(
             raft_id=self.config.raft_id,
-            roster=lambda: self.roster,
+            membership=lambda: self.membership,
             proposer=self.replica,
             witness=self.replica.fitness,
             submit=lambda step: self.pipeline.submit(
@@ -390,7 +390,7 @@ class Node:
             store=self.store,
             reads=self.reads,
             proofs=self.proofs,
-            roster=lambda: self.roster,
+            membership=lambda: self.membership,
             ask=self.replica.links.ask_note,
         )
         self.offers = CertificateUpdates(self.identity)
@@ -428,7 +428,7 @@ class Node:
                 max_lifetime_ns=self.genesis.max_lifetime_ns,
                 digests=StateDigests(self.kernel, self.status),
                 lookups=self.lookups,
-                nodes=lambda: self.roster.table,
+                nodes=lambda: self.membership.table,
             ),
             RowService(*common),
             HistoryService(*common, history=self.history_reads),
@@ -532,15 +532,15 @@ class Node:
 
     def _on_new_nodes(self, rows: bytes) -> None:
         """A block has changed the table of nodes; it counts as applied a moment later."""
-        former, self.roster = self.roster, self.config.roster(self.genesis, rows)
-        self.lost_nodes.roster = self.roster
-        self.replica.change_members(self.roster)
-        if former.number != self.roster.number:
+        former, self.membership = self.membership, self.config.membership(self.genesis, rows)
+        self.lost_nodes.membership = self.membership
+        self.replica.change_members(self.membership)
+        if former.number != self.membership.number:
             log.info(
                 "the ledger has other nodes",
-                configuration=self.roster.number,
-                voters=sorted(self.roster.voters),
-                learners=sorted(self.roster.learners),
+                configuration=self.membership.number,
+                voters=sorted(self.membership.voters),
+                learners=sorted(self.membership.learners),
             )
 
     def _on_applied(self, index: int, term: int, applied: Applied | None) -> None:
@@ -560,7 +560,7 @@ class Node:
 
         One that no longer belongs to the ledger hears of no leader: it names somebody who does.
         """
-        members = self.roster.members
+        members = self.membership.members
         leader = members.get(self.replica.leader_id)
         if leader is None and self.config.raft_id not in members:
             leader = next(iter(members.values()), None)

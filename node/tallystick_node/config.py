@@ -251,7 +251,7 @@ class NodeConfig(BaseSettings):
             raise ConfigError(f"{path}: nodes has no entry for this node, {config.raft_id}")
         return config
 
-    def roster(self, genesis: Genesis, rows: bytes = b"") -> Membership:
+    def membership(self, genesis: Genesis, rows: bytes = b"") -> Membership:
         """The nodes of a ledger, each where operators have ordered it, or else as the settings say.
 
         Args:

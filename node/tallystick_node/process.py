@@ -54,7 +54,9 @@ async def serve(directory: Path) -> bool:
 def _known(node: Node) -> Known:
     is_proved = len(node.store.proved_steps) == len(node.store.steps)
     others = node.replica.fitness
-    return Known(node.config.raft_id, node.roster, is_proved, others.is_unknown, others.is_refused)
+    return Known(
+        node.config.raft_id, node.membership, is_proved, others.is_unknown, others.is_refused
+    )
 
 
 def run_node(directory: Path) -> None:

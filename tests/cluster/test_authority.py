@@ -84,7 +84,7 @@ def test_a_new_authority_takes_the_place_of_the_old_one(changeable: Nodes, tmp_p
     (stranger := tmp_path / "stranger").mkdir()
     with pytest.raises(ConnectionFailed):  # knows the old authority only
         use(profile_of(nodes, stranger, before))
-    peers = NodeConfig.load(nodes.directory(2)).roster(former.genesis).others(2)
+    peers = NodeConfig.load(nodes.directory(2)).membership(former.genesis).others(2)
     with pytest.raises(RecoveryRefusedError, match="node 2 runs"):  # so it was let in
         asyncio.run(ask_by_tls(identity_of(nodes.directory(2)), peers, 3, b""))
     elsewhere = nodes.directory(2) / CERTIFICATE_FILE

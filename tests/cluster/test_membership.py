@@ -132,8 +132,8 @@ def test_a_newcomer_is_called_off(nodes: Nodes) -> None:
         assert not nodes.layout.node_directory(raft_id).exists()
         assert ClusterLayout.open(directory) == nodes.layout
     found = who_runs(nodes.layout.ca_pem, nodes.layout.endpoints)
-    roster = Membership.from_rows(Genesis.decode(nodes.layout.genesis), found.nodes)
-    assert (roster.voters, roster.learners) == ({1, 2, 3}, frozenset())
+    membership = Membership.from_rows(Genesis.decode(nodes.layout.genesis), found.nodes)
+    assert (membership.voters, membership.learners) == ({1, 2, 3}, frozenset())
 
 
 def _run(command: str, nodes: Nodes, *options: str) -> str:

@@ -42,7 +42,7 @@ def test_the_leader_gets_new_keys_while_another_node_is_away(changeable: Nodes) 
     nodes.settled()
     until(lambda: not (directory / FORMER_FILE).exists(), "its former keys are removed")
 
-    peers = NodeConfig.load(directory).roster(stolen.genesis).others(leader)
+    peers = NodeConfig.load(directory).membership(stolen.genesis).others(leader)
     with pytest.raises(RecoveryRefusedError, match="the certificate is not in the genesis"):
         asyncio.run(ask_by_tls(stolen, peers, other, b""))
 

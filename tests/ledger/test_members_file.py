@@ -140,7 +140,7 @@ def test_receipts_of_the_first_and_of_the_last_day(story: Story) -> None:
     read = MembersFile.parse(file.encode())
     assert read == file
     history = read.verify(ledger.genesis)
-    assert [sorted(roster.voters) for _, roster in history.rosters] == [
+    assert [sorted(membership.voters) for _, membership in history.rosters] == [
         [1, 2, 3],
         [1, 2, 3],
         [1, 2, 3, 4],

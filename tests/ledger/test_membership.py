@@ -20,23 +20,23 @@ def genesis_with(raft_ids: list[int]) -> Genesis:
     return replace(GENESIS, nodes=nodes)
 
 
-def test_the_first_roster_is_that_of_the_genesis() -> None:
+def test_the_first_membership_is_that_of_the_genesis() -> None:
     genesis = genesis_with([9, 2, 4])
-    roster = Membership.from_genesis(genesis)
-    assert [astuple(each)[:4] for each in roster.members.values()] == [
+    membership = Membership.from_genesis(genesis)
+    assert [astuple(each)[:4] for each in membership.members.values()] == [
         astuple(each) for each in genesis.nodes
     ]
-    assert list(roster.members) == [2, 4, 9]
-    assert roster.voters == {2, 4, 9}
+    assert list(membership.members) == [2, 4, 9]
+    assert membership.voters == {2, 4, 9}
 
 
 @pytest.mark.parametrize(("count", "majority"), [(1, 1), (2, 2), (3, 2), (4, 3), (5, 3), (9, 5)])
 def test_a_majority_decides(count: int, majority: int) -> None:
     raft_ids = list(range(1, count + 1))
-    roster = Membership.from_genesis(genesis_with(raft_ids))
-    assert roster.majority == majority
-    assert roster.can_lose(raft_ids[majority:])
-    assert not roster.can_lose(raft_ids[majority - 1 :])
+    membership = Membership.from_genesis(genesis_with(raft_ids))
+    assert membership.majority == majority
+    assert membership.can_lose(raft_ids[majority:])
+    assert not membership.can_lose(raft_ids[majority - 1 :])
 
 
 def test_strangers_are_no_loss() -> None:

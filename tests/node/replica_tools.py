@@ -88,7 +88,7 @@ class Node(Environment):
         self.replica = Replica(
             self.config,
             identity,
-            self.config.roster(identity.genesis),
+            self.config.membership(identity.genesis),
             store,
             applied_index=store.commit_index,
             applied_tip=tip,

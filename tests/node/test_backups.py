@@ -312,7 +312,7 @@ async def test_nodes_that_join_are_signed_for_by_those_before(
     assert signed is not None
     assert (signed.cosigners, signed.node_count) == ({2, 3}, 3)
     writer = Writer(again)
-    assert writer.roster.voters == {1, 2, 3, 4}
+    assert writer.membership.voters == {1, 2, 3, 4}
     writer.keep(ledger.checkpoint((3, 4)))
     writer.close()
     assert Backup(backup.directory).signed() != signed

@@ -65,16 +65,16 @@ def test_peers_in_the_longer_forms_of_release_0_1(tmp_path: Path, longer: str) -
 def test_the_settings_place_each_node_of_the_ledger(tmp_path: Path) -> None:
     config = NodeConfig.load(write(tmp_path, MINIMAL))
     genesis = make_genesis(node_count=2)
-    members = config.roster(genesis).members.values()
+    members = config.membership(genesis).members.values()
     assert [(each.client_address, each.peer_address) for each in members] == [
         ("127.0.0.1:7001", "127.0.0.1:7101"),
         ("127.0.0.1:7002", "127.0.0.1:7102"),
     ]
     assert [each.ledger_key for each in members] == [each.ledger_key for each in genesis.nodes]
     # Of one that the ledger does not have nothing follows.
-    assert list(config.roster(make_genesis(node_count=1)).members) == [1]
+    assert list(config.membership(make_genesis(node_count=1)).members) == [1]
     with pytest.raises(ConfigError, match=r"node\.toml: nodes has no entry for .* ledger: 3, 4$"):
-        config.roster(make_genesis(node_count=4))
+        config.membership(make_genesis(node_count=4))
 
 
 @pytest.mark.parametrize(

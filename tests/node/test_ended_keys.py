@@ -51,12 +51,12 @@ def change_keys(cluster, thief, **keys):
     """The others hear of keys that the thief's node does not have."""
     for node in cluster.up:
         if node is not thief:
-            roster = node.config.roster(cluster.genesis)
+            membership = node.config.membership(cluster.genesis)
             members = {
-                **roster.members,
-                thief.raft_id: replace(roster.members[thief.raft_id], **keys),
+                **membership.members,
+                thief.raft_id: replace(membership.members[thief.raft_id], **keys),
             }
-            node.running.links.change_members(replace(roster, members=members, number=1))
+            node.running.links.change_members(replace(membership, members=members, number=1))
 
 
 @pytest.mark.usefixtures("_either_way")
@@ -116,7 +116,7 @@ async def test_a_node_that_lags_gets_links_with_new_keys(cluster, heard):
         (node.directory / NODES_FILE).write_bytes(tables[0])
         await node.start()
         for rows in tables:
-            node.running.links.change_members(node.config.roster(cluster.genesis, rows))
+            node.running.links.change_members(node.config.membership(cluster.genesis, rows))
     await cluster.until(lambda: lagging.running.links.is_connected(changed.raft_id), "one way")
     await cluster.until(lambda: changed.running.links.is_connected(lagging.raft_id), "and back")
 

@@ -38,7 +38,7 @@ GENESIS = replace(
     ),
 )
 FOUND = Membership.from_genesis(GENESIS)
-ROSTER = replace(
+MEMBERSHIP = replace(
     FOUND,
     members={
         each: replace(
@@ -47,7 +47,7 @@ ROSTER = replace(
         for each, member in FOUND.members.items()
     },
 )
-INVITATION = JoinFile(GENESIS, 4, NOW_NS + VALID_NS, ROSTER.table, AUTHORITY.certificate_pem)
+INVITATION = JoinFile(GENESIS, 4, NOW_NS + VALID_NS, MEMBERSHIP.table, AUTHORITY.certificate_pem)
 PLACE = Place("node4.example:7401", "node4.example:7501")
 
 
@@ -76,7 +76,7 @@ def test_the_file_says_the_same_after_each_way(answer: JoinFile) -> None:
 
 
 def test_an_admitted_node_knows_all_others(answer: JoinFile, node: Path, authority: Path) -> None:
-    _check(answer, answer.fingerprint, ROSTER)
+    _check(answer, answer.fingerprint, MEMBERSHIP)
     certificate = _certify(answer, authority, AUTHORITY.certificate_pem)
     (node / JOINING_FILE).write_text(replace(answer, certificate=certificate).text)
     complete(node)
@@ -130,7 +130,7 @@ def test_an_operator_signs_only_what_the_provider_made(answer: JoinFile, tmp_pat
     swapped = _make(INVITATION, tmp_path / "thief", PLACE)
     for fingerprint in (answer.fingerprint, swapped.fingerprint[:15], ""):
         with pytest.raises(JoiningError, match="not its fingerprint"):
-            _check(swapped, fingerprint, ROSTER)
+            _check(swapped, fingerprint, MEMBERSHIP)
 
 
 @pytest.mark.parametrize(
@@ -145,10 +145,10 @@ def test_no_other_order_is_signed_in_its_place(answer: JoinFile, order: Quorum |
     """A provider who tells the right fingerprint of it gets nothing either."""
     other = replace(answer, order=order.encode(os.urandom(order.nonce_bytes)))
     with pytest.raises(JoiningError, match="does not invite node 4"):
-        _check(other, other.fingerprint, ROSTER)
+        _check(other, other.fingerprint, MEMBERSHIP)
     as_another = replace(answer, raft_id=5)
     with pytest.raises(JoiningError, match="does not invite node 5"):
-        _check(as_another, answer.fingerprint, ROSTER)
+        _check(as_another, answer.fingerprint, MEMBERSHIP)
 
 
 def test_a_used_invitation_admits_nobody_else(answer: JoinFile, tmp_path: Path) -> None:
@@ -167,13 +167,13 @@ def test_a_certificate_never_passes_for_another_node(tmp_path: Path, host: str) 
     """Clients go by host names, as TLS compares them, and nodes that dial by `node-1`."""
     answer = _make(INVITATION, tmp_path / "node", Place(f"{host}:1", "node4.example:2"))
     with pytest.raises(JoiningError, match="could pass for another node"):
-        _check(answer, answer.fingerprint, ROSTER)
+        _check(answer, answer.fingerprint, MEMBERSHIP)
 
 
 def test_a_node_is_somewhere(tmp_path: Path) -> None:
     answer = _make(INVITATION, tmp_path / "node", Place("node4.example:1", "nowhere"))
     with pytest.raises(ConfigurationError, match="'nowhere' is no endpoint"):
-        _check(answer, answer.fingerprint, ROSTER)
+        _check(answer, answer.fingerprint, MEMBERSHIP)
 
 
 def test_a_node_that_has_left_gets_no_new_certificate(answer: JoinFile) -> None:
@@ -187,7 +187,7 @@ def test_a_node_that_has_left_gets_no_new_certificate(answer: JoinFile) -> None:
 def test_a_broken_certificate_says_so(answer: JoinFile) -> None:
     broken = replace(answer, certificate=b"none")
     with pytest.raises(JoiningError, match="certificate is damaged"):
-        _check(broken, broken.fingerprint, ROSTER)
+        _check(broken, broken.fingerprint, MEMBERSHIP)
 
 
 def test_who_does_not_hold_a_key_gets_no_certificate_for_it(
@@ -197,7 +197,7 @@ def test_who_does_not_hold_a_key_gets_no_certificate_for_it(
     other = _make(INVITATION, tmp_path / "other", PLACE)
     mixed = replace(answer, certificate=other.certificate)
     with pytest.raises(JoiningError, match="another key than its order"):
-        _check(mixed, mixed.fingerprint, ROSTER)
+        _check(mixed, mixed.fingerprint, MEMBERSHIP)
     issued = pki.issue_node_certificate(AUTHORITY, 1, now_ns=NOW_NS).certificate_pem
     with pytest.raises(ValueError, match="not signed by its own key"):
         pki.grant_certificate(AUTHORITY, 4, issued, now_ns=NOW_NS, names=())
@@ -215,16 +215,16 @@ def test_nobody_gets_the_keys_of_a_living_node_replaced_unseen(tmp_path: Path) -
     taking = make_keys(known, tmp_path, place, NodeOperation.CHANGE)
     for named in (None, 4):
         with pytest.raises(JoiningError, match="gives node 2 other keys"):
-            _check(taking, taking.fingerprint, ROSTER, named)
-    _check(taking, taking.fingerprint, ROSTER, 2)
+            _check(taking, taking.fingerprint, MEMBERSHIP, named)
+    _check(taking, taking.fingerprint, MEMBERSHIP, 2)
     unknown = make_keys(replace(known, raft_id=7), tmp_path / "7", PLACE, NodeOperation.CHANGE)
     with pytest.raises(JoiningError, match="has no node 7"):
-        _check(unknown, unknown.fingerprint, ROSTER, 7)
+        _check(unknown, unknown.fingerprint, MEMBERSHIP, 7)
 
 
 def test_one_node_does_not_say_who_the_others_are(monkeypatch: pytest.MonkeyPatch) -> None:
     """It leaves out node 1, so that the newcomer gets a certificate for that host."""
-    rows = list(map(NodeRow.decode, NodeRow.split(ROSTER.table)))
+    rows = list(map(NodeRow.decode, NodeRow.split(MEMBERSHIP.table)))
     lie = [replace(row, addresses="") for row in rows[1:]]
     told = [(9, lie), (7, rows), (7, rows)]
     monkeypatch.setattr(agreed, "_AGREED_WITHIN_S", 0.0)
@@ -236,11 +236,11 @@ def test_one_node_does_not_say_who_the_others_are(monkeypatch: pytest.MonkeyPatc
             for index, table in told
         ],
     )
-    found = agreed.agreed_roster(GENESIS, b"", ())
+    found = agreed.agreed_membership(GENESIS, b"", ())
     assert found.voters == {1, 2, 3}
     assert "node1.example:7401" in found.members[1].addresses
     del told[2]
     with pytest.raises(ClusterError, match="one of them lies"):
-        agreed.agreed_roster(GENESIS, b"", ())
+        agreed.agreed_membership(GENESIS, b"", ())
     del told[0]  # whoever knows only one node has to believe it
-    assert agreed.agreed_roster(GENESIS, b"", ()).rows == ROSTER.table
+    assert agreed.agreed_membership(GENESIS, b"", ()).rows == MEMBERSHIP.table

@@ -5,7 +5,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from tests.node.test_joining import AUTHORITY, GENESIS, INVITATION, NOW_NS, PLACE, ROSTER
+from tests.node.test_joining import AUTHORITY, GENESIS, INVITATION, MEMBERSHIP, NOW_NS, PLACE
 
 from tallystick_cluster import pki
 from tallystick_cluster.commands.join import _certify, _make, make_keys
@@ -48,7 +48,7 @@ def known(node: Path, *, has_keys: bool, is_proved: bool = True, refusals: int =
     keys = next_keys(node).details.keys
     if not has_keys:
         keys = replace(keys, transport_identity=b"o" * 32)
-    joined = ROSTER.after(Members(NodeRole.VOTER, 4, 1, keys))
+    joined = MEMBERSHIP.after(Members(NodeRole.VOTER, 4, 1, keys))
     return Known(4, joined, is_proved, is_unknown=refusals > 1, is_refused=refusals > 0)
 
 
@@ -78,8 +78,8 @@ def test_former_keys_stay_until_the_new_ones_are_proved(node: Path) -> None:
     assert (node / previous_keys.FORMER_FILE).stat().st_mode & 0o077 == 0
     previous_keys.forget(node, before)
     assert [each for each, *_ in previous_keys.as_before(node, before)] == [former]
-    assert not previous_keys.as_before(node, now.roster)
-    previous_keys.forget(node, now.roster)
+    assert not previous_keys.as_before(node, now.membership)
+    previous_keys.forget(node, now.membership)
     assert not (node / previous_keys.FORMER_FILE).exists()
 
 

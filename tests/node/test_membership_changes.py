@@ -33,7 +33,7 @@ class Others:
         return peer in self.answering
 
 
-def roster(**nodes: tuple[NodeRole, NodeRole]) -> Membership:
+def membership(**nodes: tuple[NodeRole, NodeRole]) -> Membership:
     """From role and wish of each node, such as `n1`."""
     operator, key = (SigningKey(bytes([number]) * 32).public_key for number in (1, 2))
     genesis = Terms().genesis(bytes(32), [GenesisNode(1, bytes(32), key, key)], operator)
@@ -53,7 +53,7 @@ def step(members: Membership, others: Others) -> tuple[int, NodeRole] | None:
     """What node 1 writes as leader."""
     writer = MembershipChanger(
         raft_id=1,
-        roster=lambda: members,
+        membership=lambda: members,
         proposer=SimpleNamespace(may_change_members=True),
         witness=others,
         submit=_never,
@@ -67,34 +67,36 @@ async def _never(_: Members) -> None:
 
 
 def test_a_learner_votes_once_it_keeps_up() -> None:
-    members, others = roster(n1=(VOTER, VOTER), n4=(INVITED, VOTER)), Others()
+    members, others = membership(n1=(VOTER, VOTER), n4=(INVITED, VOTER)), Others()
     assert step(members, others) == (4, LEARNER)
-    members = roster(n1=(VOTER, VOTER), n4=(LEARNER, VOTER))
+    members = membership(n1=(VOTER, VOTER), n4=(LEARNER, VOTER))
     assert step(members, others) is None
     others.keeping_up.add(4)
     assert step(members, others) == (4, VOTER)
-    assert step(roster(n1=(VOTER, VOTER), n4=(LEARNER, LEARNER)), others) is None
+    assert step(membership(n1=(VOTER, VOTER), n4=(LEARNER, LEARNER)), others) is None
 
 
 def test_a_voter_leaves_only_while_the_rest_can_decide() -> None:
-    members = roster(n1=(VOTER, VOTER), n2=(VOTER, GONE), n3=(VOTER, VOTER))
+    members = membership(n1=(VOTER, VOTER), n2=(VOTER, GONE), n3=(VOTER, VOTER))
     others = Others(answering={2})
     assert step(members, others) is None, "1 could decide nothing alone"
     others.answering.add(3)
     assert step(members, others) == (2, GONE)
-    leader_leaves = roster(n1=(VOTER, GONE), n2=(VOTER, VOTER), n3=(VOTER, VOTER))
+    leader_leaves = membership(n1=(VOTER, GONE), n2=(VOTER, VOTER), n3=(VOTER, VOTER))
     assert step(leader_leaves, others) == (1, GONE)
     assert step(leader_leaves, Others(answering={2})) is None
 
 
 def test_a_newcomer_comes_before_another_leaves() -> None:
-    members = roster(n1=(VOTER, VOTER), n2=(VOTER, GONE), n3=(VOTER, VOTER), n4=(LEARNER, VOTER))
+    members = membership(
+        n1=(VOTER, VOTER), n2=(VOTER, GONE), n3=(VOTER, VOTER), n4=(LEARNER, VOTER)
+    )
     assert step(members, Others({4}, {2, 3, 4})) == (4, VOTER)
 
 
 def test_one_that_left_is_told_so(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("tallystick_node.peers.inbound_streams.transport_identity", lambda key: key)
-    members = roster(n1=(VOTER, VOTER), n2=(GONE, GONE), n3=(INVITED, VOTER))
+    members = membership(n1=(VOTER, VOTER), n2=(GONE, GONE), n3=(INVITED, VOTER))
     lanes = InboundStreams((), SimpleNamespace(hello=None), None)  # type: ignore[arg-type]
     lanes.change_members(members.peers(1).values(), members.gone)
     assert lanes.identify(_keys(3)[0]) == 3

@@ -86,11 +86,11 @@ class World:
             store=self.store,
             reads=SimpleNamespace(find=lambda _: True),  # type: ignore[arg-type]
             proofs=OwnProofs(self.receipt),  # type: ignore[arg-type]
-            roster=self.roster,  # type: ignore[arg-type]
+            membership=self.membership,  # type: ignore[arg-type]
             ask=ask,
         )
 
-    def roster(self) -> SimpleNamespace:
+    def membership(self) -> SimpleNamespace:
         return SimpleNamespace(known=(1, 2, 3, 4))
 
     def signed(self, *by: int) -> bytes:
@@ -207,7 +207,7 @@ async def test_what_a_newcomer_signs_counts_for_released_sdks(
     monkeypatch.setattr(membership_proofs, "_ASK_AGAIN_S", 0.0)
     world = World(tmp_path)
     steps, genesis = world.steps, world.ledger.genesis
-    steps.roster = lambda: SimpleNamespace(members={2: None, 4: None})  # type: ignore[assignment]
+    steps.membership = lambda: SimpleNamespace(members={2: None, 4: None})  # type: ignore[assignment]
     own, known = (Note.parse(world.signed(each).decode()) for each in (4, 1))
     assert await steps.for_everybody(known) == known
     assert await steps.for_everybody(own) == own, "it does not wait for ever"

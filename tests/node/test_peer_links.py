@@ -171,8 +171,8 @@ async def test_a_peer_names_nobody_in_the_place_of_another(cluster, monkeypatch)
     node, liar, other = cluster.up
     links, folder = node.running.links, cluster.directory / f"node-{other.raft_id}" / "identity"
     stranger = pki.issue_node_certificate(cluster.ca, 99, now_ns=time.time_ns())
-    roster = Membership.from_genesis(cluster.genesis)
-    own = roster.members[other.raft_id]
+    membership = Membership.from_genesis(cluster.genesis)
+    own = membership.members[other.raft_id]
     named = [
         replace(NodeRow.new(each, NodeRole.VOTER, keys, "127.0.0.1:1 127.0.0.1:1"), number=1000)
         for each, keys in (
@@ -181,7 +181,7 @@ async def test_a_peer_names_nobody_in_the_place_of_another(cluster, monkeypatch)
             (99, NodeKeys(stranger.transport_identity, own.cosigner_key, own.cosigner_key)),
         )
     ]
-    lie = HealthProbe(0, 0, 0, nodes=roster.table + b"".join(each.encode() for each in named))
+    lie = HealthProbe(0, 0, 0, nodes=membership.table + b"".join(each.encode() for each in named))
 
     async def told(*_):
         return lie.encode()
@@ -191,9 +191,9 @@ async def test_a_peer_names_nobody_in_the_place_of_another(cluster, monkeypatch)
     identify = links._open_lanes.identify
     assert identify(read_node_credentials(folder).certificate_pem) == other.raft_id
     assert identify(stranger.certificate_pem) == 99  # it may have joined, and lead
-    left = {each: roster.members[each] for each in (node.raft_id, other.raft_id)}
-    gone = {liar.raft_id: roster.members[liar.raft_id]}
-    links.change_members(replace(roster, members=left, gone=gone, number=1))
+    left = {each: membership.members[each] for each in (node.raft_id, other.raft_id)}
+    gone = {liar.raft_id: membership.members[liar.raft_id]}
+    links.change_members(replace(membership, members=left, gone=gone, number=1))
     with pytest.raises(PeerRefusalError, match="not in the genesis"):
         identify(stranger.certificate_pem)
 
@@ -305,8 +305,8 @@ async def test_a_node_that_dials_without_end_leaves_the_others_their_links(clust
 
 
 async def test_a_proof_is_good_once_and_for_one_node(cluster):
-    roster = Membership.from_genesis(cluster.genesis)
-    proofs = {each: Handshakes(node.identity, roster) for each, node in cluster.nodes.items()}
+    membership = Membership.from_genesis(cluster.genesis)
+    proofs = {each: Handshakes(node.identity, membership) for each, node in cluster.nodes.items()}
     proof = proofs[1].make(2)
     assert not proofs[3].dialler(proof)
     assert not proofs[1].dialler(proof)
@@ -324,8 +324,8 @@ async def test_a_proof_is_good_once_and_for_one_node(cluster):
 async def test_no_node_has_the_proofs_of_another_forgotten(cluster, monkeypatch):
     """Else whoever listens on the way could use up the other's links by sending them again."""
     monkeypatch.setattr(handshake, "MAX_SEEN_PROOFS", 3)
-    roster = Membership.from_genesis(cluster.genesis)
-    proofs = {each: Handshakes(node.identity, roster) for each, node in cluster.nodes.items()}
+    membership = Membership.from_genesis(cluster.genesis)
+    proofs = {each: Handshakes(node.identity, membership) for each, node in cluster.nodes.items()}
     overheard = proofs[1].make(2)
     assert proofs[2].dialler(overheard) == 1
     assert [proofs[2].dialler(proofs[3].make(2)) for _ in range(5)] == 5 * [3]

@@ -76,7 +76,7 @@ class Node:
     def __init__(self, directory: Path, nodes: int = 3) -> None:
         self.genesis = genesis_of(nodes)
         self.ledger_id = self.genesis.ledger_id
-        self.roster = Membership.from_genesis(self.genesis)
+        self.membership = Membership.from_genesis(self.genesis)
         self.directory = directory
         owner = replace(OWNER, ledger_id=self.ledger_id, incarnation=self.incarnation)
         self.owner = owner
@@ -96,7 +96,7 @@ class Node:
         self.pins = Incarnations(self.store)
         self.recoveries = Recoveries(
             self,  # type: ignore[arg-type]
-            self.roster,
+            self.membership,
             self.pins,
             self,
             Operators(self.offices.get, lambda: self.quorum),
@@ -141,7 +141,7 @@ def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Node]:
 
 
 def recovery_of(node: Node, raft_id: int = 2, number: int = 1, new: bytes = NEW) -> Recovery:
-    incarnations = {each: fingerprint(INCARNATIONS[each]) for each in node.roster.members}
+    incarnations = {each: fingerprint(INCARNATIONS[each]) for each in node.membership.members}
     return Recovery(
         LedgerId(node.ledger_id),
         TimestampNs(NOW_NS + VALID_NS),
@@ -326,7 +326,7 @@ async def test_a_node_that_has_forgotten_something_itself_lets_nobody_back(node:
 async def test_a_stranger_has_no_say(node: Node) -> None:
     """The keys of a node are needed besides: operators alone bring nobody back."""
     lineage = SimpleNamespace(hello=Hello(node.ledger_id, 1, INCARNATIONS[1]))
-    lanes = InboundStreams(node.roster.others(1).values(), lineage, node.pins)  # type: ignore[arg-type]
+    lanes = InboundStreams(node.membership.others(1).values(), lineage, node.pins)  # type: ignore[arg-type]
     for certificate in (b"", b"no certificate"):
         with pytest.raises(PeerRefusalError, match="not in the genesis"):
             lanes.identify(certificate)
@@ -347,7 +347,7 @@ async def test_two_of_five_may_be_lost_together(
     node.speaking = set()
     await node.recoveries.answer(2, word)
     assert not await node.pins.accepts(3, INCARNATIONS[3])
-    assert lost_peers(node.store, node.roster.others(1)) == {3}
+    assert lost_peers(node.store, node.membership.others(1)) == {3}
     assert sorted(node.ended) == [2, 3]
     node.store.close()
 
@@ -409,7 +409,7 @@ def test_the_new_directory_knows_what_the_others_have_lived_through(tmp_path: Pa
 def with_fourth(node: Node) -> Membership:
     """The nodes after 4 has joined."""
     keys = NodeKeys(bytes([4]) * 32, *(SigningKey(bytes([9, 4]) * 16).public_key,) * 2)
-    return node.roster.after(Members(NodeRole.VOTER, 4, node.roster.number + 1, keys))
+    return node.membership.after(Members(NodeRole.VOTER, 4, node.membership.number + 1, keys))
 
 
 async def test_a_recovery_names_all_nodes_of_today(node: Node) -> None:
@@ -445,4 +445,4 @@ async def test_a_lost_node_finds_those_that_came_later(node: Node) -> None:
         return replace(standing, nodes=known[peer]).encode()
 
     read = {fourth.table: fourth, known[4]: newest}.__getitem__
-    assert await find_nodes(node.roster, 2, ask, read) is newest
+    assert await find_nodes(node.membership, 2, ask, read) is newest

@@ -94,14 +94,14 @@ def test_who_decided_once_does_not_decide_today(
     lineage = lineage_of(identity, operators=operators)
     assert not lineage.is_replaced(note.encode())
     assert not lineage.given_up_ns
-    roster, restored = (
+    membership, restored = (
         Membership.from_genesis(identity.genesis),
         replace(identity, restorations=(note,)),
     )
-    check_decided(restored, roster, EVERYBODY, 9)
-    check_decided(restored, roster, operators, 10)  # it has begun: others may decide since
+    check_decided(restored, membership, EVERYBODY, 9)
+    check_decided(restored, membership, operators, 10)  # it has begun: others may decide since
     with pytest.raises(WrongStoreError, match="operators in office: 1"):
-        check_decided(restored, roster, operators, 9)
+        check_decided(restored, membership, operators, 9)
 
 
 def test_former_keys_of_all_nodes_end_nobody(layout: ClusterLayout, identity: NodeIdentity) -> None:

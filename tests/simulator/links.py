@@ -39,7 +39,7 @@ class SimLinks:
         switch: Switch,
         config: object,
         identity: NodeIdentity,
-        roster: Membership,
+        membership: Membership,
         store: Store,
         witness: Witness,
         operators: Operators,
@@ -54,7 +54,7 @@ class SimLinks:
             switch: Of the simulation.
             config: As `Connections`, like the rest.
             identity: Whose they are.
-            roster: All nodes.
+            membership: All nodes.
             store: Of this one.
             witness: Knows who lives.
             operators: Of the ledger.
@@ -69,7 +69,7 @@ class SimLinks:
         self._store = store
         self._pins = Incarnations(store)
         self.recoveries = Recoveries(
-            identity, roster, self._pins, witness, operators, lambda _: None
+            identity, membership, self._pins, witness, operators, lambda _: None
         )
         self._inlet = inlet
         self._events = events
@@ -80,8 +80,8 @@ class SimLinks:
             raise RuntimeError("links belong to a process")
         self.context = process.context
 
-    def change_members(self, roster: Membership) -> None:
-        self.recoveries.change_members(roster)
+    def change_members(self, membership: Membership) -> None:
+        self.recoveries.change_members(membership)
 
     async def open(self) -> None:
         self._switch.open[self._raft_id] = self

@@ -38,12 +38,12 @@ class MembershipLog:
         """
         self._everybody = everybody.members
         first = Membership({raft_id: self._everybody[raft_id] for raft_id in voters})
-        self._rosters = [(0, first)]
+        self._memberships = [(0, first)]
 
     @property
     def newest(self) -> Membership:
         """Who belongs to it now."""
-        return self._rosters[-1][1]
+        return self._memberships[-1][1]
 
     def applied(self, index: int, payload: bytes) -> Membership | None:
         """A node has applied an entry; returns the members from then on if it changes them."""
@@ -58,12 +58,12 @@ class MembershipLog:
         }
         if record.number != now.number + 1 or not allowed[record.role]:
             return None
-        roster = now.after(record)
+        membership = now.after(record)
         members = {
             raft_id: replace(self._everybody[raft_id], role=member.role)
-            for raft_id, member in roster.members.items()
+            for raft_id, member in membership.members.items()
         }
-        self._rosters.append((index, replace(roster, members=members)))
+        self._memberships.append((index, replace(membership, members=members)))
         return self.newest
 
     def deciding(self, index: int) -> list[frozenset[int]]:
@@ -71,5 +71,5 @@ class MembershipLog:
 
         The leader may not have applied the last change when it commits the entries behind it.
         """
-        before = [roster.voters for since, roster in self._rosters if since < index]
+        before = [membership.voters for since, membership in self._memberships if since < index]
         return before[-2:]

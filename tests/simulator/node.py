@@ -45,24 +45,24 @@ class _Observed(Node):
 
     sim: "SimNode"
 
-    def _recovered_roster(self) -> Membership:
+    def _recovered_membership(self) -> Membership:
         """By the whole log, where nodes can join."""
         ledger = self.sim.simulation.ledger
-        self.sim.membership = MembershipLog(super()._recovered_roster(), ledger.voters)
+        self.sim.membership = MembershipLog(super()._recovered_membership(), ledger.voters)
         if ledger.may_grow:
             for index, payload in self.store.payloads(1, self.store.commit_index + 1):
                 self.sim.membership.applied(index, payload)
-        self.roster = self.sim.membership.newest
-        return self.roster
+        self.membership = self.sim.membership.newest
+        return self.membership
 
     def _change_members(self, index: int) -> None:
-        roster = self.sim.membership.applied(index, self.store.payload(index) or b"")
-        if roster is not None:
-            self.roster = roster
+        membership = self.sim.membership.applied(index, self.store.payload(index) or b"")
+        if membership is not None:
+            self.membership = membership
             self.sim.simulation.trace.say(
-                self.sim.name, "has new members", voters=sorted(roster.voters)
+                self.sim.name, "has new members", voters=sorted(membership.voters)
             )
-            self.replica.change_members(roster)
+            self.replica.change_members(membership)
 
     def _on_applied(self, index: int, term: int, applied: Applied | None) -> None:
         self.sim.simulation.checks.applied(self.sim, index, term)

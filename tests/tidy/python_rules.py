@@ -119,7 +119,7 @@ OWN_CLOCK: Final = ("client/tallystick/environment.py", *COMMAND)
 MACHINE_CALLS: Final = frozenset(
     {"datetime.now", "os.urandom", "random.random", "time.time", "time.time_ns"}
 )
-# These may ask a genesis for its nodes: they read and show it, or make a roster or state of it.
+# These may ask a genesis for its nodes: they show it, or make a membership or state of it.
 READS_FIRST_NODES: Final = (
     "cluster/tallystick_cluster/commands/genesis.py",
     "ledger/tallystick_ledger/genesis.py",
@@ -206,14 +206,14 @@ def never_written(source: Source) -> Iterator[Finding]:
             yield Finding(source.path, node.lineno, "runs text as code")
 
 
-def nodes_by_roster(source: Source) -> Iterator[Finding]:
-    """A ledger's nodes come from a roster: those of the genesis are only the first ones."""
+def nodes_by_membership(source: Source) -> Iterator[Finding]:
+    """A ledger's nodes come from a membership: those of the genesis are only the first ones."""
     if not source.is_python or source.is_test or matches(source.path, READS_FIRST_NODES):
         return
     for node in source.nodes():
         is_asked = isinstance(node, ast.Attribute) and node.attr == "nodes"
         if is_asked and "genesis" in ast.unparse(node.value).lower():
-            yield Finding(source.path, node.lineno, "asks a genesis for nodes, not a roster")
+            yield Finding(source.path, node.lineno, "asks a genesis for nodes, not a membership")
 
 
 def layers(source: Source) -> Iterator[Finding]:

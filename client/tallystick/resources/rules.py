@@ -148,11 +148,11 @@ class Rules(Resource):
             InvalidArgument: The key is none of these operators', or the ledger has no such nodes.
             ConfigurationError: The client has no genesis, which names them.
         """
-        lost, roster = set(raft_ids), self._roster()
-        if not lost <= roster.members.keys() or not roster.can_lose(lost):
+        lost, membership = set(raft_ids), self._membership()
+        if not lost <= membership.members.keys() or not membership.can_lose(lost):
             raise InvalidArgument(
                 f"Nodes {_listed(lost)} cannot be left out: the ledger has "
-                f"{_listed(roster.members)}, and a majority has to be left.",
+                f"{_listed(membership.members)}, and a majority has to be left.",
                 advice="Name the Raft ids of lost nodes, as `tallystick status` shows them.",
             )
         return Approval.sign_loss(self._operator(signer), self._connection.ledger_id, version, lost)
@@ -208,7 +208,7 @@ class Rules(Resource):
             )
         state = await self()
         if state.version < version:
-            for problem in _problems(state, version, self._roster(), lost.raft_ids):
+            for problem in _problems(state, version, self._membership(), lost.raft_ids):
                 raise problem
             if lost.raft_ids:
                 await self._name(state, version, lost)
@@ -267,7 +267,7 @@ class Rules(Resource):
             )
         return self._connection.genesis
 
-    def _roster(self) -> Membership:
+    def _membership(self) -> Membership:
         return self._connection.members.history.newest
 
     async def _ask(self, address: str, within_s: float) -> NodeStatus | TallystickError:
@@ -308,7 +308,7 @@ class Rules(Resource):
         give_up_at = loop.time() + _FOLLOW_WITHIN_S
         while True:
             state = await self()
-            if _are_all_there(state, self._roster(), lost):
+            if _are_all_there(state, self._membership(), lost):
                 state = replace(state, silent={})
             if not state.behind(version) or loop.time() > give_up_at:
                 return state
@@ -319,14 +319,14 @@ def _listed(raft_ids: Iterable[int]) -> str:
     return ", ".join(map(str, sorted(raft_ids)))
 
 
-def _are_all_there(state: RulesState, roster: Membership, lost: Collection[int]) -> bool:
+def _are_all_there(state: RulesState, membership: Membership, lost: Collection[int]) -> bool:
     """Whether only lost nodes did not answer; addresses do not say whose they are."""
     there = {node.raft_id for node in state.nodes}
-    return roster.members.keys() <= there.union(lost)
+    return membership.members.keys() <= there.union(lost)
 
 
 def _problems(
-    state: RulesState, version: int, roster: Membership, lost: Collection[int]
+    state: RulesState, version: int, membership: Membership, lost: Collection[int]
 ) -> Iterator[TallystickError]:
     """Why the ledger cannot change over yet: a node that does not follow would take no block."""
     for node in state.nodes:
@@ -335,7 +335,7 @@ def _problems(
                 f"Node {node.raft_id} ({node.address}) answers, so it is not lost.",
                 advice="Install the newer release on it instead of leaving it out.",
             )
-    silent = {} if lost and _are_all_there(state, roster, lost) else state.silent
+    silent = {} if lost and _are_all_there(state, membership, lost) else state.silent
     for address, error in silent.items():
         yield ConnectionFailed(
             f"All nodes have to know the new rules, and {address} does not say: {error.details}",
@@ -348,7 +348,7 @@ def _problems(
                 f"not know version {version} of the rules.",
                 advice="Install the release of this program on that node, then try again.",
             )
-    unknown = roster.members.keys() - {each.raft_id for each in state.nodes} - set(lost)
+    unknown = membership.members.keys() - {each.raft_id for each in state.nodes} - set(lost)
     for peer in (peer for node in state.nodes if node.role == "leader" for peer in node.peers):
         if peer.raft_id in unknown and not peer.connected:
             yield ConnectionFailed(

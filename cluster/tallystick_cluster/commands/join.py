@@ -24,7 +24,7 @@ from tallystick.profile import load_profile
 from tallystick.texts.text_files import read_text, write_text
 from tallystick.transport.nodes import require_address
 from tallystick_cluster import pki
-from tallystick_cluster.agreed import agreed_roster, require_proof
+from tallystick_cluster.agreed import agreed_membership, require_proof
 from tallystick_cluster.commands.failures import command_errors
 from tallystick_cluster.commands.places import Place, host_of, is_loopback, read_place, settings
 from tallystick_cluster.layout import AUTHORITY_DIRECTORY
@@ -68,12 +68,12 @@ def invite(
     It promises nothing: the node joins once operators have signed its keys, with `node admit`.
     """
     with command_errors(file), options.session() as opened:
-        genesis, authorities, roster = ledger_of(options, opened)
-        wanted = raft_id or max(roster.known) + 1
-        if wanted in roster.known:
+        genesis, authorities, membership = ledger_of(options, opened)
+        wanted = raft_id or max(membership.known) + 1
+        if wanted in membership.known:
             raise JoiningError(f"the ledger has or had a node {wanted}, and no number counts twice")
         until_ns = time.time_ns() + VALID_NS
-        invitation = JoinFile(genesis, wanted, until_ns, roster.rows, authorities)
+        invitation = JoinFile(genesis, wanted, until_ns, membership.rows, authorities)
         write_text(file, invitation.text, replace=False)
     options.report(
         {"file": str(file), "raft_id": wanted, "until_ns": until_ns},
@@ -189,15 +189,15 @@ def sign(
     """
     with command_errors(file), options.session(sends=True) as opened:
         found = _read(file)
-        genesis, authorities, roster = ledger_of(options, opened)
+        genesis, authorities, membership = ledger_of(options, opened)
         if found.genesis != genesis:
             raise JoiningError(f"it is for another ledger, {found.genesis.ledger_id.hex()}")
-        found = replace(found, nodes=roster.rows)
-        _check(found, fingerprint, roster, rekey)
+        found = replace(found, nodes=membership.rows)
+        _check(found, fingerprint, membership, rekey)
         certificate = _certify(
             found, authority or opened.directory / AUTHORITY_DIRECTORY, authorities
         )
-        receipt = _order(opened, found, roster)
+        receipt = _order(opened, found, membership)
         write_text(file, replace(found, certificate=certificate).text)
     return found, receipt.missing_signatures if receipt else 0
 
@@ -251,7 +251,7 @@ def _make(invitation: JoinFile, directory: Path, place: Place) -> JoinFile:
 
 
 def _check(
-    joining: JoinFile, fingerprint: str, roster: Membership, rekey: int | None = None
+    joining: JoinFile, fingerprint: str, membership: Membership, rekey: int | None = None
 ) -> None:
     """Finds out whether an operator can sign this without a look at the bytes.
 
@@ -273,16 +273,16 @@ def _check(
     if rekey != (None if joining.is_new else joining.raft_id):
         what = "is for a new node" if joining.is_new else f"gives node {joining.raft_id} other keys"
         raise JoiningError(f"it {what}. Sign it only for the provider of that node (--rekey)")
-    known = roster.known.get(joining.raft_id)
+    known = membership.known.get(joining.raft_id)
     if known is None and not joining.is_new:
         raise JoiningError(f"the ledger has no node {joining.raft_id}")
     if known is not None and joining.is_new and known.ledger_key != details.keys.ledger_key:
         raise JoiningError(
             f"another node has joined as node {joining.raft_id}: invite this one once more"
         )
-    if joining.raft_id in roster.gone:
+    if joining.raft_id in membership.gone:
         raise JoiningError(f"node {joining.raft_id} has left the ledger, and none comes back")
-    others = " ".join(each.addresses for each in roster.peers(joining.raft_id).values())
+    others = " ".join(each.addresses for each in membership.peers(joining.raft_id).values())
     taken = set(map(host_of, others.split()))
     for each in details.addresses.split(" "):
         require_address(each)
@@ -319,9 +319,9 @@ def _certify(joining: JoinFile, directory: Path, authorities: bytes) -> bytes:
         raise JoiningError(str(error)) from error
 
 
-def _order(opened: Session, joining: JoinFile, roster: Membership) -> Receipt | None:
+def _order(opened: Session, joining: JoinFile, membership: Membership) -> Receipt | None:
     """Signs the order; None if it has taken effect already."""
-    known, keys = roster.known.get(joining.raft_id), joining.details.keys
+    known, keys = membership.known.get(joining.raft_id), joining.details.keys
     if known is not None and keys.transport_identity in {
         known.transport_identity,
         known.next_identity,
@@ -342,9 +342,9 @@ def ledger_of(options: Options, opened: Session) -> tuple[Genesis, bytes, Member
             "The profile names no genesis file or no TLS authority, which the new node needs.",
             advice="Add the lines genesis and ca.",
         )
-    roster = agreed_roster(genesis, authorities, opened.client.endpoints, to_change=True)
-    require_proof(opened.client, roster)
-    return genesis, authorities, roster
+    membership = agreed_membership(genesis, authorities, opened.client.endpoints, to_change=True)
+    require_proof(opened.client, membership)
+    return genesis, authorities, membership
 
 
 def _read(path: Path) -> JoinFile:

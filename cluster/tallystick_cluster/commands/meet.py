@@ -25,14 +25,14 @@ def meet(
 ) -> None:
     """Tell a node that was away who the nodes of the ledger are, if it finds none of them."""
     with command_errors(directory), options.session() as opened:
-        genesis, _, roster = ledger_of(options, opened)
+        genesis, _, membership = ledger_of(options, opened)
         identity = NodeIdentity.load(directory, NodeConfig.load(directory).raft_id)
         if identity.genesis != genesis:
             raise WrongStoreError(f"{directory} belongs to another ledger")
-        if identity.raft_id not in roster.members:
+        if identity.raft_id not in membership.members:
             raise RemovedError(identity.raft_id)
-        replace_file(directory / NODES_FILE, roster.rows)
-    others = sorted(roster.others(identity.raft_id))
+        replace_file(directory / NODES_FILE, membership.rows)
+    others = sorted(membership.others(identity.raft_id))
     options.report(
         {"raft_id": identity.raft_id, "others": others},
         f"Node {identity.raft_id} will find the nodes {', '.join(map(str, others))}. Start it.",

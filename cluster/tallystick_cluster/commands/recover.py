@@ -141,9 +141,9 @@ async def _come_back(
 ) -> int:
     """Makes the node's directory; returns how many operators have to sign before that."""
     identity = await asyncio.to_thread(begin, directory, copy, config.raft_id)
-    ask_among, read = partial(ask_by_tls, identity), partial(config.roster, identity.genesis)
-    roster = await find_nodes(read(identity.nodes), config.raft_id, ask_among, read)
-    members = roster.others(config.raft_id)
+    ask_among, read = partial(ask_by_tls, identity), partial(config.membership, identity.genesis)
+    membership = await find_nodes(read(identity.nodes), config.raft_id, ask_among, read)
+    members = membership.others(config.raft_id)
     others, ask = sorted(members.keys() - lost), partial(ask_among, members)
     path = directory / RECOVERY_FILE
     signed = _read(path) if path.exists() else None

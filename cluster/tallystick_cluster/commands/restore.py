@@ -189,8 +189,11 @@ def _state(found: Backup, notes: Sequence[Note], audited: Audited) -> str:
 
 def _awaited(found: Backup, note: Note, audited: Audited) -> str:
     """Says who has to sign a restoration yet; nothing if it is decided."""
-    decision, roster = restoration.check(note, found.genesis), found.contents.roster(found.genesis)
-    lacking = decision.lacking(audited.operators.__contains__, audited.operator_quorum, roster)
+    decision, membership = (
+        restoration.check(note, found.genesis),
+        found.contents.membership(found.genesis),
+    )
+    lacking = decision.lacking(audited.operators.__contains__, audited.operator_quorum, membership)
     return f"To decide that takes {counted(lacking, 'more operator')}" if lacking else ""
 
 

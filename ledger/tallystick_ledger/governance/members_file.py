@@ -85,7 +85,7 @@ class History:
 
     def at(self, size: int) -> Membership:
         """Returns who the nodes were when the log had so many envelopes."""
-        return next(roster for since, roster in reversed(self.rosters) if since <= size)
+        return next(membership for since, membership in reversed(self.rosters) if since <= size)
 
     def continues(self, older: "History") -> bool:
         """Whether this one has all steps that the older one knows.
@@ -133,9 +133,9 @@ class History:
         """Checks further steps, each by the nodes before it; see `MembersFile.verify`."""
         history = self
         for step in steps:
-            roster = history.newest
-            needed = roster.majority if quorum is None else min(quorum, len(roster.voters))
-            step.verify(self.genesis, roster).require(needed)
+            membership = history.newest
+            needed = membership.majority if quorum is None else min(quorum, len(membership.voters))
+            step.verify(self.genesis, membership).require(needed)
             if step.outcome != Result():
                 raise ProofError("a step was refused")
             history = history.after(decode(step.record), step.sequence, step.leaf_index + 1)
@@ -148,8 +148,10 @@ class History:
             UnknownNodesError: None did that this history knows, but others that may have joined.
             ProofError: As `checkpoints.check`.
         """
-        roster = self.at(Checkpoint.parse(note.text).size)
-        return checkpoints.check(note, self.genesis, roster, has_unknown=self._has_unknown(note))
+        membership = self.at(Checkpoint.parse(note.text).size)
+        return checkpoints.check(
+            note, self.genesis, membership, has_unknown=self._has_unknown(note)
+        )
 
     def verify(self, receipt: SignedReceipt) -> Endorsement:
         """Checks all that a receipt claims, by the nodes of that size of the log.
@@ -167,13 +169,13 @@ class History:
         Raises:
             ProofError: It is about no checkpoint.
         """
-        roster = self.at(Checkpoint.parse(note.text).size)
-        return checkpoints.without_strangers(note, self.genesis, roster)
+        membership = self.at(Checkpoint.parse(note.text).size)
+        return checkpoints.without_strangers(note, self.genesis, membership)
 
     def _has_unknown(self, note: Note) -> bool:
         """Whether lines are in the name of this ledger, by keys that it did not have so far."""
         keys = (checkpoints.log_key, checkpoints.cosigner_key)
-        nodes = [node for _, roster in self.rosters for node in roster.known.values()]
+        nodes = [node for _, membership in self.rosters for node in membership.known.values()]
         known = {key(self.genesis, node).key_id for node in nodes for key in keys}
         origin = checkpoints.origin_of(self.genesis)
         return any(

@@ -54,14 +54,14 @@ class Known:
 
     Attributes:
         raft_id: Its id.
-        roster: Who the nodes are now.
+        membership: Who the nodes are now.
         is_proved: Whether all changes of the nodes are proved.
         is_unknown: Whether most of the others do not know its certificate.
         is_refused: Whether one of them does not.
     """
 
     raft_id: int
-    roster: Membership
+    membership: Membership
     is_proved: bool
     is_unknown: bool
     is_refused: bool
@@ -74,12 +74,12 @@ def new_table(directory: Path, known: Known) -> bytes:
         return b""
     authorities = (directory / IDENTITY_DIRECTORY / CA_CERTIFICATE_FILE).read_bytes()
     keys = _granted(path.read_bytes(), path.parent, authorities)
-    rows = [NodeRow.decode(row) for row in NodeRow.split(known.roster.table)]
+    rows = [NodeRow.decode(row) for row in NodeRow.split(known.membership.table)]
     if keys is None:
         return b""
     own = next((row for row in rows if row.raft_id == known.raft_id), None)
     if own is not None and own.keys == keys:
-        return known.roster.table if known.is_proved or known.is_refused else b""
+        return known.membership.table if known.is_proved or known.is_refused else b""
     if own is None or not known.is_unknown:
         return b""
     changed = replace(own, keys=keys, next_keys=keys)

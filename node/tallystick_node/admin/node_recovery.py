@@ -108,30 +108,32 @@ def begin(directory: Path, copy: Path, raft_id: int) -> NodeIdentity:
     return NodeIdentity.with_incarnation(directory, raft_id, incarnation)
 
 
-async def find_nodes(roster: Membership, own: int, ask: AskAmong, read: ReadTable) -> Membership:
+async def find_nodes(
+    membership: Membership, own: int, ask: AskAmong, read: ReadTable
+) -> Membership:
     """Returns the nodes of today, as the others know them.
 
     Nobody has to be believed: nodes take a recovery only if it names all that they know.
 
     Args:
-        roster: The nodes that were kept with the keys. One of them has to answer.
+        membership: The nodes that were kept with the keys. One of them has to answer.
         own: Raft id of the node that starts anew.
         ask: Asks one of these nodes.
         read: Reads a table of nodes.
     """
     while True:
-        others = roster.others(own)
+        others = membership.others(own)
         answers = await asyncio.gather(
             *(ask(others, each, b"") for each in others), return_exceptions=True
         )
-        newest = roster
+        newest = membership
         for answer in answers:
             with suppress(struct.error, ValueError, LedgerError, ConfigError):
                 if isinstance(answer, bytes) and (table := Standing.decode(answer).nodes):
                     newest = max(newest, read(table), key=lambda each: each.number)
-        if newest is roster:
-            return roster
-        roster = newest
+        if newest is membership:
+            return membership
+        membership = newest
 
 
 async def draw_up(

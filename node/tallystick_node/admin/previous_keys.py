@@ -32,7 +32,9 @@ def put_aside(directory: Path) -> None:
     replace_file(path, _read(path) + seeds, is_private=True)
 
 
-def as_before(directory: Path, roster: Membership) -> list[tuple[Member, SigningKey, SigningKey]]:
+def as_before(
+    directory: Path, membership: Membership
+) -> list[tuple[Member, SigningKey, SigningKey]]:
     """Who among these a node was by its former keys, with its ledger key and cosigner key then."""
     seeds = _read(directory / FORMER_FILE)
     keys = [
@@ -42,7 +44,7 @@ def as_before(directory: Path, roster: Membership) -> list[tuple[Member, Signing
     return [
         (node, ledger_key, cosigner_key)
         for ledger_key, cosigner_key in zip(keys[::2], keys[1::2], strict=False)
-        for node in roster.members.values()
+        for node in membership.members.values()
         if (node.ledger_key, node.cosigner_key) == (ledger_key.public_key, cosigner_key.public_key)
     ]
 

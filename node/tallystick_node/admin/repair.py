@@ -70,7 +70,7 @@ async def repair(
         DamagedLogError: What is damaged is not a payload, or no peer has the payload.
         StartRefusedError: The store cannot be opened, for example because the node runs.
     """
-    others = config.roster(identity.genesis, identity.nodes).others(identity.raft_id)
+    others = config.membership(identity.genesis, identity.nodes).others(identity.raft_id)
     store = await asyncio.to_thread(
         Store.open, config.directory / DATABASE_DIRECTORY, identity, for_repair=True
     )

@@ -120,16 +120,16 @@ class Contents:
         require_uint("rules_version", self.rules_version, rules.NEWEST, rules.FIRST)
         require_uint("signers", self.signers, len(self.members))
 
-    def roster(self, genesis: Genesis, changes: int | None = None) -> Membership:
+    def membership(self, genesis: Genesis, changes: int | None = None) -> Membership:
         """Returns who the nodes are at the end, or were after so many changes.
 
         Raises:
             LedgerError: The records make no sense.
         """
-        roster = Membership.from_genesis(genesis)
+        membership = Membership.from_genesis(genesis)
         for record in self.members[:changes]:
-            roster = roster.after(Members.decode(bytes.fromhex(record)))
-        return roster
+            membership = membership.after(Members.decode(bytes.fromhex(record)))
+        return membership
 
     def encode(self) -> bytes:
         """Returns the content of `backup.json`."""
@@ -245,8 +245,8 @@ class Backup:
             return None
         try:
             trusted, note = genesis or self.genesis, Note.parse(self.contents.checkpoint)
-            roster = self.contents.roster(trusted, self.contents.signers)
-            found = checkpoints.check(note, trusted, roster)
+            membership = self.contents.membership(trusted, self.contents.signers)
+            found = checkpoints.check(note, trusted, membership)
         except LedgerError as error:
             raise BackupError(f"the checkpoint in {CONTENTS_FILE} is not good: {error}") from error
         tree = self.contents.tree

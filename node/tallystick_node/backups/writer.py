@@ -109,9 +109,9 @@ class Writer:
         return self._new.tree
 
     @property
-    def roster(self) -> Membership:
+    def membership(self) -> Membership:
         """The nodes that have to sign what `keep` is given next."""
-        return self._new.roster(self._backup.genesis, self._new.signers)
+        return self._new.membership(self._backup.genesis, self._new.signers)
 
     @property
     def is_full(self) -> bool:
@@ -179,7 +179,7 @@ class Writer:
         """
         tree = self._new.tree
         try:
-            signed = checkpoints.check(note, self._backup.genesis, self.roster).checkpoint
+            signed = checkpoints.check(note, self._backup.genesis, self.membership).checkpoint
         except LedgerError as error:
             raise BackupError(f"the log is not signed: {error}") from error
         if (signed.size, signed.root) != (tree.size, tree.root()):

@@ -30,12 +30,12 @@ class LostNodes:
 
     Attributes:
         ledger_id: Of the ledger.
-        roster: The nodes.
+        membership: The nodes.
         raft_id: This node.
     """
 
     ledger_id: LedgerId
-    roster: Membership
+    membership: Membership
     raft_id: int
     _named: dict[int, frozenset[int]] = field(default_factory=dict)
 
@@ -62,9 +62,9 @@ class LostNodes:
             Why it does not count; nothing if it does.
         """
         lost = frozenset(raft_ids)
-        if not lost or not lost <= self.roster.others(self.raft_id).keys():
+        if not lost or not lost <= self.membership.others(self.raft_id).keys():
             return "the lost ones have to be other nodes of this ledger"
-        if not self.roster.can_lose(lost):
+        if not self.membership.can_lose(lost):
             return "without these nodes there is no majority"
         if version > MAX_U16 or any(len(each) != _APPROVAL_BYTES for each in approvals):
             return "the version or an approval has a wrong size"

@@ -297,19 +297,19 @@ class LeaderEligibility:
         self._act(self._hand_over)
         return True
 
-    def change_members(self, roster: Membership) -> None:
+    def change_members(self, membership: Membership) -> None:
         """Others belong to the ledger from the next applied entry on."""
-        self._peers = roster.others(self._raft_id)
-        self._other_voters = roster.voters - {self._raft_id}
-        self._clocks.change_voters(roster.voters, roster.majority)
+        self._peers = membership.others(self._raft_id)
+        self._other_voters = membership.voters - {self._raft_id}
+        self._clocks.change_voters(membership.voters, membership.majority)
         if self._doubt is not None:
             if self._companions:  # its log is about earlier nodes
-                self._doubt.change_others(self._companions - roster.gone.keys())
+                self._doubt.change_others(self._companions - membership.gone.keys())
             else:
                 self._doubt.change_others(self._peers.keys() - self._lost)
-        if self._raft_id in roster.gone and self._farewell is None:
+        if self._raft_id in membership.gone and self._farewell is None:
             removed_index = self._candidate.applied_index + 1  # after a restart a later one will do
-            self._farewell = RemovalNotice(removed_index, roster.voters, roster.majority)
+            self._farewell = RemovalNotice(removed_index, membership.voters, membership.majority)
 
     # -- judging -----------------------------------------------------------------------------------
 

@@ -112,7 +112,7 @@ class Replica:
         self,
         config: NodeConfig,
         identity: NodeIdentity,
-        roster: Membership,
+        membership: Membership,
         store: Store,
         *,
         applied_index: int,
@@ -129,7 +129,7 @@ class Replica:
         Args:
             config: settings.
             identity: who this node is.
-            roster: who all nodes are as of `applied_index`, and where.
+            membership: who all nodes are as of `applied_index`, and where.
             store: opened, not used by anybody else for its log side.
             applied_index: what the kernel has applied: exactly `store.commit_index`.
             applied_tip: the kernel's next sequence number and smallest timestamp there.
@@ -145,8 +145,8 @@ class Replica:
             DamagedLogError: an entry behind the commit index is damaged.
         """
         self._config = config
-        self._roster = roster
-        self._peers = roster.others(identity.raft_id)
+        self._membership = membership
+        self._peers = membership.others(identity.raft_id)
         self._store = store
         self._on_committed: tuple[OnCommitted, ...] = ()
         self._on_leading: tuple[OnLeading, ...] = ()
@@ -175,11 +175,11 @@ class Replica:
             config.directory, metrics.replica, clock_ns=machine.clock_ns, off_loop=self._reader.put
         )
         self.fitness = self._make_fitness()
-        self.fitness.change_members(roster)
+        self.fitness.change_members(membership)
         self.links = connections(
             config,
             identity,
-            roster,
+            membership,
             store,
             self.fitness,
             operators,
@@ -194,11 +194,11 @@ class Replica:
         gauges.applied_index.set_function(lambda: self._consensus.applied_index)
 
     def _make_fitness(self) -> LeaderEligibility:
-        config, roster = self._config, self._roster
+        config, membership = self._config, self._membership
         return LeaderEligibility(
             config.raft_id,
             self._consensus,
-            Clocks(roster.majority, config.raft.max_clock_ahead_ms * _NS_PER_MS),
+            Clocks(membership.majority, config.raft.max_clock_ahead_ms * _NS_PER_MS),
             clock_ns=self._machine.clock_ns,
             monotonic_s=self._machine.monotonic_s,
             sync_ns=lambda: self._persist.sync_ns,
@@ -224,8 +224,8 @@ class Replica:
         settings = config.raft
         core = RaftCore(
             config.raft_id,
-            sorted(self._roster.voters),
-            learners=sorted(self._roster.learners),
+            sorted(self._membership.voters),
+            learners=sorted(self._membership.learners),
             term=found.hard_state.term,
             vote=found.hard_state.vote,
             commit=found.hard_state.commit,
@@ -369,15 +369,15 @@ class Replica:
         """
         return await self._reads.read_index()
 
-    def change_members(self, roster: Membership) -> None:
+    def change_members(self, membership: Membership) -> None:
         """The ledger has other nodes from the next applied entry on; call it before `applied`."""
-        self.links.change_members(roster)
-        if roster.number == self._roster.number:
+        self.links.change_members(membership)
+        if membership.number == self._membership.number:
             return
-        self._roster = roster
-        self._peers = roster.others(self._config.raft_id)
-        self.fitness.change_members(roster)
-        self._input(self._consensus.change_members, roster.voters, roster.learners)
+        self._membership = membership
+        self._peers = membership.others(self._config.raft_id)
+        self.fitness.change_members(membership)
+        self._input(self._consensus.change_members, membership.voters, membership.learners)
 
     def applied(self, index: int) -> None:
         """The kernel has applied everything up to `index`."""
@@ -547,7 +547,7 @@ class Replica:
             case Check():
                 self._checker.put(action)
             case Fetch(peer=peer):
-                self._old_log.fetch(action, is_for_newcomer=peer in self._roster.learners)
+                self._old_log.fetch(action, is_for_newcomer=peer in self._membership.learners)
             case ReadReady(index, context):
                 self._reads.answered(context, index)
             case Changed() | MayPropose() | Alarm() | Refused():

@@ -34,7 +34,7 @@ class Connections(Transport):
         self,
         config: NodeConfig,
         identity: NodeIdentity,
-        roster: Membership,
+        membership: Membership,
         store: Store,
         witness: Witness,
         operators: Operators,
@@ -48,7 +48,7 @@ class Connections(Transport):
         Args:
             config: which port.
             identity: of this node.
-            roster: who the others are, and where.
+            membership: who the others are, and where.
             store: knows their incarnations, and has what one with a damaged log asks for.
             witness: knows who lives.
             operators: of the ledger.
@@ -59,19 +59,21 @@ class Connections(Transport):
         """
         self._address = config.listen_peer
         self._config, self._identity, self._vitals = config, identity, vitals
-        self._roster, self._staying = roster, dict[int, Member]()
+        self._membership, self._staying = membership, dict[int, Member]()
         # What others say of nodes that this one's log does not know yet.
-        self._told = config.roster(identity.genesis, identity.nodes) if identity.nodes else roster
+        self._told = (
+            config.membership(identity.genesis, identity.nodes) if identity.nodes else membership
+        )
         self._given = self._told  # with the node's directory, by an operator
         self._teller = 0
         self._is_closed = False
-        self._lineage = lineage = RestoreEpoch(identity, vitals(), roster, operators)
+        self._lineage = lineage = RestoreEpoch(identity, vitals(), membership, operators)
         pins, certificates = Incarnations(store), LinkCertificates(identity)
-        self._proofs = Handshakes(identity, roster)
+        self._proofs = Handshakes(identity, membership)
         super().__init__(identity, certificates, self._proofs, lineage, (), pins, events)
         self._open_lanes = InboundStreams((), lineage, pins, self.call_back)
         self._recoveries = Recoveries(
-            identity, roster, pins, witness, operators, self._open_lanes.end
+            identity, membership, pins, witness, operators, self._open_lanes.end
         )
         self._server = PeerServer(
             identity,
@@ -96,22 +98,22 @@ class Connections(Transport):
         _log.info("peer port open", address=self._address, port=port)
         self.start()
 
-    def change_members(self, roster: Membership) -> None:
+    def change_members(self, membership: Membership) -> None:
         """Others belong to the ledger, or are invited.
 
         A node that has just left stays connected for a while if it had a vote: others may need it.
         """
-        former = self._roster.others(self._identity.raft_id)
-        gone = roster.gone.keys() & former
-        leaving = {each: former[each] for each in gone & self._roster.voters}
+        former = self._membership.others(self._identity.raft_id)
+        gone = membership.gone.keys() & former
+        leaving = {each: former[each] for each in gone & self._membership.voters}
         if leaving:
             self._staying |= leaving
             self._await_departure(leaving, self._vitals().last_index)
-        self._roster = roster
-        if self._teller in roster.gone:
-            self._told = roster  # it may have named accomplices
-        self._recoveries.change_members(roster)
-        self._lineage.change_members(roster)
+        self._membership = membership
+        if self._teller in membership.gone:
+            self._told = membership  # it may have named accomplices
+        self._recoveries.change_members(membership)
+        self._lineage.change_members(membership)
         self._connect()
         self.start()
         for raft_id in gone - leaving.keys():
@@ -131,36 +133,38 @@ class Connections(Transport):
         vitals = HealthProbe.decode(answer or b"")
         if vitals is not None and vitals.nodes and vitals.nodes != self._told.rows:
             with suppress(LedgerError, ConfigError):
-                told = self._config.roster(self._identity.genesis, vitals.nodes)
-                if told.number > self._roster.number:
+                told = self._config.membership(self._identity.genesis, vitals.nodes)
+                if told.number > self._membership.number:
                     self._told, self._teller = told, peer
                     self._connect()
                     self.start()
         return answer
 
     def _tell_vitals(self) -> HealthProbe:
-        return replace(self._vitals(), nodes=self._roster.rows if self._roster.number else b"")
+        return replace(
+            self._vitals(), nodes=self._membership.rows if self._membership.number else b""
+        )
 
     def _connect(self) -> None:
-        roster, own = self._roster, self._identity.raft_id
-        others = roster.peers(own) | self._staying
-        if self._told.number > roster.number:
+        membership, own = self._membership, self._identity.raft_id
+        others = membership.peers(own) | self._staying
+        if self._told.number > membership.number:
             taken = {
                 identity
-                for node in (*roster.known.values(), *self._given.known.values())
+                for node in (*membership.known.values(), *self._given.known.values())
                 for identity in (node.transport_identity, node.next_identity)
             }
             others |= {
                 each: node
                 for each, node in self._told.peers(own).items()
-                if each not in roster.known and node.transport_identity not in taken
+                if each not in membership.known and node.transport_identity not in taken
             }
-        if self._given.number > roster.number:  # nodes that it knows may have other keys by now
+        if self._given.number > membership.number:  # nodes that it knows may have other keys by now
             others |= self._given.peers(own)
-        tables = (self._told.rows, self._given.rows, roster.rows)  # the last word counts
-        self._proofs.accept((*others.values(), *roster.gone.values()), tables)
+        tables = (self._told.rows, self._given.rows, membership.rows)  # the last word counts
+        self._proofs.accept((*others.values(), *membership.gone.values()), tables)
         former = self._open_lanes.raft_ids
-        self._open_lanes.change_members(others.values(), roster.gone)
+        self._open_lanes.change_members(others.values(), membership.gone)
         self.change_peers(others.values())
         if ended := dict(former.items() - self._open_lanes.raft_ids.items()):
             asyncio.get_running_loop().call_later(OLD_KEYS_S, self._end_keys, ended)
@@ -172,7 +176,7 @@ class Connections(Transport):
         self._open_lanes.end_keys(raft_ids)
         self.end_keys(raft_ids.values())
         if self._teller in raft_ids.values():
-            self._told = self._roster
+            self._told = self._membership
         self._connect()
         self.start()
 

@@ -23,7 +23,7 @@ from tallystick_node.peers.identity import NodeIdentity
 class Handshakes:
     """Belongs to the event loop."""
 
-    def __init__(self, identity: NodeIdentity, roster: Membership) -> None:
+    def __init__(self, identity: NodeIdentity, membership: Membership) -> None:
         """Make it for a node and all others."""
         self._identity = identity
         self._own = identity.ledger_key.public_key
@@ -32,7 +32,7 @@ class Handshakes:
         self._keys: dict[int, list[bytes]] = {}
         # In their order. Each node's by themselves, so that none has another's forgotten.
         self._seen: dict[int, dict[bytes, None]] = {}
-        self.accept(roster.others(identity.raft_id).values())
+        self.accept(membership.others(identity.raft_id).values())
 
     def accept(self, nodes: Iterable[Member], tables: Iterable[bytes] = ()) -> None:
         """These may begin links from now on, and no others.

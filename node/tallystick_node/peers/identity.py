@@ -236,10 +236,10 @@ def _checked_member(genesis: Genesis, nodes: bytes, raft_id: int, keys: Path) ->
     """The node's entry in the ledger, if the keys in its directory are those."""
     place = "table of nodes" if nodes else "genesis"
     try:
-        roster = Membership.from_rows(genesis, nodes)
+        membership = Membership.from_rows(genesis, nodes)
     except (LedgerError, ValueError) as error:
         raise WrongStoreError(f"the table of nodes is damaged: {error}") from error
-    listed = roster.members.get(raft_id) or roster.invited.get(raft_id)
+    listed = membership.members.get(raft_id) or membership.invited.get(raft_id)
     if listed is None:
         raise WrongStoreError(f"the {place} has no node {raft_id}")
     try:

@@ -142,7 +142,7 @@ class Recoveries:
     def __init__(
         self,
         identity: NodeIdentity,
-        roster: Membership,
+        membership: Membership,
         pins: Incarnations,
         witness: Witness,
         operators: Operators,
@@ -152,14 +152,14 @@ class Recoveries:
 
         Args:
             identity: of this node.
-            roster: all nodes.
+            membership: all nodes.
             pins: of this node's peers.
             witness: knows who lives.
             operators: of the ledger.
             end_lanes: hears nothing more from what a peer was.
         """
         self._identity = identity
-        self._roster = roster
+        self._membership = membership
         self._pins = pins
         self._witness = witness
         self._operators = operators
@@ -167,9 +167,9 @@ class Recoveries:
         self._began_ns = witness.now().monotonic_ns
         self._said: dict[int, str] = {}
 
-    def change_members(self, roster: Membership) -> None:
+    def change_members(self, membership: Membership) -> None:
         """Others belong to the ledger from now on."""
-        self._roster = roster
+        self._membership = membership
 
     async def answer(self, peer: int, request: bytes) -> bytes:
         """Answer a peer that wants to come back.
@@ -197,7 +197,7 @@ class Recoveries:
             *self._witness.log_position(),
             encode_all(self._identity.restorations),
             self._operators.quorum(),
-            self._roster.table if self._roster.number else b"",
+            self._membership.table if self._membership.number else b"",
         ).encode()
 
     async def _take(self, peer: int, request: bytes) -> None:
@@ -208,7 +208,7 @@ class Recoveries:
         recovery = signed.recovery
         for raft_id in recovery.lost:
             await self._require_silence(raft_id)
-        others = self._roster.others(self._identity.raft_id)
+        others = self._membership.others(self._identity.raft_id)
         async with self._pins.changing:  # no other word counts, and nobody is met, meanwhile
             if why_not := next(self._objections(peer, signed), ""):
                 if self._said.get(peer) != why_not:
@@ -238,11 +238,11 @@ class Recoveries:
             yield "this is for another ledger"
         if recovery.raft_id != peer:
             yield "this is for another node"
-        if recovery.incarnations.keys() != self._roster.members.keys():
+        if recovery.incarnations.keys() != self._membership.members.keys():
             yield "the ledger has other nodes by now: have the operators sign a new one"
         if not 0 < recovery.until_ns - self._witness.now().clock_ns <= VALID_NS + _TOLERANCE_NS:
             yield "this has ended: have the operators sign a new one"
-        if recovery.lost and not self._roster.can_lose({*recovery.lost, peer}):
+        if recovery.lost and not self._membership.can_lose({*recovery.lost, peer}):
             yield "without these nodes there is no majority"
         if latest is None or latest.recovery != recovery:
             yield from self._changes(peer, recovery, latest.recovery.number if latest else 0)

@@ -51,25 +51,29 @@ class RestoreEpoch:
     """
 
     def __init__(
-        self, identity: NodeIdentity, start: HealthProbe, roster: Membership, operators: Operators
+        self,
+        identity: NodeIdentity,
+        start: HealthProbe,
+        membership: Membership,
+        operators: Operators,
     ) -> None:
         """Makes it.
 
         Args:
             identity: Of the node.
             start: How it was when it started.
-            roster: All nodes then.
+            membership: All nodes then.
             operators: Of the ledger.
         """
         self.given_up_ns = 0
-        self._roster, self._operators = roster, operators
+        self._membership, self._operators = membership, operators
         self.hello = Hello(identity.lineage, identity.raft_id, identity.incarnation)
         self._identity = identity
         self._start = start
 
-    def change_members(self, roster: Membership) -> None:
+    def change_members(self, membership: Membership) -> None:
         """Others belong to the ledger from now on."""
-        self._roster = roster
+        self._membership = membership
 
     def refusal(self) -> PeerRefusalError:
         """What the node says to one of another lineage."""
@@ -87,7 +91,7 @@ class RestoreEpoch:
             return False
         own = [note.text for note in identity.restorations]
         is_later = len(notes) > len(own) and [note.text for note in notes[: len(own)]] == own
-        if not is_later or _lacking(notes[-1], identity, self._roster, self._operators):
+        if not is_later or _lacking(notes[-1], identity, self._membership, self._operators):
             return False
         if not start.log_time_ns <= latest.time_ns < start.clock_ns:
             self.given_up_ns = max(latest.time_ns, self.given_up_ns)
@@ -121,7 +125,7 @@ def check_replaced(directory: Path) -> None:
 
 
 def check_decided(
-    identity: NodeIdentity, roster: Membership, operators: Operators, next_sequence: int
+    identity: NodeIdentity, membership: Membership, operators: Operators, next_sequence: int
 ) -> None:
     """Refuses to let a ledger go on by a restoration that its own operators could not decide.
 
@@ -129,7 +133,7 @@ def check_decided(
 
     Args:
         identity: Of the node.
-        roster: All nodes.
+        membership: All nodes.
         operators: Of the ledger.
         next_sequence: Of the ledger's next record.
 
@@ -140,12 +144,14 @@ def check_decided(
         return
     latest = identity.restorations[-1]
     is_new = next_sequence == Restoration.parse(latest.text).last_sequence + 1
-    if is_new and (count := _lacking(latest, identity, roster, operators)):
+    if is_new and (count := _lacking(latest, identity, membership, operators)):
         raise WrongStoreError(
             f"{RESTORED_FILE} lacks the signatures of operators in office: {count}"
         )
 
 
-def _lacking(note: Note, identity: NodeIdentity, roster: Membership, operators: Operators) -> int:
+def _lacking(
+    note: Note, identity: NodeIdentity, membership: Membership, operators: Operators
+) -> int:
     found = check(note, identity.genesis)
-    return found.lacking(operators.office_of, operators.quorum(), roster)
+    return found.lacking(operators.office_of, operators.quorum(), membership)

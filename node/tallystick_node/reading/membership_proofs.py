@@ -66,7 +66,7 @@ class MembershipProofs:
         store: Where steps and proofs are.
         reads: Finds the records.
         proofs: Signs for this node.
-        roster: Who the nodes are now.
+        membership: Who the nodes are now.
         ask: Asks one of them for a signed checkpoint of this size; nothing if it does not answer.
     """
 
@@ -76,7 +76,7 @@ class MembershipProofs:
     store: Store
     reads: Reads
     proofs: Proofs
-    roster: Callable[[], Membership]
+    membership: Callable[[], Membership]
     ask: Callable[[int, int], Awaitable[bytes | None]]
     _known: tuple[int, History] = field(init=False)
     _shown: Note | None = field(default=None, init=False)  # the newest `for_everybody`
@@ -105,21 +105,21 @@ class MembershipProofs:
     async def prove_next(self) -> bool:
         """Proves the first step that has no proof; returns whether there are signatures enough."""
         step, before = self.store.steps[len(self.store.proved_steps)], self.history.newest
-        roster = replace(before, members={each: before.members[each] for each in before.voters})
+        membership = replace(before, members={each: before.members[each] for each in before.voters})
         try:
             receipt = await self._receipt(step)
         except (NotReachedError, DamagedLogError) as error:
             _log.warning("a change of the nodes cannot be proved", why=str(error))
             return False
-        own = checkpoints.without_strangers(receipt.checkpoint, self.genesis, roster)
-        peers = self.roster().known
+        own = checkpoints.without_strangers(receipt.checkpoint, self.genesis, membership)
+        peers = self.membership().known
         answers = await asyncio.gather(*(self.ask(peer, step.size) for peer in peers))
         answers.append(self._kept.get(step.size))
-        notes = [own, *filter(None, (self._read(each, own, roster) for each in answers))]
-        notes += await self.proofs.run(None, lambda: self._by_former_keys(receipt, roster))
+        notes = [own, *filter(None, (self._read(each, own, membership) for each in answers))]
+        notes += await self.proofs.run(None, lambda: self._by_former_keys(receipt, membership))
         merged = checkpoints.merged(notes)
-        signers = self._signers(merged, roster)
-        if len(signers) < roster.majority:
+        signers = self._signers(merged, membership)
+        if len(signers) < membership.majority:
             return False
         receipt = receipt.with_checkpoint(merged)
         await self.proofs.run(None, lambda: self.store.write_proof(receipt.encode()))
@@ -150,7 +150,7 @@ class MembershipProofs:
         """
         genesis = Membership.from_genesis(self.genesis)
         own = checkpoints.without_strangers(note, self.genesis, genesis)
-        first = genesis.members.keys() & self.roster().members.keys()
+        first = genesis.members.keys() & self.membership().members.keys()
         if own.signatures or not first:
             return note
         if self._shown is not None and self._shown.text == note.text:
@@ -187,7 +187,7 @@ class MembershipProofs:
     @property
     def addresses(self) -> dict[int, str]:
         """Where the nodes are that the ledger has now."""
-        nodes = self.roster().members.values()
+        nodes = self.membership().members.values()
         return {node.raft_id: node.addresses for node in nodes if node.client_address}
 
     @property
@@ -228,13 +228,13 @@ class MembershipProofs:
         self._known = count, history
         return history
 
-    def _by_former_keys(self, receipt: SignedReceipt, roster: Membership) -> list[Note]:
+    def _by_former_keys(self, receipt: SignedReceipt, membership: Membership) -> list[Note]:
         """The receipt's tree, signed with keys that this node had when these were the nodes."""
         tree = Checkpoint.parse(receipt.checkpoint.text)
         time_ns = self.store.tree_time_ns(tree.size) or receipt.timestamp_ns
         return [
             checkpoints.sign(self.genesis, node, (own, cosigner), (tree.size, tree.root), time_ns)
-            for node, own, cosigner in previous_keys.as_before(self.directory, roster)
+            for node, own, cosigner in previous_keys.as_before(self.directory, membership)
         ]
 
     def _proof_of(self, step: MembershipChange) -> SignedReceipt:
@@ -246,22 +246,22 @@ class MembershipProofs:
             raise NotReachedError(f"record {step.sequence} is not there yet")
         return await self.proofs.receipt(found, step.sequence, _NO_ACCOUNT, size=step.size)
 
-    def _read(self, answer: bytes | None, own: Note, roster: Membership) -> Note | None:
+    def _read(self, answer: bytes | None, own: Note, membership: Membership) -> Note | None:
         """A peer's signatures of the same tree; None if it has no good ones."""
         if not answer:
             return None
         try:
             note = Note.parse(answer.decode())
-            note = checkpoints.without_strangers(note, self.genesis, roster)
+            note = checkpoints.without_strangers(note, self.genesis, membership)
             if note.text != own.text:
                 raise LedgerError("it has signed another log")
-            self._signers(note, roster)
+            self._signers(note, membership)
         except (LedgerError, ValueError) as error:
             _log.warning("a peer signs a change of the nodes in a wrong way", why=str(error))
             return None
         return note
 
-    def _signers(self, note: Note, roster: Membership) -> frozenset[int]:
+    def _signers(self, note: Note, membership: Membership) -> frozenset[int]:
         if not note.signatures:
             return frozenset()
-        return checkpoints.check(note, self.genesis, roster).cosigners
+        return checkpoints.check(note, self.genesis, membership).cosigners

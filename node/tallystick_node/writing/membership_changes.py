@@ -51,14 +51,14 @@ class MembershipChanger:
 
     Attributes:
         raft_id: This node.
-        roster: Who the nodes are now.
+        membership: Who the nodes are now.
         proposer: Of this node.
         witness: Knows the others.
         submit: Takes a step through the pipeline, like any record.
     """
 
     raft_id: int
-    roster: Callable[[], Membership]
+    membership: Callable[[], Membership]
     proposer: Proposer
     witness: Witness
     submit: Callable[[Members], Awaitable[SubmitResponse]]
@@ -78,16 +78,16 @@ class MembershipChanger:
         Newcomers come first, so that a node leaves after the one in its place has come.
         """
         steps = sorted(
-            self.roster().steps, key=lambda step: (step.role is NodeRole.GONE, step.role)
+            self.membership().steps, key=lambda step: (step.role is NodeRole.GONE, step.role)
         )
         return next(filter(self._is_harmless, steps), None)
 
     def _is_harmless(self, step: Members) -> bool:
-        roster = self.roster()
+        membership = self.membership()
         if step.role is NodeRole.VOTER:
-            return step.raft_id in roster.voters or self.witness.keeps_up(step.raft_id)
-        if step.role is NodeRole.GONE and step.raft_id in roster.voters:
-            staying = roster.voters - {step.raft_id}
+            return step.raft_id in membership.voters or self.witness.keeps_up(step.raft_id)
+        if step.role is NodeRole.GONE and step.raft_id in membership.voters:
+            staying = membership.voters - {step.raft_id}
             there = [each for each in staying if each == self.raft_id or self.witness.answers(each)]
             return 2 * len(there) > len(staying)
         return True

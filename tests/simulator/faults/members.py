@@ -32,8 +32,8 @@ def guard_2_two_changes_are_under_way(patch: pytest.MonkeyPatch) -> None:
 def guard_3_the_core_hears_later_who_votes(patch: pytest.MonkeyPatch) -> None:
     change_members = Replica.change_members
 
-    def change_later(replica: Replica, roster: Membership) -> None:
-        replica._loop.call_later(5.0, change_members, replica, roster)
+    def change_later(replica: Replica, membership: Membership) -> None:
+        replica._loop.call_later(5.0, change_members, replica, membership)
 
     patch.setattr(Replica, "change_members", change_later)
 
