@@ -1,6 +1,6 @@
 """`tallystick bridge`: an agent that carries payments from one ledger to another.
 
-    from tallystick_bridge import Agent, Settings, run
+    from tallystick_bridge import Relayer, Settings, run
 
 A payer reserves money for the agent and names a payee on another ledger. The agent pays there and
 captures here, or gives the money back. It is a client of both ledgers and stores nothing itself.
@@ -15,7 +15,9 @@ docs/bridges.md is its manual, and `payment_worker.py` says why each payment is 
               routes, ledgers, settings        the terms of a route, and its two ledgers
 """
 
-from tallystick_bridge.relayer import Agent, run
+from tallystick_bridge.relayer import Relayer, run
 from tallystick_bridge.settings import Settings
 
-__all__ = ["Agent", "Settings", "run"]
+Agent = Relayer  # its name until 0.3
+
+__all__ = ["Agent", "Relayer", "Settings", "run"]

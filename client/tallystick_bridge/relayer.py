@@ -2,7 +2,7 @@
 
     run(Settings.load("bridge.toml"))                  # until SIGTERM or Ctrl-C
 
-    async with Agent(settings) as agent:               # within a program, such as a test
+    async with Relayer(settings) as relayer:           # within a program, such as a test
         await agent.ready()
 
 Each route begins as soon as its two ledgers have confirmed its settings, so a ledger that is away
@@ -32,7 +32,7 @@ from tallystick_bridge.routes import Route, check_accounts, open_route
 from tallystick_bridge.settings import Settings
 
 
-class Agent:
+class Relayer:
     """An agent that runs within an `async with` block.
 
     Attributes:
@@ -148,7 +148,7 @@ def run(settings: Settings, *, ready: Callable[[str], None] | None = None) -> No
     """
 
     async def serve() -> None:
-        async with Agent(settings) as agent:
+        async with Relayer(settings) as agent:
             await agent.ready()
             if ready is not None:
                 ready(agent.url)

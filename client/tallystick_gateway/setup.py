@@ -25,7 +25,8 @@ from tallystick import (
     write_key_file,
 )
 from tallystick.environment import MACHINE
-from tallystick.texts.address_book import AccountEntry, Book
+from tallystick.texts.address_book import AccountEntry
+from tallystick.texts.address_book import AddressBook as Book
 from tallystick.texts.text_files import write_text
 from tallystick_gateway.api_keys import ApiKeys
 from tallystick_gateway.billing.payer import Payer

@@ -12,7 +12,7 @@ from tests.bridge.world import HOLD_S, Company, Party, Side, make_ledger
 
 from tallystick import AccountId, AsyncClient, Destination, HoldId
 from tallystick.base import blocking_calls
-from tallystick_bridge import Agent
+from tallystick_bridge import Relayer
 from tallystick_cluster.manage import start_node, stop_nodes, wait_ready
 
 
@@ -34,8 +34,8 @@ class Scene:
     def pool(self) -> Party:
         return self.company.parties[1]
 
-    def agent(self, **terms: Any) -> Agent:
-        return Agent(self.company.settings(**terms))
+    def agent(self, **terms: Any) -> Relayer:
+        return Relayer(self.company.settings(**terms))
 
     async def send(
         self,
@@ -70,7 +70,7 @@ async def get(url: str) -> tuple[int, str]:
         return answer.status, await answer.text()
 
 
-async def metric(agent: Agent, name: str, label: str = "") -> float:
+async def metric(agent: Relayer, name: str, label: str = "") -> float:
     _, text = await get(agent.metrics_url)
     found = re.findall(rf"^tallystick_bridge_{name}{{.*{label}.*}} (.*)$", text, re.MULTILINE)
     return sum(map(float, found))

@@ -22,7 +22,7 @@ from tallystick import (
     Transfer,
 )
 from tallystick.cross_ledger.offers import read_offers
-from tallystick_bridge import Agent, Settings, limits
+from tallystick_bridge import Relayer, Settings, limits
 from tallystick_bridge.ledgers import Ledger
 from tallystick_bridge.status import read_status
 
@@ -37,7 +37,7 @@ def _quick_retries(monkeypatch):
     monkeypatch.setattr(limits, "POSITION_AGE_S", 0)
 
 
-async def offers(scene: Scene, agent: Agent):
+async def offers(scene: Scene, agent: Relayer):
     await agent.ready()
     status, text = await get(f"{agent.url}/offers/{scene.south.client.ledger_id.hex()}")
     assert status == 200
@@ -70,7 +70,7 @@ async def test_keys_that_can_do_no_more_than_needed_are_enough(scene):
         "key": await scene.north.key(scene.pool.signer, Scope.METER),
         "spend_key": await scene.north.key(scene.pool.signer, Scope.SPEND),
     }
-    async with Agent(Settings.load(scene.company.write(lines))):
+    async with Relayer(Settings.load(scene.company.write(lines))):
         assert (await scene.ended(await scene.send())).amount == 105
 
 

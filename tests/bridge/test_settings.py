@@ -4,14 +4,14 @@ import pytest
 from tests.bridge.conftest import get
 
 from tallystick import ConfigurationError, Scope
-from tallystick_bridge import Agent, Settings
+from tallystick_bridge import Relayer, Settings
 
 pytestmark = pytest.mark.cluster
 
 
 async def refusal(scene, lines) -> str:
     with pytest.raises(ConfigurationError) as caught:
-        async with Agent(Settings.load(scene.company.write(lines))) as agent:
+        async with Relayer(Settings.load(scene.company.write(lines))) as agent:
             await agent.ready()
     return caught.value.details
 

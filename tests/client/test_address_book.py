@@ -10,7 +10,7 @@ from tests.client.test_cli import Run, cluster, run
 
 from tallystick.cli.support.address_book import (
     AccountEntry,
-    Book,
+    AddressBook,
     UnitEntry,
     load_book,
     require_name,
@@ -42,7 +42,7 @@ def test_commands_at_the_same_time_lose_nothing(tmp_path: Path) -> None:
 
 
 def test_a_name_gets_another_meaning_only_if_asked(tmp_path: Path) -> None:
-    book = Book(tmp_path / "tallystick-book.json")
+    book = AddressBook(tmp_path / "tallystick-book.json")
     book.accounts["shop"] = AccountEntry(AccountId(ONE), "USD")
     book.units["USD"] = UnitEntry(UnitId(ONE), 9)
     book.save()

@@ -14,7 +14,7 @@ from tallystick.cross_ledger import introductions, offers, signed_json
 from tallystick.cross_ledger.address_book import RemoteAddressBook, known_histories
 from tallystick.cross_ledger.introductions import make_introduction
 from tallystick.profile import write_profile
-from tallystick.texts.address_book import FILE_NAME, AccountEntry, Book, UnitEntry
+from tallystick.texts.address_book import FILE_NAME, AccountEntry, AddressBook, UnitEntry
 from tallystick_ledger.governance.members_file import MembersFile
 
 __all__ = ["story"]
@@ -134,7 +134,7 @@ def test_a_name_keeps_its_meaning(home: Path) -> None:
 
 def test_agents_are_here_and_payees_elsewhere(home: Path) -> None:
     units, accounts = {"CNY": UnitEntry(b"u" * 16, 2)}, {"taken": AccountEntry(b"t" * 16)}
-    Book(home / FILE_NAME, units, accounts).save()
+    AddressBook(home / FILE_NAME, units, accounts).save()
     for introduction, name, why in (
         (made(), "shop", "has an @"),
         (made(), "../a@b", "cannot be a name"),

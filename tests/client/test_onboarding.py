@@ -14,7 +14,7 @@ from tests.client.fake_node import OPERATOR, Manner
 from tallystick import AsyncClient, Customer, errors
 from tallystick.keys.keyfile import KeyFile, write_key_file
 from tallystick.profile import write_profile
-from tallystick.texts.address_book import FILE_NAME, AccountEntry, Book, UnitEntry, load_book
+from tallystick.texts.address_book import FILE_NAME, AccountEntry, AddressBook, UnitEntry, load_book
 from tallystick_ledger.records import LimitWindow
 
 
@@ -46,7 +46,7 @@ async def test_statements_know_a_customer_by_name(
     market: Market, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(type(market.cluster.clock), "__call__", lambda _: time.time_ns())
-    book = Book(tmp_path / FILE_NAME)
+    book = AddressBook(tmp_path / FILE_NAME)
     book.units["TOKEN"] = UnitEntry(market.unit, 0)
     book.save()
     write_key_file(tmp_path / "operator.key", KeyFile(OPERATOR))

@@ -10,7 +10,7 @@ from tests.client.test_cli import Run, run
 from tests.ledger.receipt_samples import GENESIS, MINE, THEIRS, note, receipt
 
 from tallystick.cli.support.address_book import FILE_NAME as BOOK
-from tallystick.cli.support.address_book import AccountEntry, Book, UnitEntry
+from tallystick.cli.support.address_book import AccountEntry, AddressBook, UnitEntry
 from tallystick.texts.proof_files import parse_sent
 from tallystick_ledger.errors import ProofError
 from tallystick_ledger.ids import UnitId
@@ -71,7 +71,7 @@ def test_a_receipt_says_who_paid_whom(run: Run, tmp_path: Path, genesis_file: st
     ran = run("verify", str(file), "--genesis", genesis_file)
     assert ran.exit_code == 0, ran.err
     assert "paid 5 steps from 0a0a0a0a… to 0b0b0b0b…\n" in ran.out
-    book = Book(tmp_path / BOOK, {"USD": UnitEntry(UnitId(b"\x0e" * 16), 2)})
+    book = AddressBook(tmp_path / BOOK, {"USD": UnitEntry(UnitId(b"\x0e" * 16), 2)})
     book.accounts = {"till": AccountEntry(MINE, "USD"), "shop": AccountEntry(THEIRS, "USD")}
     book.save()
     (tmp_path / "tallystick.toml").write_text("endpoints = ['127.0.0.1:1']\n")

@@ -11,7 +11,7 @@ from tallystick.cli.commands import trail
 from tallystick.cli.support.period import period_of
 from tallystick.errors import ConnectionFailed
 from tallystick.reading.audit_log import AuditRead, ReadsPage
-from tallystick.texts.address_book import AccountEntry, Book
+from tallystick.texts.address_book import AccountEntry, AddressBook
 from tallystick_ledger.governance.members_file import History
 from tallystick_ledger.ids import AccountId, PrincipalId, PublicKey, TimestampNs
 
@@ -38,7 +38,7 @@ def said(raft_id: int, *seconds: int) -> trail._Trail:
 
 
 def opened(directory: Path) -> Any:
-    book = Book(directory / "book.json", accounts={"till": AccountEntry(TILL)})
+    book = AddressBook(directory / "book.json", accounts={"till": AccountEntry(TILL)})
     book.principals["alice"] = ALICE
     genesis = make_genesis(4)
     client = SimpleNamespace(genesis=genesis, node_history=History.from_genesis(genesis))

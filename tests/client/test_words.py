@@ -11,7 +11,7 @@ from tests.client.statements.histories import random_ledger
 from tests.client.statements.test_projection import project
 
 from tallystick.cli.commands.history import RecordWriter
-from tallystick.cli.support.address_book import AccountEntry, Book, UnitEntry
+from tallystick.cli.support.address_book import AccountEntry, AddressBook, UnitEntry
 from tallystick.cli.support.record_descriptions import EFFECTS, Names
 from tallystick.cli.support.statement_layout import Sheet
 from tallystick.reading.history import HistoryRecord
@@ -45,9 +45,9 @@ def test_each_kind_and_each_cause_has_words() -> None:
         assert set(record.SAID) - {"payee"} == wanted
 
 
-def book_of(state: State) -> Book:
+def book_of(state: State) -> AddressBook:
     """An address book that knows everybody."""
-    book = Book(Path("book"))
+    book = AddressBook(Path("book"))
     book.units = {row.symbol: UnitEntry(row.unit, row.exponent) for row in state.units}
     for number, row in enumerate(state.accounts):
         if row.account != issuance_account(row.unit):
@@ -94,7 +94,7 @@ def test_a_sheet_has_words_for_each_movement() -> None:
 def test_an_exchange_is_told_in_the_unit_of_each_half() -> None:
     """The record names two accounts of one unit; the other half is an effect in another one."""
     usd, eur = UnitId(b"\x01" * 16), UnitId(b"\x02" * 16)
-    book = Book(Path("book"), {"USD": UnitEntry(usd, 2), "EUR": UnitEntry(eur, 2)})
+    book = AddressBook(Path("book"), {"USD": UnitEntry(usd, 2), "EUR": UnitEntry(eur, 2)})
     ids = {name: AccountId(bytes([at]) * 16) for at, name in enumerate(("till", "maker"), 10)}
     euros = {
         name: AccountId(bytes([at]) * 16) for at, name in enumerate(("purse", "maker-eur"), 20)

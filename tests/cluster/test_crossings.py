@@ -13,7 +13,7 @@ from tests.node.history_tools import until_ended
 from tallystick import SignedReceipt, verify_crossing
 from tallystick.cross_ledger.address_book import RemoteAddressBook
 from tallystick.cross_ledger.introductions import make_introduction
-from tallystick.texts.address_book import FILE_NAME, AccountEntry, Book
+from tallystick.texts.address_book import FILE_NAME, AccountEntry, AddressBook
 from tallystick_cluster.commands.audit import Given, audit_both
 from tallystick_cluster.crossings.judge import Fault, Verdict
 from tallystick_ledger.governance.members_file import MembersFile
@@ -165,7 +165,7 @@ def test_the_address_book_knows_the_other_ledger(story, run, tmp_path):
     shop = (b.signers["payee"].key, b.genesis, b.accounts["payee"], b.unit, "EUR", 2)
     RemoteAddressBook(tmp_path).add("shop@north", make_introduction(*shop, name="shop"))
     # Another ledger can say anything about an id, so it must not borrow the reader's own names.
-    Book(tmp_path / FILE_NAME, accounts={"mine": AccountEntry(b.accounts["agent"])}).save()
+    AddressBook(tmp_path / FILE_NAME, accounts={"mine": AccountEntry(b.accounts["agent"])}).save()
     ran = run("verify", "capture", "transfer", "--profile", str(tmp_path))
     assert "10.00 EUR from " in ran.out
     assert (" to shop@north (" in ran.out, "mine" in ran.out) == (True, False)
@@ -177,7 +177,9 @@ def test_a_ledger_of_the_command_line_borrows_no_names(story, run, tmp_path):
     shutil.copy("a.bin", tmp_path)
     lines = "endpoints = ['127.0.0.1:1']\ninsecure = true\ngenesis = 'a.bin'\n"
     (tmp_path / "tallystick.toml").write_text(lines)
-    Book(tmp_path / FILE_NAME, accounts={"mine": AccountEntry(story.b.accounts["payee"])}).save()
+    AddressBook(
+        tmp_path / FILE_NAME, accounts={"mine": AccountEntry(story.b.accounts["payee"])}
+    ).save()
     ran = run("verify", "transfer", "--genesis", "b.bin", "--profile", str(tmp_path))
     assert (ran.exit_code, "mine" in ran.out) == (0, False)
 

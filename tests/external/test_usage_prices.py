@@ -25,9 +25,9 @@ from tests.client.prices.test_ledger import names_of
 from tests.external import data
 
 from tallystick.prices import (
-    Book,
     Dialect,
     Group,
+    PriceCatalog,
     PriceError,
     UnknownModel,
     Unpriced,
@@ -95,7 +95,7 @@ def _priced(bodies: list[Json]) -> Iterator[tuple[Json, Json]]:
                     yield each, reader
 
 
-def _outcome(book: Book, each: Json, reader: Json) -> str:
+def _outcome(book: PriceCatalog, each: Json, reader: Json) -> str:
     body = each["body"]
     dialect = DIALECTS.get(reader["api_flavor"]) or DEFAULTS[reader["provider_id"]]
     found = detect(body)
@@ -129,13 +129,17 @@ def _with_compaction(usage: Json, given: Fraction, made: Fraction) -> tuple[Frac
     return (plain + written * Fraction(5, 4)) * by_token, output * made / usage["output_tokens"]
 
 
-def test_real_bodies_cost_what_the_data_set_says(genai_filled: Book, bodies: list[Json]) -> None:
+def test_real_bodies_cost_what_the_data_set_says(
+    genai_filled: PriceCatalog, bodies: list[Json]
+) -> None:
     outcomes = Counter(_outcome(genai_filled, *pair) for pair in _priced(bodies))
     print(dict(outcomes.most_common()))
     assert outcomes == EXPECTED
 
 
-def test_no_policy_is_needed_for_what_apis_document(genai: Book, bodies: list[Json]) -> None:
+def test_no_policy_is_needed_for_what_apis_document(
+    genai: PriceCatalog, bodies: list[Json]
+) -> None:
     outcomes = Counter(_outcome(genai, *pair) for pair in _priced(bodies))
     assert outcomes == BY_DEFAULT
 
@@ -156,7 +160,9 @@ def test_a_new_count_anywhere_in_a_real_usage_object_is_refused(bodies: list[Jso
     assert plant_new_counts([each["body"] for each in random.Random(5).sample(bodies, 60)]) > 50
 
 
-def test_both_price_functions_agree_on_real_bodies(genai_filled: Book, bodies: list[Json]) -> None:
+def test_both_price_functions_agree_on_real_bodies(
+    genai_filled: PriceCatalog, bodies: list[Json]
+) -> None:
     outcomes: Counter[str] = Counter()
     for each in bodies:
         providers = {found["provider_id"] for found in each["extracted"][0]["extractors"]}
@@ -172,7 +178,7 @@ def test_both_price_functions_agree_on_real_bodies(genai_filled: Book, bodies: l
     assert outcomes["equal"] > 500
 
 
-def _compared(book: Book, provider: str, model: str, usage: Usage) -> str:
+def _compared(book: PriceCatalog, provider: str, model: str, usage: Usage) -> str:
     try:
         found = book.find(provider, model)
     except PriceError:

@@ -35,6 +35,19 @@ def test_every_alias_resolves():
             assert getattr(import_module(module), old) is pkgutil.resolve_name(new), (module, old)
 
 
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        ("tallystick.texts.book:Book", "tallystick.texts.address_book:AddressBook"),
+        ("tallystick.prices:Book", "tallystick.prices:PriceCatalog"),
+        ("tallystick_bridge:Agent", "tallystick_bridge:Relayer"),
+    ],
+)
+def test_a_renamed_public_class_has_both_names(old, new):
+    assert pkgutil.resolve_name(old) is pkgutil.resolve_name(new)
+    assert pkgutil.resolve_name(old).__name__ == new.partition(":")[2]
+
+
 def test_no_alias_hides_a_module(repository_root):
     files = repository_root.glob("*/tallystick*/**/*.py")
     parts = (path.relative_to(repository_root).with_suffix("").parts[1:] for path in files)

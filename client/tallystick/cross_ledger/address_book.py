@@ -17,7 +17,7 @@ from typing import Final
 from tallystick import limits
 from tallystick.cross_ledger.introductions import Introduction
 from tallystick.errors import ConfigurationError, InvalidArgument
-from tallystick.texts.address_book import Book, require_name
+from tallystick.texts.address_book import AddressBook, require_name
 from tallystick.texts.members_files import keep, read_kept
 from tallystick.texts.text_files import locked, read_text, write_text
 from tallystick_ledger.config.documents import did_you_mean
@@ -203,7 +203,7 @@ class RemoteAddressBook:
         return kept
 
 
-def known_histories(where: Book | Path) -> dict[str, History]:
+def known_histories(where: AddressBook | Path) -> dict[str, History]:
     """Returns the other ledgers by name, each with the longest history of its nodes that is known.
 
     Args:
@@ -212,7 +212,7 @@ def known_histories(where: Book | Path) -> dict[str, History]:
     Raises:
         ConfigurationError: An introduction is damaged.
     """
-    if isinstance(where, Book):
+    if isinstance(where, AddressBook):
         where = where.path.parent
     known, found = RemoteAddressBook(where), dict[str, History]()
     for name, payee in known.payees().items():

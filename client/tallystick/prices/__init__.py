@@ -23,7 +23,7 @@ error (`errors`), never a price of zero.
 
 from tallystick.prices.adapters import Dialect, Reading, detect, join_events, read_usage
 from tallystick.prices.card import Card, Served
-from tallystick.prices.catalog import Book, Found, Offer
+from tallystick.prices.catalog import Found, Offer, PriceCatalog
 from tallystick.prices.errors import (
     BookUnreadable,
     LineRefused,
@@ -41,6 +41,8 @@ from tallystick.prices.report import Action, ImportReport, Item, Reason
 from tallystick.prices.table import Seller
 from tallystick.prices.usage import Usage, parse_usage
 from tallystick.prices.windows import ALWAYS, Window
+
+Book = PriceCatalog  # its name until 0.3
 
 __all__ = [
     "ALWAYS",
@@ -64,6 +66,7 @@ __all__ = [
     "Meter",
     "Offer",
     "Part",
+    "PriceCatalog",
     "PriceError",
     "PriceLine",
     "Reading",

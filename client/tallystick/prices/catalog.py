@@ -51,7 +51,7 @@ class Offer:
 
 
 @dataclass(frozen=True, slots=True)
-class Book:
+class PriceCatalog:
     """An imported price book.
 
     Attributes:

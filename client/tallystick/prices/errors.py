@@ -60,7 +60,7 @@ class UnknownModel(PriceError):  # noqa: N818 - says what happened
     """The book has no card of this provider, or the card no such model."""
 
     code = "UNKNOWN_MODEL"
-    default_advice = "`Book.providers` and `Card.models` list what there is."
+    default_advice = "`PriceCatalog.providers` and `Card.models` list what there is."
 
 
 class LineReason(Enum):

@@ -23,7 +23,7 @@ from dataclasses import dataclass, replace
 from datetime import date, datetime, time, timedelta
 from typing import Final
 
-from tallystick.prices.catalog import Book, cards_of
+from tallystick.prices.catalog import PriceCatalog, cards_of
 from tallystick.prices.errors import BookUnreadable
 from tallystick.prices.importing import Draft, ImportPolicy, Reader
 from tallystick.prices.limits import MINUTES_PER_DAY, NS_PER_MINUTE
@@ -100,7 +100,7 @@ class ConditionUnreadable(ValueError):  # noqa: N818 - says what happened
         self.reason = reason
 
 
-def import_genai(data: bytes, policy: ImportPolicy | None = None) -> Book:
+def import_genai(data: bytes, policy: ImportPolicy | None = None) -> PriceCatalog:
     """Reads the book.
 
     Args:
@@ -137,7 +137,7 @@ def import_genai(data: bytes, policy: ImportPolicy | None = None) -> Book:
     report.cards = len(cards)
     report.lines = sum(len(card.lines) for card in cards)
     report.models = len({(card.provider, model) for card in cards for model in card.models})
-    return Book(NAME, cards, report, rules)
+    return PriceCatalog(NAME, cards, report, rules)
 
 
 class _Provider:

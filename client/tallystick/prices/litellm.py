@@ -30,7 +30,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import Final
 
-from tallystick.prices.catalog import Book, cards_of
+from tallystick.prices.catalog import PriceCatalog, cards_of
 from tallystick.prices.errors import BookUnreadable
 from tallystick.prices.importing import TOKENS, Draft, ImportPolicy, Reader
 from tallystick.prices.limits import MAX_U64, MINUTES_PER_DAY, MINUTES_PER_WEEK
@@ -57,7 +57,7 @@ _SEARCH_SIZES: Final = frozenset(
 Entry = Mapping[str, Json]
 
 
-def import_litellm(data: bytes, policy: ImportPolicy | None = None) -> Book:
+def import_litellm(data: bytes, policy: ImportPolicy | None = None) -> PriceCatalog:
     """Reads the book.
 
     Args:
@@ -91,7 +91,7 @@ def import_litellm(data: bytes, policy: ImportPolicy | None = None) -> Book:
         (each.provider, model) for each in cards if each.unit == "USD" for model in each.models
     }
     report.models = len(usual)
-    return Book(NAME, cards, report)
+    return PriceCatalog(NAME, cards, report)
 
 
 def _count_token_prices(report: ImportReport, entry: Json) -> None:

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from tallystick.prices import data
-from tallystick.prices.catalog import Book
+from tallystick.prices.catalog import PriceCatalog
 from tallystick.prices.errors import BookUnreadable
 from tallystick.prices.genai import import_genai
 from tallystick.prices.importing import ImportPolicy
@@ -35,7 +35,7 @@ class Bundled(Enum):
     GENAI = data.GENAI
 
 
-def bundled_book(which: Bundled, policy: ImportPolicy | None = None) -> Book:
+def bundled_book(which: Bundled, policy: ImportPolicy | None = None) -> PriceCatalog:
     """Imports a book that comes with the package.
 
     Args:
@@ -45,7 +45,9 @@ def bundled_book(which: Bundled, policy: ImportPolicy | None = None) -> Book:
     return import_book(data.read(which.value), policy)
 
 
-def open_book(path: Path, policy: ImportPolicy | None = None, seller: Seller | None = None) -> Book:
+def open_book(
+    path: Path, policy: ImportPolicy | None = None, seller: Seller | None = None
+) -> PriceCatalog:
     """Imports a book from a file.
 
     Args:
@@ -66,7 +68,7 @@ def open_book(path: Path, policy: ImportPolicy | None = None, seller: Seller | N
 
 def import_book(
     content: bytes, policy: ImportPolicy | None = None, seller: Seller | None = None
-) -> Book:
+) -> PriceCatalog:
     """Imports a book by its shape.
 
     Args:

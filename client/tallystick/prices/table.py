@@ -30,7 +30,7 @@ from typing import Any, Final
 
 from tallystick.errors import InvalidArgument
 from tallystick.prices.card import Card
-from tallystick.prices.catalog import Book
+from tallystick.prices.catalog import PriceCatalog
 from tallystick.prices.errors import LineRefused
 from tallystick.prices.importing import Draft, doubt_of, nearest_priced
 from tallystick.prices.ledger import BOOK_EXPONENT
@@ -155,7 +155,7 @@ def is_table(text: str) -> bool:
     return not start.startswith("{") and (not start.startswith("[") or _is_toml(text))
 
 
-def import_table(text: str, seller: Seller | None = None) -> Book:
+def import_table(text: str, seller: Seller | None = None) -> PriceCatalog:
     """Reads a table.
 
     Args:
@@ -191,7 +191,7 @@ def import_table(text: str, seller: Seller | None = None) -> Book:
                 "", f"is no price line: {error.message.removesuffix('.')}"
             ) from error
     report.lines = report.token_prices = report.exact_token_prices = len(lines)
-    return Book(NAME, (Card(seller.provider, unit, tuple(lines)),), report)
+    return PriceCatalog(NAME, (Card(seller.provider, unit, tuple(lines)),), report)
 
 
 def _prices(row: _Row, table: _Table) -> Iterator[_Price]:

@@ -16,7 +16,7 @@ from typing import Final
 from tallystick.base.connection import Connection
 from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import Signer
-from tallystick.prices import ANY, Book, Card, Seller, open_book
+from tallystick.prices import ANY, Card, PriceCatalog, Seller, open_book
 from tallystick.prices.catalog import Found
 from tallystick.prices.ledger import (
     LedgerCard,
@@ -67,7 +67,7 @@ class PriceLists(Resource):
 
     async def publish(
         self,
-        book: Book | Path | str,
+        book: PriceCatalog | Path | str,
         provider: str,
         *,
         models: Sequence[str] | None = None,
@@ -116,7 +116,7 @@ class PriceLists(Resource):
             CardRefused: The notice is too short.
         """
         symbol, exponent = self._ids.decimals(unit)
-        if not isinstance(book, Book):
+        if not isinstance(book, PriceCatalog):
             book = open_book(Path(book), seller=Seller(provider, symbol))
         begins_ns = self._connection.time_in(effective_in_s)
         card = book.card(provider, begins_ns, book.unit_of(provider))
@@ -323,7 +323,7 @@ def models_of(card: Card, wanted: Sequence[str] | None) -> tuple[list[str], list
     return sorted(card.models - with_least), sorted(left_out)
 
 
-def doubts_about(book: Book, card: Card, models: Sequence[str]) -> list[str]:
+def doubts_about(book: PriceCatalog, card: Card, models: Sequence[str]) -> list[str]:
     """The prices of these models that look like typing errors, in words."""
     return [
         f"{model}: {doubt}"

@@ -5,9 +5,9 @@ holds what this machine's commands have registered or added (`unit add`, `accoun
 with their decimals, accounts with their unit, principals. It holds nothing secret, and nothing in
 it is believed by the ledger. Commands and clients take these names wherever they take ids.
 
-Commands may run at the same time. Each reads the book, works, and changes its copy; `Book.save`
-puts only what it changed into the file as it is by then. A name gets another meaning only if that
-was asked for: payments to it would go elsewhere.
+Commands may run at the same time. Each reads the book, works, and changes its copy;
+`AddressBook.save` puts only what it changed into the file as it is by then. A name gets another
+meaning only if that was asked for: payments to it would go elsewhere.
 """
 
 import json
@@ -52,7 +52,7 @@ _Entry = TypeVar("_Entry", UnitEntry, AccountEntry, PrincipalId)
 
 
 @dataclass(slots=True)
-class Book:
+class AddressBook:
     """An address book; `save` writes what was changed in it.
 
     Attributes:
@@ -67,7 +67,7 @@ class Book:
     units: dict[str, UnitEntry] = field(default_factory=dict)
     accounts: dict[str, AccountEntry] = field(default_factory=dict)
     principals: dict[str, PrincipalId] = field(default_factory=dict)
-    before: "Book | None" = field(default=None, repr=False, compare=False)
+    before: "AddressBook | None" = field(default=None, repr=False, compare=False)
 
     @property
     def exponents(self) -> Mapping[str, int]:
@@ -113,7 +113,7 @@ class Book:
             InvalidArgument: It may not, and a name would. All other changes are written.
             ConfigurationError: The file cannot be read or written.
         """
-        before = self.before or Book(self.path)
+        before = self.before or AddressBook(self.path)
         try:
             with locked(self.path):
                 there = load_book(self.path.parent)
@@ -133,9 +133,9 @@ class Book:
                 advice="Note it under another name, or replace the entry: `add` with --replace.",
             )
 
-    def copy(self) -> "Book":
+    def copy(self) -> "AddressBook":
         """Returns a book with the same entries; changes of one do not show in the other."""
-        return Book(self.path, dict(self.units), dict(self.accounts), dict(self.principals))
+        return AddressBook(self.path, dict(self.units), dict(self.accounts), dict(self.principals))
 
     def encode(self) -> str:
         """Returns the file's text."""
@@ -153,7 +153,7 @@ class Book:
         return json.dumps(content, indent=2) + "\n"
 
 
-def load_book(directory: Path) -> Book:
+def load_book(directory: Path) -> AddressBook:
     """Reads the address book of a directory; there need not be one yet.
 
     Raises:
@@ -161,7 +161,7 @@ def load_book(directory: Path) -> Book:
     """
     path = directory / FILE_NAME
     if not path.exists():
-        return Book(path)
+        return AddressBook(path)
     text = read_text(path)
     try:
         book = _parse(path, text)
@@ -249,13 +249,13 @@ def _id(text: str, what: str, names: Iterable[str]) -> bytes:
     return bytes.fromhex(plain)
 
 
-def _parse(path: Path, text: str) -> Book:
+def _parse(path: Path, text: str) -> AddressBook:
     """Reads the file's text.
 
     Raises:
         SavedTextError: It has another shape; says where.
     """
-    book, sections = Book(path), _object(text, (), parse_json(text), _SECTIONS)
+    book, sections = AddressBook(path), _object(text, (), parse_json(text), _SECTIONS)
     units, accounts, principals = (
         _object(text, (name,), sections.get(name, {})) for name in _SECTIONS
     )

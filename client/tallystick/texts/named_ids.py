@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Protocol, TypeAlias, TypeVar
 
 from tallystick.errors import ConfigurationError, InvalidArgument
-from tallystick.texts.address_book import AccountEntry, Book, load_book
+from tallystick.texts.address_book import AccountEntry, AddressBook, load_book
 from tallystick.texts.amounts import format_amount, parse_amount
 from tallystick.texts.hexadecimal import bytes_of, digits_of
 from tallystick_ledger.ids import AccountId, PrincipalId, UnitId
@@ -34,7 +34,7 @@ class NamedIds:
 
     def __init__(self, directory: Path | None) -> None:
         """Reads nothing yet; `directory` has the address book, None for no book."""
-        self._book = Book(Path() if directory is None else directory)
+        self._book = AddressBook(Path() if directory is None else directory)
         self._directory = directory
         self._stamp: _Stamp | None = None
 
@@ -44,7 +44,7 @@ class NamedIds:
         return self._directory
 
     @property
-    def book(self) -> Book:
+    def book(self) -> AddressBook:
         """The current address book; empty if there is none.
 
         Raises:
@@ -59,12 +59,12 @@ class NamedIds:
         return self._book
 
     @property
-    def known(self) -> Book:
+    def known(self) -> AddressBook:
         """The address book for messages: empty if its file is damaged, which has its own error."""
         try:
             return self.book
         except ConfigurationError:
-            return Book(self._book.path)
+            return AddressBook(self._book.path)
 
     def account(self, account: AccountId | str) -> AccountId:
         """Returns an account's id.

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from tallystick import AsyncClient
-from tallystick.cli.support.address_book import FILE_NAME, AccountEntry, Book, UnitEntry
+from tallystick.cli.support.address_book import FILE_NAME, AccountEntry, AddressBook, UnitEntry
 from tallystick.keys.keyfile import KeyFile, write_key_file
 from tallystick.profile import KEYS_DIRECTORY
 from tallystick_cluster.data import load_usage, load_weights
@@ -188,7 +188,7 @@ def write_names(layout: ClusterLayout, population: Population) -> None:
     for signer in population.signers:
         key_file = KeyFile(signer.key, signer.principal, signer.name)
         write_key_file(layout.directory / KEYS_DIRECTORY / f"{signer.name}.key", key_file)
-    book = Book(layout.directory / FILE_NAME)
+    book = AddressBook(layout.directory / FILE_NAME)
     book.units[MONEY_SYMBOL] = UnitEntry(population.money_unit, MONEY_EXPONENT)
     book.units[TOKEN_SYMBOL] = UnitEntry(population.token_unit, TOKEN_EXPONENT)
     book.principals[population.issuer.name] = population.issuer.principal

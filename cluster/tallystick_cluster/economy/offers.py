@@ -11,10 +11,10 @@ from typing import Final
 
 from tallystick.prices import (
     ALWAYS,
-    Book,
     Bundled,
     Card,
     ImportPolicy,
+    PriceCatalog,
     PriceLine,
     Window,
     bundled_book,
@@ -102,7 +102,9 @@ class Books:
     def __init__(self) -> None:
         """Reads them as they were written, so that they disagree; takes half a second."""
         policy = ImportPolicy(as_written=True)
-        self._books: dict[Bundled, Book] = {each: bundled_book(each, policy) for each in Bundled}
+        self._books: dict[Bundled, PriceCatalog] = {
+            each: bundled_book(each, policy) for each in Bundled
+        }
         self._cards: dict[tuple[PriceList, int], Card] = {}
         self._changes: dict[Offer, tuple[tuple[Card, int], ...]] = {}
 

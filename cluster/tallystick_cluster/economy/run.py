@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from tallystick.cli.support.address_book import FILE_NAME, AccountEntry, Book, UnitEntry
+from tallystick.cli.support.address_book import FILE_NAME, AccountEntry, AddressBook, UnitEntry
 from tallystick.keys.keyfile import KeyFile, write_key_file
 from tallystick.profile import KEYS_DIRECTORY
 from tallystick_cluster.data import load_weights
@@ -232,7 +232,7 @@ def write_names(layout: ClusterLayout, cast: Cast) -> None:
     for signer in signers:
         key_file = KeyFile(signer.key, signer.principal, signer.name)
         write_key_file(layout.directory / KEYS_DIRECTORY / f"{signer.name}.key", key_file)
-    book = Book(layout.directory / FILE_NAME)
+    book = AddressBook(layout.directory / FILE_NAME)
     book.units[MONEY_SYMBOL] = UnitEntry(cast.money_unit, MONEY_EXPONENT)
     book.principals[cast.bank.name] = cast.bank.principal
     for party in parties:

@@ -2,21 +2,21 @@
 
 import pytest
 
-from tallystick.prices import Book, Bundled, ImportPolicy, bundled_book
+from tallystick.prices import Bundled, ImportPolicy, PriceCatalog, bundled_book
 
 ALL_POLICIES = ImportPolicy(repair=True, free_zeros=True, same_as_parents=True)
 
 
 @pytest.fixture(scope="session")
-def litellm() -> Book:
+def litellm() -> PriceCatalog:
     return bundled_book(Bundled.LITELLM)
 
 
 @pytest.fixture(scope="session")
-def genai() -> Book:
+def genai() -> PriceCatalog:
     return bundled_book(Bundled.GENAI)
 
 
 @pytest.fixture(scope="session")
-def genai_filled() -> Book:
+def genai_filled() -> PriceCatalog:
     return bundled_book(Bundled.GENAI, ALL_POLICIES)

@@ -10,13 +10,13 @@ import pytest
 
 from tallystick.prices import (
     Action,
-    Book,
     BookUnreadable,
     Bundled,
     Card,
     ImportPolicy,
     ImportReport,
     Meter,
+    PriceCatalog,
     Reason,
     Served,
     UnknownModel,
@@ -34,27 +34,29 @@ HOUR = 3600 * 10**9
 MONDAY = 4 * 24 * HOUR  # 1970-01-05 00:00 UTC
 
 
-def litellm_of(entry: dict[str, Any], policy: ImportPolicy | None = None, name: str = "m") -> Book:
+def litellm_of(
+    entry: dict[str, Any], policy: ImportPolicy | None = None, name: str = "m"
+) -> PriceCatalog:
     return import_book(json.dumps({name: {"litellm_provider": "p", **entry}}).encode(), policy)
 
 
-def genai_of(prices: object, policy: ImportPolicy | None = None, **more: object) -> Book:
+def genai_of(prices: object, policy: ImportPolicy | None = None, **more: object) -> PriceCatalog:
     model = {"id": "m", "match": {"equals": "m"}, "prices": prices, **more}
     return import_book(json.dumps([{"id": "p", "models": [model]}]).encode(), policy)
 
 
-def price_of(book: Book, usage: str = "input=1", at_ns: int = MONDAY) -> int:
+def price_of(book: PriceCatalog, usage: str = "input=1", at_ns: int = MONDAY) -> int:
     return book.price("p", "m", parse_usage(usage), at_ns).micro_nano
 
 
-def reasons(book: Book, action: Action = Action.REFUSED) -> dict[str, int]:
+def reasons(book: PriceCatalog, action: Action = Action.REFUSED) -> dict[str, int]:
     return book.report.counts([action]).get(action.value, {})
 
 
 # --- figures of the real files
 
 
-def test_figures_of_litellm(litellm: Book) -> None:
+def test_figures_of_litellm(litellm: PriceCatalog) -> None:
     report = litellm.report
     assert report.entries == 4_553
     assert (report.token_prices, report.exact_token_prices) == (16_009, 15_940)
@@ -67,14 +69,14 @@ def test_figures_of_litellm(litellm: Book) -> None:
     )
 
 
-def test_figures_of_genai(genai: Book) -> None:
+def test_figures_of_genai(genai: PriceCatalog) -> None:
     report = genai.report
     assert (report.token_prices, report.exact_token_prices) == (3_299, 3_292)
     assert reasons(genai) == {"EMPTY_PRICES": 157, "INEXACT": 7}
     assert report.lines == 6_067
 
 
-def test_plain_prices_of_litellm_are_the_files_decimals(litellm: Book) -> None:
+def test_plain_prices_of_litellm_are_the_files_decimals(litellm: PriceCatalog) -> None:
     """C16, C17: each base price, read here with rationals, stands in the card or in the report."""
     raw = json.loads(data.read(data.LITELLM), parse_float=str)
     fields = {"input_cost_per_token": Meter.INPUT, "output_cost_per_token": Meter.OUTPUT}
@@ -96,7 +98,7 @@ def test_plain_prices_of_litellm_are_the_files_decimals(litellm: Book) -> None:
     assert compared > 5_000
 
 
-def test_no_price_field_of_litellm_goes_unnoticed(litellm: Book) -> None:
+def test_no_price_field_of_litellm_goes_unnoticed(litellm: PriceCatalog) -> None:
     """Each field that sounds like money has a line or an item of the report."""
     raw = json.loads(data.read(data.LITELLM), parse_float=str)
     noted = {(item.entry, item.what) for item in litellm.report.items}
@@ -114,7 +116,7 @@ def test_no_price_field_of_litellm_goes_unnoticed(litellm: Book) -> None:
     assert not missing
 
 
-def test_outliers_are_flagged_and_zeros_refused(litellm: Book) -> None:
+def test_outliers_are_flagged_and_zeros_refused(litellm: PriceCatalog) -> None:
     flagged = [item for item in litellm.report.items if item.reason is Reason.OUTLIER_HIGH]
     assert max(int(item.became) for item in flagged) == 9_710_000_000_000
     assert all(line.price or line.same_as for card in litellm.cards for line in card.lines)
@@ -297,7 +299,7 @@ def test_the_first_alternative_holds_where_none_does() -> None:
 
 def test_cards_of_a_book_need_no_order() -> None:
     cards = [Card("p", "USD", (), effective_from_ns=date) for date in (5, 9, 0)]
-    book = Book("own", tuple(cards), ImportReport("own"))
+    book = PriceCatalog("own", tuple(cards), ImportReport("own"))
     found = [book.card("p", at).effective_from_ns for at in (0, 4, 5, 8, 9, 99)]
     assert found == [0, 0, 5, 5, 9, 9]
 
@@ -349,7 +351,7 @@ def test_a_rule_that_cannot_be_read_is_reported() -> None:
 # --- finding and comparing
 
 
-def test_models_are_found_by_the_books_rules(genai: Book) -> None:
+def test_models_are_found_by_the_books_rules(genai: PriceCatalog) -> None:
     assert genai.find("openai", "GPT-5.2-20251211") == genai.find("openai", "gpt-5.2-2025-12-11")
     fallback = genai.find("azure", "gpt-5-mini-2025-08-07")
     assert (fallback.provider, fallback.model) == ("openai", "gpt-5-mini")
@@ -362,7 +364,7 @@ def test_models_are_found_by_the_books_rules(genai: Book) -> None:
             genai.find(provider, model)
 
 
-def test_offers_price_a_usage_everywhere_or_say_why_not(litellm: Book) -> None:
+def test_offers_price_a_usage_everywhere_or_say_why_not(litellm: PriceCatalog) -> None:
     offers = list(litellm.offers(Usage({Meter.INPUT: 1_000, Meter.OUTPUT: 100}), MONDAY))
     refused = [each for each in offers if isinstance(each, Unpriced)]
     priced = [each for each in offers if not isinstance(each, Unpriced)]
@@ -379,7 +381,7 @@ def test_offers_price_a_usage_everywhere_or_say_why_not(litellm: Book) -> None:
 # --- opening
 
 
-def test_a_file_is_either_book_packed_or_not(tmp_path: Path, genai: Book) -> None:
+def test_a_file_is_either_book_packed_or_not(tmp_path: Path, genai: PriceCatalog) -> None:
     content = data.read(Bundled.GENAI.value)
     plain, packed = tmp_path / "a.json", tmp_path / "a.json.gz"
     plain.write_bytes(content)

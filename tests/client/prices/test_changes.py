@@ -6,9 +6,9 @@ from datetime import UTC, datetime
 import pytest
 
 from tallystick.prices import (
-    Book,
     Bundled,
     ImportPolicy,
+    PriceCatalog,
     PriceError,
     bundled_book,
     import_book,
@@ -30,13 +30,15 @@ def ns(day: str) -> int:
     return int(datetime.fromisoformat(day).replace(tzinfo=UTC).timestamp()) * 10**9
 
 
-def cost(book: Book, provider: str, model: str, day: str, used: str = "", tier: str = "") -> str:
+def cost(
+    book: PriceCatalog, provider: str, model: str, day: str, used: str = "", tier: str = ""
+) -> str:
     usage = parse_usage(used) if used else USED
     charge = book.price(provider, model, usage, ns(day), tier=tier or "standard")
     return f"{charge.amount_nano / 10**9:g}"
 
 
-def alike(genai: Book, litellm: Book, at_ns: int) -> set[tuple[str, str]]:
+def alike(genai: PriceCatalog, litellm: PriceCatalog, at_ns: int) -> set[tuple[str, str]]:
     """LiteLLM's providers and models that cost the same in both books at an instant."""
     found = set()
     for ours, theirs in SELLERS:
@@ -51,7 +53,9 @@ def alike(genai: Book, litellm: Book, at_ns: int) -> set[tuple[str, str]]:
     return found
 
 
-def test_what_both_books_agree_on_they_agree_on_later(genai: Book, litellm: Book) -> None:
+def test_what_both_books_agree_on_they_agree_on_later(
+    genai: PriceCatalog, litellm: PriceCatalog
+) -> None:
     """A change that only one of them knows is found here, whichever it is."""
     before = ns("2026-08-15")
     agreed = alike(genai, litellm, before)
@@ -69,7 +73,7 @@ def test_what_both_books_agree_on_they_agree_on_later(genai: Book, litellm: Book
 )
 @pytest.mark.parametrize("model", ["gemini-3.6-flash", "gemini-3.7-flash", "gemini-3.8-flash"])
 def test_gemini_flash_doubles_at_new_year(
-    litellm: Book, provider: str, prefix: str, model: str
+    litellm: PriceCatalog, provider: str, prefix: str, model: str
 ) -> None:
     """Google's price page: 0.75 and 3.75 USD through December 31, 2026; then 1.50 and 7.50."""
     for tier, used, old, new in (
@@ -85,7 +89,7 @@ def test_gemini_flash_doubles_at_new_year(
         assert cost(litellm, provider, name, "2027-01-01", used, tier) == new
 
 
-def test_a_rise_that_was_cancelled_is_not_billed(genai: Book) -> None:
+def test_a_rise_that_was_cancelled_is_not_billed(genai: PriceCatalog) -> None:
     """Anthropic's price page: Claude Sonnet 5 stays at 2 and 10 USD after August 31, 2026."""
     assert cost(genai, "anthropic", "claude-sonnet-5", "2026-12-01") == "12"
     written = bundled_book(Bundled.GENAI, ImportPolicy(as_written=True))

@@ -10,7 +10,7 @@ import pytest
 from tests.external.test_usage_prices import EXPECTED, READ
 
 from tallystick.cli.commands.prices import app
-from tallystick.prices import Action, Book, import_book, parse_usage
+from tallystick.prices import Action, PriceCatalog, import_book, parse_usage
 from tallystick.prices.genai import meter_of
 from tallystick.prices.litellm_fields import Field, classify
 from tallystick.prices.meters import BY_LABEL
@@ -65,7 +65,9 @@ def test_the_named_subcommands_exist(document: str) -> None:
     assert named == {str(each.name or each.callback.__name__) for each in app.registered_commands}
 
 
-def test_the_table_of_imports_is_true(document: str, litellm: Book, genai: Book) -> None:
+def test_the_table_of_imports_is_true(
+    document: str, litellm: PriceCatalog, genai: PriceCatalog
+) -> None:
     books = (litellm, genai)
     reports = [book.report for book in books]
     rows = {
@@ -102,5 +104,5 @@ def test_the_named_errors_and_policies_exist(document: str) -> None:
     assert set(policies) == set(package.ImportPolicy.__dataclass_fields__)
 
 
-def _count(book: Book, action: Action) -> int:
+def _count(book: PriceCatalog, action: Action) -> int:
     return sum(book.report.counts([action])[action.value].values())

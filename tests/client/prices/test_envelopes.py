@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from tallystick.cli.support.price_options import read_answer
-from tallystick.prices import Book, UsageRefused, join_events, read_usage
+from tallystick.prices import PriceCatalog, UsageRefused, join_events, read_usage
 from tallystick.prices.errors import UsageReason
 
 Body = dict[str, Any]
@@ -106,7 +106,7 @@ def test_what_surrounds_an_answer_is_named_if_it_is_not_known(beside: Body) -> N
 SPOKEN = {"input_tokens": 14, "output_tokens": 101, "total_tokens": 115}
 
 
-def test_speech_is_billed_as_speech(genai: Book, litellm: Book) -> None:
+def test_speech_is_billed_as_speech(genai: PriceCatalog, litellm: PriceCatalog) -> None:
     """OpenAI's last event of a spoken answer does not split its counts: all of it is audio."""
     usage = read_usage({"type": "speech.audio.done", "usage": SPOKEN}).usage
     assert str(usage) == "input=14,output_audio=101"

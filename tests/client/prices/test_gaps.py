@@ -9,10 +9,10 @@ import pytest
 from tallystick.errors import InvalidArgument
 from tallystick.prices import (
     Action,
-    Book,
     Card,
     ImportPolicy,
     Meter,
+    PriceCatalog,
     PriceLine,
     Served,
     UnknownModel,
@@ -30,12 +30,14 @@ PLAIN = {"input_cost_per_token": 1e-6, "output_cost_per_token": 4e-6}
 NANO = 10**9
 
 
-def book_of(entry: dict[str, Any], name: str = "m", provider: str = "p", **policy: bool) -> Book:
+def book_of(
+    entry: dict[str, Any], name: str = "m", provider: str = "p", **policy: bool
+) -> PriceCatalog:
     listed = {name: {"litellm_provider": provider, **PLAIN, **entry}}
     return import_book(json.dumps(listed).encode(), ImportPolicy(**policy))
 
 
-def price(book: Book, usage: str, provider: str = "p", **where: str) -> int:
+def price(book: PriceCatalog, usage: str, provider: str = "p", **where: str) -> int:
     """Nano-units per million of what is used once."""
     return book.price(provider, "m", parse_usage(usage), 0, **where).micro_nano
 

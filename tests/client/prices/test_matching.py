@@ -4,7 +4,7 @@ import time
 
 import pytest
 
-from tallystick.prices import Book, parse_usage
+from tallystick.prices import PriceCatalog, parse_usage
 from tallystick.prices.literals import Json
 from tallystick.prices.matching import ModelRules, RuleUnreadable, parse_rule
 
@@ -90,7 +90,7 @@ def test_the_worst_pattern_that_is_allowed_is_quick() -> None:
     assert time.process_time() - begin < 1
 
 
-def test_a_guessed_model_is_named(genai: Book) -> None:
+def test_a_guessed_model_is_named(genai: PriceCatalog) -> None:
     """A rule that compares beginnings finds newer models, too; the charge says so."""
     used, at_ns = parse_usage("input=1000"), 1_790_000_000 * 10**9
     note = genai.price("anthropic", "claude-opus-5-5", used, at_ns).notes

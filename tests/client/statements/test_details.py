@@ -9,7 +9,7 @@ from tallystick.cli.support.period import texts_of
 from tallystick.cli.support.record_descriptions import Names
 from tallystick.statements.posting import Authority, Posting, Side
 from tallystick.statements.statement import Columns, Consumed, Statement, break_down
-from tallystick.texts.address_book import AccountEntry, Book
+from tallystick.texts.address_book import AccountEntry, AddressBook
 from tallystick_ledger.ids import (
     AccountId,
     NameId,
@@ -37,7 +37,7 @@ class _Client:
 
 
 def session() -> Any:
-    book = Book(Path("book.json"), accounts={"till": AccountEntry(ACCOUNT)})
+    book = AddressBook(Path("book.json"), accounts={"till": AccountEntry(ACCOUNT)})
     client = _Client()
     return SimpleNamespace(
         client=client, book=book, unit_of=lambda _: None, written=lambda steps, _: str(steps)

@@ -12,7 +12,7 @@ from tests.client.statements.histories import Told, random_ledger
 from tests.client.statements.test_projection import project
 
 from tallystick.cli.commands.export import Format, _Job, _Providers
-from tallystick.cli.support.address_book import Book
+from tallystick.cli.support.address_book import AddressBook
 from tallystick.cli.support.period import Period, period_of
 from tallystick.cli.support.session import Measure
 from tallystick.errors import InvalidArgument
@@ -55,7 +55,7 @@ def job(kept: Projection, account: AccountId, period: Period, out: Path) -> _Job
         grants=lambda _: [],
     )
     opened: Any = SimpleNamespace(
-        book=Book(out / "book"), client=client, measure=lambda _: Measure("USD", 2)
+        book=AddressBook(out / "book"), client=client, measure=lambda _: Measure("USD", 2)
     )
     return _Job(opened, kept, [account], period, out, Reader.PROGRAM, overwrite=True)
 

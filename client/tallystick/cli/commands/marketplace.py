@@ -5,7 +5,7 @@ from typing import Annotated
 
 import typer
 
-from tallystick.cli.support.address_book import AccountEntry, Book, UnitEntry, require_unused
+from tallystick.cli.support.address_book import AccountEntry, AddressBook, UnitEntry, require_unused
 from tallystick.cli.support.formatting import counted
 from tallystick.cli.support.options import Options
 from tallystick.cli.support.session import Session
@@ -68,7 +68,7 @@ def carry_out(opened: Session, plan: Plan, path: Path) -> SetUp:
     return work
 
 
-def _require_free_names(book: Book, plan: Plan, journal: Journal) -> None:
+def _require_free_names(book: AddressBook, plan: Plan, journal: Journal) -> None:
     """Checks, before anything is registered, that the address book can take the plan's names.
 
     Raises:

@@ -10,7 +10,7 @@ from tallystick.cli.support.output import Table
 from tallystick.cli.support.period import owner_of
 from tallystick.cli.support.record_fields import plain_fields, text_of
 from tallystick.errors import InvalidArgument
-from tallystick.texts.address_book import Book
+from tallystick.texts.address_book import AddressBook
 from tallystick.texts.hexadecimal import bytes_of
 from tallystick_ledger.state_rows import ROW_TYPES, Row
 from tallystick_ledger.state_rows.readers import READERS
@@ -60,7 +60,7 @@ def _key(row_type: type[Row], text: str) -> bytes | int:
     return int(text) if is_number and text.isdecimal() else bytes_of(text)
 
 
-def _names(book: Book) -> dict[str, str]:
+def _names(book: AddressBook) -> dict[str, str]:
     """What the address book calls ids."""
     return {
         **{entry.id.hex(): name for name, entry in book.units.items()},

@@ -25,7 +25,7 @@ from tallystick.cli.support.session import Session
 from tallystick.errors import InvalidArgument, TallystickError
 from tallystick.limits import MAX_PAGE_READS
 from tallystick.reading.audit_log import AuditRead, OperatorAct, ReadsPage
-from tallystick.texts.address_book import Book
+from tallystick.texts.address_book import AddressBook
 from tallystick.texts.timestamps import format_instant
 from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.ids import PublicKey
@@ -238,7 +238,7 @@ def _data(read: AuditRead) -> dict[str, Any]:
     }
 
 
-def _with_names(text: str, book: Book) -> str:
+def _with_names(text: str, book: AddressBook) -> str:
     """Puts names from the address book for ids."""
     names = {entry.id.hex(): name for name, entry in book.accounts.items()}
     names |= {known.hex(): name for name, known in book.principals.items()}

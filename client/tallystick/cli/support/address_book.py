@@ -7,7 +7,7 @@ import typer
 from tallystick.texts.address_book import (
     FILE_NAME,
     AccountEntry,
-    Book,
+    AddressBook,
     UnitEntry,
     load_book,
     require_name,
@@ -17,7 +17,7 @@ from tallystick.texts.address_book import (
 __all__ = [
     "FILE_NAME",
     "AccountEntry",
-    "Book",
+    "AddressBook",
     "ReplaceOption",
     "UnitEntry",
     "load_book",

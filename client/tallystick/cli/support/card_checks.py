@@ -8,7 +8,7 @@ import typer
 
 from tallystick.cli.support.price_options import format_instant
 from tallystick.errors import InvalidArgument
-from tallystick.prices import Book, Card, Reason
+from tallystick.prices import Card, PriceCatalog, Reason
 from tallystick.prices.catalog import Found
 from tallystick.resources.price_lists import doubts_about
 from tallystick.texts.escaping import for_csv
@@ -35,7 +35,7 @@ def notice(seconds: float) -> float:
     return max(seconds, least + _ON_THE_WAY_S)
 
 
-def check_doubts(book: Book, card: Card, models: Sequence[str], *, doubtful: bool) -> None:
+def check_doubts(book: PriceCatalog, card: Card, models: Sequence[str], *, doubtful: bool) -> None:
     """Asks whether to publish prices that look like typing errors; refuses without a terminal.
 
     Raises:
@@ -69,7 +69,7 @@ def change_notes(card: Card, changes: Sequence[Card], models: Sequence[str]) -> 
     return notes
 
 
-def gap_notes(book: Book, card: Card, models: Sequence[str]) -> list[str]:
+def gap_notes(book: PriceCatalog, card: Card, models: Sequence[str]) -> list[str]:
     """Remarks on prices for long requests that the book does not have: these cannot be billed."""
     found = [
         f"{model} {item.what}"

@@ -15,7 +15,7 @@ from typing import Annotated, Any, Final, TypeAlias
 import typer
 
 from tallystick.cli.support import keyring
-from tallystick.cli.support.address_book import Book, load_book
+from tallystick.cli.support.address_book import AddressBook, load_book
 from tallystick.cli.support.formatting import counted
 from tallystick.cli.support.output import Report, Table
 from tallystick.cli.support.refusal_messages import explain
@@ -97,7 +97,7 @@ class Options:
         asks = {"yes": self.yes, "as_json": self.as_json}
         return session(self.profile, self.key, sends=sends, owner=owner, **asks)
 
-    def book(self) -> Book:
+    def book(self) -> AddressBook:
         """Reads the address book beside the profile."""
         found = find_profile(self.profile)
         return load_book(Path() if found is None else found.parent)

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from tallystick.errors import TallystickError
-from tallystick.prices import Action, Book, Item, Meter, Reason, UnknownModel, Unpriced
+from tallystick.prices import Action, Item, Meter, PriceCatalog, Reason, UnknownModel, Unpriced
 from tallystick.prices.catalog import Found
 from tallystick.prices.errors import UnpricedReason
 from tallystick.prices.genai import meter_of
@@ -17,7 +17,7 @@ from tallystick_ledger.config.documents import did_you_mean
 
 
 @contextmanager
-def advised(book: Book, source: str, provider: str, model: str) -> Iterator[None]:
+def advised(book: PriceCatalog, source: str, provider: str, model: str) -> Iterator[None]:
     """Adds to errors about missing prices why these are missing, and what to type.
 
     Args:
@@ -35,7 +35,7 @@ def advised(book: Book, source: str, provider: str, model: str) -> Iterator[None
         raise
 
 
-def _unknown(book: Book, source: str, provider: str, model: str) -> TallystickError:
+def _unknown(book: PriceCatalog, source: str, provider: str, model: str) -> TallystickError:
     refused = [
         item for item in book.items_of(Found(provider, model)) if item.action is Action.REFUSED
     ]
@@ -61,7 +61,7 @@ def _unknown(book: Book, source: str, provider: str, model: str) -> TallystickEr
     )
 
 
-def _explain(error: Unpriced, book: Book, source: str) -> None:
+def _explain(error: Unpriced, book: PriceCatalog, source: str) -> None:
     lines = [
         line
         for card in book.cards
@@ -96,7 +96,7 @@ def _explain(error: Unpriced, book: Book, source: str) -> None:
         )
 
 
-def _unknown_field(book: Book, error: Unpriced) -> str:
+def _unknown_field(book: PriceCatalog, error: Unpriced) -> str:
     """A field of the model's entry that looks like a price and means nothing; maybe empty."""
     items = book.items_of(Found(error.provider, error.model))
     return next((item.what for item in items if item.reason is Reason.NO_METER), "")

@@ -13,9 +13,9 @@ from tallystick.building.draft import build
 from tallystick.cli.support.ids import id_of
 from tallystick.errors import InvalidArgument
 from tallystick.prices import (
-    Book,
     Bundled,
     ImportPolicy,
+    PriceCatalog,
     Reading,
     Seller,
     Usage,
@@ -180,7 +180,7 @@ def format_instant(at_ns: int) -> str:
     return moment.strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
-def open_source(source: str, policy: ImportPolicy, seller: Seller | None = None) -> Book:
+def open_source(source: str, policy: ImportPolicy, seller: Seller | None = None) -> PriceCatalog:
     """Opens a price book by its name or file; `seller` is for tables, which do not name theirs.
 
     Raises:

@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import Final, Self
 
-from tallystick.cli.support.address_book import Book
+from tallystick.cli.support.address_book import AddressBook
 from tallystick.cli.support.amounts import format_amount
 from tallystick.cli.support.session import Session
 from tallystick.cross_ledger.address_book import RemoteAddressBook
@@ -102,7 +102,7 @@ ESTIMATE: Final = "estimated usage"
 _SHORT_DIGITS: Final = 8
 
 
-def _known_unit(book: Book, account: AccountId) -> UnitId | None:
+def _known_unit(book: AddressBook, account: AccountId) -> UnitId | None:
     entry = book.accounts.get(book.account_name(account))
     unit = None if entry is None else book.units.get(entry.unit)
     if unit is not None:
@@ -125,7 +125,7 @@ class Names:
         more: Names of accounts that the address book does not have.
     """
 
-    book: Book
+    book: AddressBook
     find_unit: Callable[[AccountId], UnitId | None] | None = None
     write: Callable[[int, UnitId], str] | None = None
     are_ids_short: bool = True

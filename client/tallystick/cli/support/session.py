@@ -14,7 +14,7 @@ from typing import Final, TextIO, TypeAlias
 
 import typer
 
-from tallystick.cli.support.address_book import Book
+from tallystick.cli.support.address_book import AddressBook
 from tallystick.cli.support.keyring import held_keys
 from tallystick.cli.support.posted_records import afterwards
 from tallystick.client import Client
@@ -54,7 +54,7 @@ class Session:
     """
 
     client: Client
-    book: Book
+    book: AddressBook
     directory: Path
     asks: bool = False
     _units: dict[AccountId, UnitId | None] = field(default_factory=dict)

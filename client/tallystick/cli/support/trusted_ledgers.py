@@ -8,7 +8,13 @@ show the names of your own accounts, only those that were introduced on that led
 from collections.abc import Sequence
 from pathlib import Path
 
-from tallystick.cli.support.address_book import FILE_NAME, AccountEntry, Book, UnitEntry, load_book
+from tallystick.cli.support.address_book import (
+    FILE_NAME,
+    AccountEntry,
+    AddressBook,
+    UnitEntry,
+    load_book,
+)
 from tallystick.cli.support.genesis_file import read_genesis
 from tallystick.cli.support.ledger_files import history_of
 from tallystick.cli.support.output import CommandFailed
@@ -99,7 +105,7 @@ class TrustedLedgers:
             agents = known.agents().items()
             more = {each.account: agent for agent, each in agents if each.genesis == genesis}
             return Names(load_book(self.directory), have_ids=True, more=more)
-        book = Book(self.directory / FILE_NAME)
+        book = AddressBook(self.directory / FILE_NAME)
         for payee, each in known.payees().items():
             if each.genesis != genesis:
                 continue
