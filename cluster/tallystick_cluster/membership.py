@@ -292,7 +292,7 @@ def _wait(layout: ClusterLayout, what: str, condition: Callable[[Membership], bo
         if time.monotonic() > deadline_s:
             raise NotReadyError(
                 f"not within {STEP_TIMEOUT_S:.0f} s: {what}. More operators may have to sign: "
-                "`tallystick order list`"
+                "`tallystick proposal list`"
             )
         time.sleep(POLL_S)
 

@@ -36,3 +36,10 @@ def test_the_shell_completes_commands(
     monkeypatch.setenv("COMP_WORDS", typed)
     monkeypatch.setenv("COMP_CWORD", str(typed.count(" ")))
     assert run().out.split() == offered
+
+
+def test_the_old_name_of_a_command_works_but_is_not_listed(run: Run) -> None:
+    listed = {line.split()[1] for line in run("--help").out.splitlines() if line[:1] == "│"}
+    assert "proposal" in listed
+    assert "order" not in listed
+    assert run("order", "sign", "--help").exit_code == 0

@@ -100,8 +100,8 @@ def test_a_revoked_key_approves_only_beside_operators_in_office(
     """It lets the version in, so that a ledger whose first operators have new keys can follow."""
     run("principal", "new", "dora", "--type", "operator")
     run("key", "revoke", "third")
-    for order in run("order", "list", "--json").json["orders"]:
-        run("order", "sign", str(order["number"]), "-k", "second")
+    for order in run("proposal", "list", "--json").json["orders"]:
+        run("proposal", "sign", str(order["number"]), "-k", "second")
     assert not cluster.ledger.state.orders
     with Client.from_profile() as client:
         second, third = (
@@ -123,10 +123,10 @@ def test_operators_change_how_long_references_are_remembered(
     run: Run, cluster: FakeCluster
 ) -> None:
     assert "Not in force yet" in run("rules", "references", "100").out
-    (order,) = run("order", "list", "--json").json["orders"]
+    (order,) = run("proposal", "list", "--json").json["orders"]
     assert order["what"] == "refuse used references for 100 days, 100,000,000 of each"
     assert "with --unique refused for 1 day" in run("status").out
-    assert run("order", "sign", str(order["number"]), "-k", "second").exit_code == 0
+    assert run("proposal", "sign", str(order["number"]), "-k", "second").exit_code == 0
     assert "with --unique refused for 100 days" in run("status").out
     assert cluster.ledger.state.remembering().cap == 100_000_000
 
@@ -142,16 +142,18 @@ def test_operators_see_which_node_they_invite(run: Run, cluster: FakeCluster) ->
         client.send(Authority(AuthorityOperation.ADD, b"\xaa" * 32))
     assert "Not in force yet" in run("rules", "quorum", "1").out
     key = keys[0].public_key.hex()
-    whats = [each["what"] for each in run("order", "list", "--json").json["orders"]]
+    whats = [each["what"] for each in run("proposal", "list", "--json").json["orders"]]
     assert whats == [
         f"invite node 4 at n4:7001 n4:7002 with the ledger key {key}, which may vote",
         f"trust the TLS authority {'aa' * 32}",
         "let 1 operator decide",
     ]
-    for number in [each["number"] for each in run("order", "list", "--json").json["orders"]][::2]:
-        assert run("order", "sign", str(number), "-k", "second").exit_code == 0
+    for number in [each["number"] for each in run("proposal", "list", "--json").json["orders"]][
+        ::2
+    ]:
+        assert run("proposal", "sign", str(number), "-k", "second").exit_code == 0
     assert cluster.ledger.state.nodes[4].role is NodeRole.INVITED
-    (left,) = run("order", "list", "--json").json["orders"]
+    (left,) = run("proposal", "list", "--json").json["orders"]
     assert left["missing"] == 1, "its one signature is enough by now, but somebody has to sign"
 
 
@@ -227,23 +229,24 @@ def test_what_waits_is_listed_and_signed(run: Run, cluster: FakeCluster, tmp_pat
     assert "Not in force yet: 1 more operator has to sign it." in added.out
     auditor = read_key_file(tmp_path / "keys" / "auditor.key").key.public_key
     assert auditor not in cluster.ledger.state.keys
-    (order,) = run("order", "list", "--json").json["orders"]
+    (order,) = run("proposal", "list", "--json").json["orders"]
     assert (order["what"], order["missing"]) == ("add the AUDIT key auditor to operator", 1)
     number = str(order["number"])
-    assert "Not in force yet" in run("order", "sign", number).out  # the same operator again
-    signed = run("order", "sign", number, "-k", "second")
+    assert "Not in force yet" in run("proposal", "sign", number).out  # the same operator again
+    signed = run("proposal", "sign", number, "-k", "second")
     assert signed.out == f"Order {number} is done: {order['what']}.\n"
     assert auditor in cluster.ledger.state.keys
-    gone = run("order", "sign", number, "-k", "third")
+    gone = run("proposal", "sign", number, "-k", "third")
     assert (gone.exit_code, f"no open order {number}" in gone.err) == (2, True)
-    assert run("order", "list", "-k", "auditor").out == "0 orders for more operators to sign.\n"
+    assert run("order", "list", "--json").json == run("proposal", "list", "--json").json
+    assert run("proposal", "list", "-k", "auditor").out == "0 orders for more operators to sign.\n"
 
 
 @pytest.mark.parametrize("cluster", [2], indirect=True)
 def test_a_new_operator_takes_part(run: Run, cluster: FakeCluster) -> None:
     def sign(key: str) -> str:
-        (order,) = run("order", "list", "--json").json["orders"]
-        return run("order", "sign", str(order["number"]), "-k", key).out
+        (order,) = run("proposal", "list", "--json").json["orders"]
+        return run("proposal", "sign", str(order["number"]), "-k", key).out
 
     assert "Not in force yet" in run("principal", "new", "dora", "--type", "operator").out
     assert "make dora an operator" in sign("second")
@@ -267,9 +270,11 @@ def test_a_suspension_waits_too(run: Run) -> None:
         assert run(*line.split()).exit_code == 0
     suspended = run("account", "suspend", "till", "--reference", "B 7/26")
     assert "Not in force yet" in suspended.out
-    (order,) = run("order", "list", "--json").json["orders"]
+    (order,) = run("proposal", "list", "--json").json["orders"]
     assert order["what"] == "suspend the account till, order B 7/26"
-    assert "Not in force yet" not in run("order", "sign", str(order["number"]), "-k", "third").out
+    assert (
+        "Not in force yet" not in run("proposal", "sign", str(order["number"]), "-k", "third").out
+    )
     assert "suspended" in run("account", "show", "till").out
 
 
@@ -302,9 +307,9 @@ def test_one_node_cannot_swap_an_order(
     run: Run, cluster: FakeCluster, swapped: Callable[[range], bytes]
 ) -> None:
     run("key", "add", "auditor", "--scope", "audit")
-    number = str(run("order", "list", "--json").json["orders"][0]["number"])
+    number = str(run("proposal", "list", "--json").json["orders"][0]["number"])
     mallory = swapped(range(0, 100, 3))  # one of three
-    assert "add the AUDIT key auditor" in run("order", "sign", number, "-k", "second").out
+    assert "add the AUDIT key auditor" in run("proposal", "sign", number, "-k", "second").out
     assert mallory not in cluster.ledger.state.keys
     assert not cluster.ledger.state.orders
 
@@ -337,17 +342,17 @@ def test_a_person_types_the_fingerprint(
     run: Run, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     run("key", "add", "auditor", "--scope", "audit")
-    (order,) = run("order", "list", "--json").json["orders"]
+    (order,) = run("proposal", "list", "--json").json["orders"]
     typed = ["000000", order["fingerprint"][:5], order["fingerprint"][:6]]
     monkeypatch.setattr(typer, "prompt", lambda *_, **__: typed.pop(0))
     for stream in (sys.stdin, sys.stdout):
         monkeypatch.setattr(stream, "isatty", lambda: True)
     for _ in range(2):
-        wrong = run("order", "sign", str(order["number"]), "-k", "second")
+        wrong = run("proposal", "sign", str(order["number"]), "-k", "second")
         assert (wrong.exit_code, "nothing was signed" in wrong.err) == (2, True)
         assert "add the AUDIT key auditor to operator." in wrong.err
     assert cluster.ledger.state.orders
-    run("order", "sign", str(order["number"]), "-k", "second")
+    run("proposal", "sign", str(order["number"]), "-k", "second")
     assert not cluster.ledger.state.orders
 
 
@@ -356,14 +361,14 @@ def test_a_script_needs_two_nodes_or_the_fingerprint(
     run: Run, cluster: FakeCluster, tmp_path: Path
 ) -> None:
     run("key", "add", "auditor", "--scope", "audit")
-    (order,) = run("order", "list", "--json").json["orders"]
+    (order,) = run("proposal", "list", "--json").json["orders"]
     number, name = str(order["number"]), f"{order['number']}-{order['fingerprint']}"
     profile = tmp_path / "tallystick.toml"
     text = profile.read_text()
     for away in cluster.endpoints[1:]:
         text = text.replace(away, "127.0.0.1:9")
     profile.write_text(text)
-    alone = run("order", "sign", number, "-k", "second")
+    alone = run("proposal", "sign", number, "-k", "second")
     assert (alone.exit_code, f"name it with its fingerprint: {name}" in alone.err) == (2, True)
     assert cluster.ledger.state.orders
-    assert run("order", "sign", name, "-k", "second").exit_code == 0
+    assert run("proposal", "sign", name, "-k", "second").exit_code == 0

@@ -26,6 +26,8 @@ if TYPE_CHECKING:
 _COMPLETION: Final = frozenset({"install_completion", "show_completion"})
 # Each has a module `commands`, where it is installed; the SDK imports nothing else of them.
 _ABOVE: Final = ("tallystick_cluster", "tallystick_loadtests")
+# Earlier names of subcommands. They still work, but `--help` does not list them.
+_OLD_NAMES: Final = {"order": "proposal"}
 
 
 def _own(place: str, help_text: str) -> Entry:
@@ -100,7 +102,7 @@ OWN: Final[Panels] = {
     "Operating nodes": {
         "members": _own("members:app", "Follow the ledger's nodes as they join and leave."),
         "rules": _own("rules:app", "Show the rules in force; change over to newer ones."),
-        "order": _own("proposal:app", "List and sign orders that need more operators."),
+        "proposal": _own("proposal:app", "List and sign proposals that need more operators."),
     },
     "Proofs and reports": {
         "history": _own("history:app", "List what happened to an account."),
@@ -198,12 +200,14 @@ class LazyGroup(TyperGroup):
         for title, panel in panels().items():
             for name, entry in panel.items():
                 self.commands[name] = TyperCommand(name, help=entry.help, rich_help_panel=title)
+        for name in _OLD_NAMES:
+            self.commands[name] = TyperCommand(name, hidden=True)
 
     def resolve_command(
         self, ctx: "Context", args: list[str]
     ) -> "tuple[str | None, Command | None, list[str]]":
         """Finds the subcommand that the arguments name, and loads it."""
         name, command, rest = super().resolve_command(ctx, args)
-        if name is not None and name in entries():
-            command = load(name)
+        if name is not None and (current := _OLD_NAMES.get(name, name)) in entries():
+            command = load(current)
         return name, command, rest

@@ -132,7 +132,7 @@ class Orders(Resource):
         if found is None:
             raise InvalidArgument(
                 f"There is no open order {wanted}: it was completed or expired, or never existed.",
-                advice="`tallystick order list` lists the open ones.",
+                advice="`tallystick proposal list` lists the open ones.",
             )
         if not fingerprint and wanted not in self._shown:
             raise InvalidArgument(
@@ -222,6 +222,6 @@ def _parts(order: Order | int | str) -> tuple[int, str]:
     if parts is None:
         raise InvalidArgument(
             f"{order!r} is no order.",
-            advice="Write its number, or NUMBER-FINGERPRINT as `tallystick order list` has them.",
+            advice="Write its number, or NUMBER-FINGERPRINT from `tallystick proposal list`.",
         )
     return int(parts[1]), parts[2] or ""

@@ -143,7 +143,7 @@ def admit(
 
     The file has the node's certificate by then.
 
-    Where several operators decide, the others run this too, or `tallystick order sign`.
+    Where several operators decide, the others run this too, or `tallystick proposal sign`.
     """
     found, missing = sign(options, file, fingerprint, authority, rekey=rekey)
     addresses = found.details.addresses

@@ -47,7 +47,7 @@ def rekey(
             operator = Options(profile=layout.directory)
             _, missing = sign(operator, path, file.fingerprint, rekey=file.raft_id)
             if missing:
-                raise JoiningError("more operators have to sign: `tallystick order list`")
+                raise JoiningError("more operators have to sign: `tallystick proposal list`")
             is_running = _await(layout, file.raft_id, path)
             done = "has new keys" if is_running else "takes its new keys when it starts"
             Report({"raft_id": file.raft_id}, f"Node {file.raft_id} {done}.").print(as_json=as_json)

@@ -166,7 +166,7 @@ class JoinFile:
 
     @property
     def fingerprint(self) -> str:
-        """Names the order, as `tallystick order list` does."""
+        """Names the order, as `tallystick proposal list` does."""
         return hashlib.sha256(self.order).hexdigest()[:FINGERPRINT_DIGITS]
 
     @property

@@ -1,4 +1,4 @@
-"""`tallystick order list|sign`: what waits for more operators."""
+"""`tallystick proposal list|sign`: what waits for more operators."""
 
 import sys
 from typing import Annotated, Final
@@ -79,7 +79,7 @@ def sign(
     order: Annotated[
         str,
         typer.Argument(
-            help="The number in `order list`, best with a hyphen and the fingerprint.",
+            help="The number in `proposal list`, best with a hyphen and the fingerprint.",
             metavar="NUMBER[-FINGERPRINT]",
         ),
     ],

@@ -223,7 +223,7 @@ def once_signed(missing: int, done: str) -> str:
     if not missing:
         return done
     operators = f"{counted(missing, 'more operator')} {'has' if missing == 1 else 'have'}"
-    return f"Not in force yet: {operators} to sign it. `tallystick order list` shows it to them."
+    return f"Not in force yet: {operators} to sign it. `tallystick proposal list` shows it to them."
 
 
 def _open(profile: Path | None, key: Path | None) -> Client:
