@@ -229,11 +229,11 @@ class PaymentWorker:
             self._wait(each, f"{self._route.target} cannot send the mark: {code.name}")
 
     def _within_risk(self, payments: list[_Payment]) -> list[_Payment]:
-        """Returns those that fit into `most_under_way`, in their order, and counts them."""
+        """Returns those that fit into `max_in_flight`, in their order, and counts them."""
         fitting: list[_Payment] = []
         for each in payments:
             amount = 0 if each.at_risk or each.destination is None else each.destination.amount
-            if not amount or self._at_risk + amount <= self._route.most_under_way:
+            if not amount or self._at_risk + amount <= self._route.max_in_flight:
                 self._risk(each, each.at_risk + amount)
                 fitting.append(each)
             elif not fitting:  # else this round makes room

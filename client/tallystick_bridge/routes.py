@@ -100,7 +100,7 @@ class Route:
         target: Where payees are paid from.
         spare: The account that marks go to.
         terms: Rate, fees and bounds.
-        most_under_way: The most that is paid and not captured, in the unit of `target`.
+        max_in_flight: The most that is paid and not captured, in the unit of `target`.
         payers: Allowed principals; None for all.
         payees: Allowed accounts; None for all.
         arrival_s: How long recent payments took.
@@ -122,8 +122,8 @@ class Route:
             with _line(settings, f"routes.{name}.{field}"):
                 return default if (text := getattr(own, field)) is None else how(text)
 
-        most = read("most", target.steps)
-        self.most_under_way = read("most_under_way", target.steps, _UNDER_WAY_TIMES_MOST * most)
+        most = read("max_amount", target.steps)
+        self.max_in_flight = read("max_in_flight", target.steps, _UNDER_WAY_TIMES_MOST * most)
         with _line(settings, f"routes.{name}.rate"):
             pays, gets = _rate(own.rate, source, target)
         with _line(settings, f"routes.{name}"):
@@ -141,14 +141,14 @@ class Route:
                 gets=gets,
                 fee=read("fee", source.steps),
                 fee_ppm=read("fee_percent", _millionths),
-                least=read("least", target.steps, 1),
+                least=read("min_amount", target.steps, 1),
                 most=most,
                 margin_s=round(min(own.margin_hours * 3_600, 2**31)),
                 arrival_ms=0,
                 valid_until_ns=0,
             )
-            if self.most_under_way < most:
-                raise InvalidArgument("most_under_way is less than most.")
+            if self.max_in_flight < most:
+                raise InvalidArgument("max_in_flight is less than max_amount.")
             longest_s = here.genesis.hold_max_lifetime_ns // limits.NS_PER_S
             if self.terms.margin_s + limits.MIN_MARGIN_S > longest_s:
                 raise InvalidArgument(

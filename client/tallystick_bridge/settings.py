@@ -13,17 +13,25 @@
     to = "swift.cny@north"
     spare = "swift.spare"
     rate = "1 USD = 7.10 CNY"
-    most = "10000 CNY"
+    max_amount = "10000 CNY"
 
 This module checks what needs no ledger; `routes.py` checks the rest. Paths are relative to the
 file.
 """
 
 from collections import Counter
+from operator import attrgetter
 from pathlib import Path
-from typing import Annotated, Final, Self
+from typing import Annotated, ClassVar, Final, Self
 
-from pydantic import AfterValidator, AwareDatetime, BeforeValidator, Field, model_validator
+from pydantic import (
+    AfterValidator,
+    AliasChoices,
+    AwareDatetime,
+    BeforeValidator,
+    Field,
+    model_validator,
+)
 
 from tallystick import ConfigurationError
 from tallystick.texts.settings_files import Address, Section, checked
@@ -80,10 +88,10 @@ class RouteSettings(Section):
         target: `to` in the file: its account that pays payees.
         spare: Another account of the agent beside `target`, in the same unit. Before a payment goes
             back, one step moves there under the payment's reference.
-        most: The largest payment, as the payee gets it.
-        least: The smallest one; None for one step.
-        most_under_way: The most that the agent has paid and not yet captured. Further payments wait
-            for their turn. None for ten times `most`.
+        max_amount: The largest payment, as the payee gets it.
+        min_amount: The smallest one; None for one step.
+        max_in_flight: The most that the agent has paid and not yet captured. Further payments wait
+            for their turn. None for ten times `max_amount`.
         rate: Such as `1 USD = 7.10 CNY`; None where both units have the same symbol.
         rate_until: When the rate ends, and the route with it; None for never.
         fee: For each payment, in the payer's unit; None for nothing.
@@ -98,9 +106,11 @@ class RouteSettings(Section):
     source: _Place = Field(alias="from")
     target: _Place = Field(alias="to")
     spare: _Text
-    most: _Exact
-    least: _Exact | None = None
-    most_under_way: _Exact | None = None
+    max_amount: _Exact = Field(validation_alias=AliasChoices("max_amount", "most"))
+    min_amount: _Exact | None = Field(None, validation_alias=AliasChoices("min_amount", "least"))
+    max_in_flight: _Exact | None = Field(
+        None, validation_alias=AliasChoices("max_in_flight", "most_under_way")
+    )
     rate: _Exact | None = None
     rate_until: AwareDatetime | None = None
     fee: _Exact | None = None
@@ -111,6 +121,11 @@ class RouteSettings(Section):
         default=limits.DEFAULT_MARGIN_HOURS, ge=limits.MIN_MARGIN_S / 3_600, allow_inf_nan=False
     )
     open: bool = True
+
+    # The names until 0.3.
+    most: ClassVar = property(attrgetter("max_amount"))
+    least: ClassVar = property(attrgetter("min_amount"))
+    most_under_way: ClassVar = property(attrgetter("max_in_flight"))
 
     @property
     def ledgers(self) -> tuple[str, str]:

@@ -180,7 +180,7 @@ async def test_an_old_hold_that_waits_does_not_read_the_same_history_again(scene
 
 
 async def test_a_payment_in_doubt_is_not_stuck_behind_one_that_does_not_fit(scene):
-    (status,) = await read_status(scene.company.settings(most="7 CNY", most_under_way="7 CNY"))
+    (status,) = await read_status(scene.company.settings(max_amount="7 CNY", max_in_flight="7 CNY"))
     carrier = PaymentWorker(status.route, RouteMetrics(Metrics(), "route"))
     named = Destination.of(scene.north.client.ledger_id, scene.payee.account, 700)
     older, in_doubt = (_Payment(os.urandom(16), True, 0, destination=named) for _ in range(2))
@@ -282,7 +282,7 @@ async def test_a_deferred_unit_needs_a_spare_account_that_is_a_member(scene):
     ]
     await join(pool, scene.pool, scene.pool.account)
     await join(payee, scene.payee, scene.payee.account)
-    terms = {"to": f"{pool.hex()}@north", "spare": spare.hex(), "most": f"9 {symbol}"}
+    terms = {"to": f"{pool.hex()}@north", "spare": spare.hex(), "max_amount": f"9 {symbol}"}
     terms["rate"] = f"1 USD = 7 {symbol}"
     with pytest.raises(ConfigurationError, match=r"spare: .*member"):
         await read_status(scene.company.settings(**terms))

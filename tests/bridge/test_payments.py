@@ -99,7 +99,7 @@ async def test_what_cannot_be_paid_comes_back_with_its_reason_and_is_never_paid_
         await scene.south.reserve(scene.payer, scene.inbox.account, 105, each)
         for each in (elsewhere, None)
     ]
-    async with scene.agent(least="1 CNY"):
+    async with scene.agent(min_amount="1 CNY"):
         assert {hold: await scene.ended(hold) for hold in expected} == expected
         assert [await scene.ended(hold) for hold in unrouted] == [ReturnReason.NO_ROUTE] * 2
     for hold in expected:  # as a slower copy of the agent would, or an envelope still under way
@@ -238,7 +238,7 @@ async def test_a_suspension_on_the_payers_ledger_stops_the_route_at_once(scene):
 
 async def test_no_more_is_paid_and_not_captured_than_the_settings_allow(scene):
     holds = [await scene.send() for _ in range(5)]
-    async with scene.agent(most="7 CNY", most_under_way="14 CNY"):
+    async with scene.agent(max_amount="7 CNY", max_in_flight="14 CNY"):
         for hold in holds:
             await scene.ended(hold)
     steps = []

@@ -4,7 +4,9 @@ import pytest
 from tests.bridge.conftest import get
 
 from tallystick import ConfigurationError, Scope
+from tallystick.texts.settings_files import checked
 from tallystick_bridge import Relayer, Settings
+from tallystick_bridge.settings import RouteSettings
 
 pytestmark = pytest.mark.cluster
 
@@ -16,17 +18,28 @@ async def refusal(scene, lines) -> str:
     return caught.value.details
 
 
+def test_the_old_names_of_amounts_still_work():
+    accounts = {"from": "a@south", "to": "b@north", "spare": "c"}
+    new = {"max_amount": "9 CNY", "min_amount": "1 CNY", "max_in_flight": "90 CNY"}
+    old = {"most": "9 CNY", "least": "1 CNY", "most_under_way": "90 CNY"}
+    route = checked(RouteSettings, accounts | old, "bridge.toml")
+    assert route == checked(RouteSettings, accounts | new, "bridge.toml")
+    assert {name: getattr(route, name) for name in old | new} == old | new
+    with pytest.raises(ConfigurationError, match="most"):
+        checked(RouteSettings, accounts | new | {"most": "8 CNY"}, "bridge.toml")
+
+
 async def test_each_wrong_line_of_a_route_is_named(scene):
     pool, payee = scene.pool.account.hex(), scene.payee.account.hex()
     for terms, words in [
-        ({"most": None}, "missing setting routes.south-north.most"),
-        ({"most": "1000"}, "most: '1000' is not an amount in CNY"),
-        ({"most": "1000 USD"}, "most: '1000 USD' is not an amount in CNY"),
-        ({"most": "1.001 CNY"}, "CNY has 2 decimals"),
+        ({"max_amount": None}, "missing setting routes.south-north.max_amount"),
+        ({"max_amount": "1000"}, "max_amount: '1000' is not an amount in CNY"),
+        ({"max_amount": "1000 USD"}, "max_amount: '1000 USD' is not an amount in CNY"),
+        ({"max_amount": "1.001 CNY"}, "CNY has 2 decimals"),
         ({"fee": 0.05}, "fee: must be text"),
         ({"fee_percent": "101"}, "fee_ppm is 1010000"),
-        ({"least": "2000 CNY"}, "more than most"),
-        ({"most_under_way": "1 CNY"}, "most_under_way is less than most"),
+        ({"min_amount": "2000 CNY"}, "more than most"),
+        ({"max_in_flight": "1 CNY"}, "max_in_flight is less than max_amount"),
         ({"rate": None}, "rate: the units differ"),
         ({"rate": "7 CNY = 1 USD"}, "is not an amount in USD"),
         ({"rate": "0 USD = 7 CNY"}, "no side of it can be zero"),

@@ -153,7 +153,7 @@ class Company:
                 "spare": self.spares[end].hex(),
                 "rate": "7 CNY = 1 USD" if start else "1 USD = 7 CNY",
                 "fee": f"0.05 {here}",
-                "most": f"1000 {there}",
+                "max_amount": f"1000 {there}",
             }
             routes[f"{names[start]}-{names[end]}"] = route | terms
         ledgers = {name: {"profile": name, "key": self.name} for name in names}
