@@ -543,7 +543,7 @@ def test_status_shows_all_nodes(market: FakeCluster, run: Run) -> None:
     ran = run("status")
     assert ran.exit_code == 0
     assert ran.out.splitlines()[-1] == "2 of 3 nodes answer, node 1 leads."
-    assert "with --unique refused for 1 day" in ran.out
+    assert "with --idempotency-key refused for 1 day" in ran.out
     nodes = run("status", "--digest", "--json").json["nodes"]
     assert nodes[0]["state_digest"] == nodes[1]["state_digest"]
     assert nodes[2]["error"] == "CONNECTION_FAILED"

@@ -125,9 +125,9 @@ def test_operators_change_how_long_references_are_remembered(
     assert "Not in force yet" in run("rules", "references", "100").out
     (order,) = run("proposal", "list", "--json").json["orders"]
     assert order["what"] == "refuse used references for 100 days, 100,000,000 of each"
-    assert "with --unique refused for 1 day" in run("status").out
+    assert "with --idempotency-key refused for 1 day" in run("status").out
     assert run("proposal", "sign", str(order["number"]), "-k", "second").exit_code == 0
-    assert "with --unique refused for 100 days" in run("status").out
+    assert "with --idempotency-key refused for 100 days" in run("status").out
     assert cluster.ledger.state.remembering().cap == 100_000_000
 
 

@@ -1,5 +1,6 @@
 """References can be texts, which map to stable numbers."""
 
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -49,3 +50,31 @@ def test_the_sdk_treats_a_text_and_its_number_alike():
         client.payments.transfer("till", "shop", 1, reference="pi_3Nx", unique=True)
         with pytest.raises(ReferenceUsed):
             client.payments.transfer("till", "shop", 1, reference=PI_3NX, unique=True)
+
+
+@pytest.mark.usefixtures("market")
+@pytest.mark.parametrize(
+    "command",
+    ["transfer till shop 1 USD", "issue till 1 USD", "burn till 1 USD", "reserve till shop 1 USD"],
+)
+def test_the_idempotency_key_option_is_a_unique_reference(run, command):
+    words = (*command.split(), "-k", "alice")
+    assert run(*words, "--idempotency-key", "pi_3Nx").exit_code == 0
+    assert run(*words, "--idempotency-key", "pi_3Nx").exit_code == 3
+    assert run(*words, "--reference", "pi_3Nx", "--unique").exit_code == 3
+    assert run(*words, "--idempotency-key", "pi_other", "--reference", "7").exit_code == 2
+
+
+@pytest.mark.usefixtures("market")
+def test_an_idempotency_key_pays_once():
+    with Client.from_profile(Path(), key="alice") as client:
+        pay = partial(client.payments.transfer, "till", "shop", 1)
+        pay(idempotency_key="pi_3Nx")
+        for again in ({"idempotency_key": PI_3NX}, {"reference": "pi_3Nx", "unique": True}):
+            with pytest.raises(ReferenceUsed):
+                pay(**again)
+        for wrong in (0, "0", "", -1):
+            with pytest.raises(InvalidArgument):
+                pay(idempotency_key=wrong)
+        with pytest.raises(InvalidArgument, match="conflicts"):
+            pay(idempotency_key="pi_other", reference=7)

@@ -6,7 +6,7 @@ The mapping is stable across releases: idempotency depends on it. See docs/payme
 import hashlib
 import re
 import unicodedata
-from typing import Final
+from typing import Final, TypeVar
 
 from tallystick.errors import InvalidArgument
 from tallystick_ledger.limits import MAX_U128
@@ -16,6 +16,8 @@ _DOMAIN: Final = b"tallystick/reference/v1\0"
 _NUMBER: Final = re.compile(r"([+-]?)0*([0-9]{1,39}(?:_[0-9]{1,39}){0,39})(?:\.0+)?")
 # Set in every hashed reference, so that none is 0 or collides with a counter.
 _TOP_BIT: Final = 1 << 127
+
+_Reference = TypeVar("_Reference", bound=int | str)
 
 
 def reference_number(reference: int | str) -> int:
@@ -40,3 +42,26 @@ def reference_number(reference: int | str) -> int:
         return int(match[2])
     digest = hashlib.sha256(_DOMAIN + text.encode()).digest()
     return int.from_bytes(digest[:16], "big") | _TOP_BIT
+
+
+def resolve_idempotency_key(
+    key: _Reference | None, reference: _Reference, unique: bool
+) -> tuple[_Reference, bool]:
+    """Returns `(reference, unique)` for a call. An idempotency key is a unique reference.
+
+    Raises:
+        InvalidArgument: The key is 0 or empty, or a different reference was passed with it.
+    """
+    if key is None:
+        return reference, unique
+    if reference_number(key) == 0:
+        raise InvalidArgument(
+            f"Invalid idempotency key: {key!r}.",
+            advice="Use a number from 1 up, or a text such as pi_3Nx.",
+        )
+    if reference_number(reference) not in {0, reference_number(key)}:
+        raise InvalidArgument(
+            f"The idempotency key {key!r} conflicts with the reference {reference!r}.",
+            advice="Pass only the key: the ledger stores it as the reference.",
+        )
+    return key, True

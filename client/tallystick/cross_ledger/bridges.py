@@ -21,7 +21,7 @@ from typing import Final
 from tallystick import limits
 from tallystick.base.connection import Connection
 from tallystick.building.draft import build, require_amount
-from tallystick.building.references import reference_number
+from tallystick.building.references import reference_number, resolve_idempotency_key
 from tallystick.cross_ledger.address_book import PROBABLY_FORGED, RemoteAddressBook, share_a_name
 from tallystick.cross_ledger.history_search import first_confirmed
 from tallystick.cross_ledger.introductions import Introduction, make_introduction
@@ -219,6 +219,7 @@ class Bridges(Resource):
         from_account: AccountId | str,
         reference: int | str = 0,
         unique: bool = False,
+        idempotency_key: int | str | None = None,
         at_most: int | None = None,
         via: str = "",
         route: Route | None = None,
@@ -231,6 +232,7 @@ class Bridges(Resource):
 
         Arguments and errors are theirs. `deadline_s` is for both together; None for a minute.
         """
+        reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
         time = TimeLeft(limits.DEFAULT_ARRIVAL_S if deadline_s is None else deadline_s)
         begun = await self.begin(
             payee,
@@ -257,6 +259,7 @@ class Bridges(Resource):
         from_account: AccountId | str,
         reference: int | str = 0,
         unique: bool = False,
+        idempotency_key: int | str | None = None,
         at_most: int | None = None,
         via: str = "",
         route: Route | None = None,
@@ -272,7 +275,8 @@ class Bridges(Resource):
             amount: What the payee gets; the fee comes on top.
             from_account: The account that pays.
             reference: Your own id, a text or a number below 2**128; it stays on this ledger.
-            unique: If this payment was begun with the reference before, return that one, whatever
+            unique: Makes `reference` the idempotency key.
+            idempotency_key: If this payment was begun with it before, return that one, whatever
                 the agents say today; for 100 days, unless `client.status()` says otherwise.
             at_most: The highest price; None for any.
             via: The only agent to ask; empty for all.
@@ -284,9 +288,10 @@ class Bridges(Resource):
 
         Raises:
             NoRoute: No agent offers it on these terms, or the offer of `route` has expired.
-            ReferenceTaken: `unique`, and the reference was used for anything else.
+            ReferenceTaken: The idempotency key was used for anything else.
             TallystickError: As `routes` and `holds.reserve`.
         """
+        reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
         account, introduced = self._ids.account(from_account), self._payee(payee, amount)
         destination = Destination.of(introduced.ledger_id, introduced.account, amount)
         time = TimeLeft(deadline_s)

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from tallystick.building.draft import Draft, build, require_amount
-from tallystick.building.references import reference_number
+from tallystick.building.references import reference_number, resolve_idempotency_key
 from tallystick.errors import InvalidArgument, OutcomeUnknown, RecordRefused
 from tallystick.errors.refusals import record_refused
 from tallystick.keys.keyfile import Signer
@@ -118,6 +118,7 @@ class Channels(Resource):
         challenge_s: float = DEFAULT_CHALLENGE_S,
         reference: int | str = 0,
         unique: bool = False,
+        idempotency_key: int | str | None = None,
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Channel:
@@ -131,7 +132,8 @@ class Channels(Resource):
             add_key: Whether to register the key in the same envelope; needs an OWNER key.
             challenge_s: How long the payee can still redeem after the payer closes; at least 1.
             reference: Your own id, a text or a number below 2**128.
-            unique: Refuse it if this principal has used the reference; for 100 days, unless
+            unique: Makes `reference` the idempotency key.
+            idempotency_key: A reference that this principal cannot use again; for 100 days, unless
                 `client.status()` says otherwise.
             signer: The payer.
             deadline_s: When to give up.
@@ -145,9 +147,10 @@ class Channels(Resource):
             InsufficientFunds: The balance is too low, even counting what is on hold.
             FundsHeld: The balance is sufficient, but part of it is on hold.
             CapExceeded: The payer has too many open holds and channels, or keys.
-            ReferenceUsed: `unique`, and the reference was used.
+            ReferenceUsed: The idempotency key was used before.
             OutcomeUnknown: The deposit may have been made; `id_in` returns the channel's id.
         """
+        reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
         payer_account = self._ids.account(payer_account)
         payee_account = self._ids.account(payee_account)
         principal = self._connection.signers.get(signer).principal

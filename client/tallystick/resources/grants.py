@@ -15,7 +15,7 @@ from typing import Self
 
 from tallystick import limits
 from tallystick.building.draft import build, require_amount
-from tallystick.building.references import reference_number
+from tallystick.building.references import reference_number, resolve_idempotency_key
 from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import Signer
 from tallystick.resources.listing import Listing
@@ -106,6 +106,7 @@ class Grants(
         exclusivity: bytes = NO_ID,
         reference: int | str = 0,
         unique: bool = False,
+        idempotency_key: int | str | None = None,
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Created[GrantId]:
@@ -125,7 +126,8 @@ class Grants(
             registrar: The principal whose statements keep it from paying relations of the grantee.
             exclusivity: 16 bytes that no other open grant to the grantee may have.
             reference: Your own id, a text or a number below 2**128.
-            unique: Refuse it if this principal has used the reference; for 100 days, unless
+            unique: Makes `reference` the idempotency key.
+            idempotency_key: A reference that this principal cannot use again; for 100 days, unless
                 `client.status()` says otherwise.
             signer: The sponsor.
             deadline_s: When to give up.
@@ -143,8 +145,9 @@ class Grants(
             CapExceeded: The grantee has 64 open grants, or the signer too many accounts.
             InsufficientFunds: The pool's balance is too low.
             FundsHeld: The balance is sufficient, but part of it is on hold.
-            ReferenceUsed: `unique`, and the reference was used.
+            ReferenceUsed: The idempotency key was used before.
         """
+        reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
         record = build(
             Grant,
             self._ids.account(pool),

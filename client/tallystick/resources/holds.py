@@ -33,7 +33,7 @@ from tallystick.base.blocking_calls import Blocking, awaited, call, run, waits
 from tallystick.base.card_reader import CardReader
 from tallystick.base.connection import Connection
 from tallystick.building.draft import Draft, build, require_amount
-from tallystick.building.references import reference_number
+from tallystick.building.references import reference_number, resolve_idempotency_key
 from tallystick.errors import InsufficientFunds, InvalidArgument
 from tallystick.holding.blocking_hold import BlockingHold, opens
 from tallystick.holding.pricing import Priced, mandated, tariff_of
@@ -102,6 +102,7 @@ class Holds(Resource):
         expires_at_ns: TimestampNs | None = None,
         reference: int | str = 0,
         unique: bool = False,
+        idempotency_key: int | str | None = None,
         sizing: Sizing | None = None,
         payee: Signer | None = None,
         terms: CardTerms | None = None,
@@ -126,7 +127,8 @@ class Holds(Resource):
             expires_in_s: Seconds until the hold expires and the rest returns; at least 1.
             expires_at_ns: The same as a time, nanoseconds since 1970; wins over `expires_in_s`.
             reference: Your own id, a text or a number below 2**128.
-            unique: Refuse it if this principal has used the reference; for 100 days, unless
+            unique: Makes `reference` the idempotency key.
+            idempotency_key: A reference that this principal cannot use again; for 100 days, unless
                 `client.status()` says otherwise.
             sizing: Reserve less at first, and more when needed, up to `maximum`; see
                 `tallystick.holding.sizing`. None for the whole maximum at once.
@@ -154,7 +156,7 @@ class Holds(Resource):
             HoldRefused: The expiry is too soon or too far (EXPIRY_INVALID).
             ClaimOpen: The account owes the payee; see `client.claims`.
             CapExceeded: The payer has too many open holds.
-            ReferenceUsed: `unique`, and the reference was used.
+            ReferenceUsed: The idempotency key was used before.
             CardNotFound: With `terms`: there is no such published card.
             CardRefused: It is not the payee's, or not in force.
             NotPriced: The card has no price for the model.
@@ -163,6 +165,7 @@ class Holds(Resource):
             MandateNotFound: The signer has no such mandate.
             MandateRefused: It has ended, or allows no more. What its open holds may cost counts.
         """
+        reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
         mandate = self._ids.plain(MandateId, mandate)
         if mandate != NO_ID:
             terms = mandated(terms, mandate)

@@ -17,7 +17,7 @@ from array import array
 from collections.abc import Sequence
 
 from tallystick.building.draft import Draft, build, require_amount
-from tallystick.building.references import reference_number
+from tallystick.building.references import reference_number, resolve_idempotency_key
 from tallystick.building.transfer_fast_path import plain_transfer
 from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import Signer
@@ -63,6 +63,7 @@ class Payments(Resource):
         *,
         reference: int | str = 0,
         unique: bool = False,
+        idempotency_key: int | str | None = None,
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
@@ -75,7 +76,8 @@ class Payments(Resource):
             credit_account: The account that is paid.
             amount: In the unit's smallest step.
             reference: Your own id, a text or a number below 2**128, such as a request id.
-            unique: Refuse it if this principal has used the reference; for 100 days, unless
+            unique: Makes `reference` the idempotency key.
+            idempotency_key: A reference that this principal cannot use again; for 100 days, unless
                 `client.status()` says otherwise.
             signer: Who signs.
             deadline_s: When to give up.
@@ -85,8 +87,9 @@ class Payments(Resource):
             AccountRefused: One is frozen, closed, of another unit, or a unit's issuance account.
             InsufficientFunds: The balance is too low, even counting what is on hold.
             FundsHeld: The balance is sufficient, but part of it is on hold.
-            ReferenceUsed: `unique`, and the reference was used.
+            ReferenceUsed: The idempotency key was used before.
         """
+        reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
         record = plain_transfer(debit_account, credit_account, amount, reference, unique) or build(
             Transfer,
             self._ids.account(debit_account),
@@ -152,6 +155,7 @@ class Payments(Resource):
         quote: ExchangeQuote,
         reference: int | str = 0,
         unique: bool = False,
+        idempotency_key: int | str | None = None,
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
@@ -165,7 +169,8 @@ class Payments(Resource):
             amount: What the maker gets, in the unit's smallest step.
             quote: The maker's signed offer; it is sent along.
             reference: Your own id, a text or a number below 2**128.
-            unique: Refuse it if this principal has used the reference; for 100 days, unless
+            unique: Makes `reference` the idempotency key.
+            idempotency_key: A reference that this principal cannot use again; for 100 days, unless
                 `client.status()` says otherwise.
             signer: Accepts the quote.
             deadline_s: When to give up.
@@ -183,8 +188,9 @@ class Payments(Resource):
             InsufficientFunds: The balance is too low, even counting what is on hold.
             FundsHeld: The balance is sufficient, but part of it is on hold.
             MakerCannotPay: The maker has too little money, or its limits have no room.
-            ReferenceUsed: `unique`, and the reference was used.
+            ReferenceUsed: The idempotency key was used before.
         """
+        reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
         debit_account = self._ids.account(debit_account)
         receiving_account = self._ids.account(receiving_account)
         taken = build(Exchange, receiving_account, quote.output_of(amount), quote.signed)
@@ -212,6 +218,7 @@ class Payments(Resource):
         source: CaptureSource = CaptureSource.PROVIDER_REPORTED,
         reference: int | str = 0,
         unique: bool = False,
+        idempotency_key: int | str | None = None,
         occurred_at_ns: TimestampNs = _UNKNOWN_TIME,
         end_user: bytes = NO_ID,
         mandate: MandateId | str = _NO_MANDATE,
@@ -231,7 +238,8 @@ class Payments(Resource):
             quote: Prices the usage instead of a card; it is sent along.
             source: Who counted the usage.
             reference: Your own id, a text or a number below 2**128.
-            unique: Refuse it if this principal has used the reference; for 100 days, unless
+            unique: Makes `reference` the idempotency key.
+            idempotency_key: A reference that this principal cannot use again; for 100 days, unless
                 `client.status()` says otherwise.
             occurred_at_ns: When it was used, nanoseconds since 1970; 0 for unknown.
             end_user: A salted tag of the end user, 16 bytes; zero for none.
@@ -246,7 +254,7 @@ class Payments(Resource):
             CardRefused: It is not the payee's, or not in force.
             NotPriced: The card has no price for a meter that was used.
             PriceRefused: The usage costs another amount.
-            ReferenceUsed: `unique`, and the reference was used.
+            ReferenceUsed: The idempotency key was used before.
             InsufficientFunds: The balance is too low, even counting what is on hold.
             FundsHeld: The balance is sufficient, but part of it is on hold.
             MandateNotFound: The signer has no such mandate.
@@ -255,6 +263,7 @@ class Payments(Resource):
             QuoteNotFound: The quote is not for the payer.
             QuoteRefused: It has expired, its provider did not sign it, or its cap is too small.
         """
+        reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
         card = self._ids.plain(CardId, card)
         record = build(
             Meter,
@@ -283,6 +292,7 @@ class Payments(Resource):
         *,
         reference: int | str = 0,
         unique: bool = False,
+        idempotency_key: int | str | None = None,
         occurred_at_ns: int = 0,
         signer: Signer | None = None,
         deadline_s: float | None = None,
@@ -294,7 +304,8 @@ class Payments(Resource):
             amount: In the unit's smallest step; at most what is left of what the record paid.
             reason: Why.
             reference: Your own id, a text or a number below 2**128.
-            unique: Refuse it if this principal has used the reference; for 100 days, unless
+            unique: Makes `reference` the idempotency key.
+            idempotency_key: A reference that this principal cannot use again; for 100 days, unless
                 `client.status()` says otherwise.
             occurred_at_ns: When the reason for it arose; 0 for unknown.
             signer: Who signs.
@@ -309,8 +320,9 @@ class Payments(Resource):
             AccountRefused: The payee's account is frozen or closed, or the payer's is closed.
             InsufficientFunds: The payee's balance is too low.
             FundsHeld: The balance is sufficient, but part of it is on hold.
-            ReferenceUsed: `unique`, and the reference was used.
+            ReferenceUsed: The idempotency key was used before.
         """
+        reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
         record = build(
             Refund,
             SequenceNumber(cited),

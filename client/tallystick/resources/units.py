@@ -5,7 +5,7 @@ await client.units.issue(usd, account, 10_000)
 """
 
 from tallystick.building.draft import build, require_amount
-from tallystick.building.references import reference_number
+from tallystick.building.references import reference_number, resolve_idempotency_key
 from tallystick.keys.keyfile import Signer
 from tallystick.reading.history import HistoryFilter, decode_records
 from tallystick.resources.base import Resource
@@ -69,6 +69,7 @@ class Units(Resource):
         *,
         reference: int | str = 0,
         unique: bool = False,
+        idempotency_key: int | str | None = None,
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
@@ -79,7 +80,8 @@ class Units(Resource):
             credit_account: The account that gets the money.
             amount: In the unit's smallest step.
             reference: Your own id, a text or a number below 2**128.
-            unique: Refuse it if this principal has used the reference; for 100 days, unless
+            unique: Makes `reference` the idempotency key.
+            idempotency_key: A reference that this principal cannot use again; for 100 days, unless
                 `client.status()` says otherwise.
             signer: The issuer.
             deadline_s: When to give up.
@@ -88,8 +90,9 @@ class Units(Resource):
             UnitNotFound: There is no such unit of this issuer.
             AccountNotFound: There is no such account.
             AccountRefused: It is frozen, closed or of another unit.
-            ReferenceUsed: `unique`, and the reference was used.
+            ReferenceUsed: The idempotency key was used before.
         """
+        reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
         unit = self._ids.unit(unit)
         credit_account = self._ids.account(credit_account)
         record = build(
@@ -105,6 +108,7 @@ class Units(Resource):
         *,
         reference: int | str = 0,
         unique: bool = False,
+        idempotency_key: int | str | None = None,
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
@@ -115,7 +119,8 @@ class Units(Resource):
             debit_account: An account of the signer's principal with that money.
             amount: In the unit's smallest step.
             reference: Your own id, a text or a number below 2**128.
-            unique: Refuse it if this principal has used the reference; for 100 days, unless
+            unique: Makes `reference` the idempotency key.
+            idempotency_key: A reference that this principal cannot use again; for 100 days, unless
                 `client.status()` says otherwise.
             signer: The issuer.
             deadline_s: When to give up.
@@ -126,8 +131,9 @@ class Units(Resource):
             AccountRefused: It is frozen, closed or of another unit.
             InsufficientFunds: The balance is too low, even counting what is on hold.
             FundsHeld: The balance is sufficient, but part of it is on hold.
-            ReferenceUsed: `unique`, and the reference was used.
+            ReferenceUsed: The idempotency key was used before.
         """
+        reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
         unit = self._ids.unit(unit)
         debit_account = self._ids.account(debit_account)
         record = build(

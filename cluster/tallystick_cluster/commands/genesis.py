@@ -160,7 +160,10 @@ def _report(path: Path, genesis: Genesis) -> Report:
         ("operators", f"{len(genesis.operators)}; {_decide(genesis)}"),
         ("rules", f"version {genesis.rules_version} at the beginning"),
         *((f"node {node.raft_id}", node.ledger_key.hex()) for node in genesis.nodes),
-        ("references", f"with --unique refused for {duration(genesis.reference_window_ns)}"),
+        (
+            "references",
+            f"with --idempotency-key refused for {duration(genesis.reference_window_ns)}",
+        ),
         ("envelopes live", f"up to {duration(genesis.max_lifetime_ns)}"),
         ("holds live", f"up to {duration(genesis.hold_max_lifetime_ns)}"),
         ("ended holds", f"known for {duration(genesis.hold_retention_ns)}"),

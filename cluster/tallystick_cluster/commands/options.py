@@ -15,7 +15,7 @@ ReferenceDaysOption: TypeAlias = Annotated[
         "--reference-days",
         min=1,
         max=_MAX_DAYS,
-        help="How many days the ledger refuses a --unique reference that was used. "
+        help="How many days the ledger refuses an idempotency key that was used. "
         f"Default: {DEFAULT_REFERENCE_DAYS}.",
     ),
 ]

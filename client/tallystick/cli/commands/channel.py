@@ -19,12 +19,14 @@ from typing import Annotated
 
 import typer
 
+from tallystick.building.references import resolve_idempotency_key
 from tallystick.cli.support.amounts import AmountCommand
 from tallystick.cli.support.formatting import counted, moment
 from tallystick.cli.support.options import (
     MAX_SECONDS,
     AmountArgument,
     AmountOptions,
+    IdempotencyKeyOption,
     JsonOption,
     Options,
     ReferenceOption,
@@ -72,11 +74,13 @@ def open_(
     ] = "",
     reference: ReferenceOption = "0",
     unique: UniqueOption = False,
+    idempotency_key: IdempotencyKeyOption = None,
 ) -> None:
     """Deposit AMOUNT of your account for vouchers.
 
     Signed by the payer's OWNER key; with --key-of a SPEND key is enough.
     """
+    reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
     with options.session(sends=True, owner=payer) as opened:
         debit, credit = opened.book.account(payer), opened.book.account(payee)
         parsed = opened.amount(amount, debit)

@@ -7,6 +7,7 @@ from typing import Annotated
 
 import typer
 
+from tallystick.building.references import resolve_idempotency_key
 from tallystick.cli.commands.card import read_card
 from tallystick.cli.support.amounts import AmountCommand
 from tallystick.cli.support.charges import Bills, places_of
@@ -17,6 +18,7 @@ from tallystick.cli.support.options import (
     MAX_DAYS,
     AmountArgument,
     AmountOptions,
+    IdempotencyKeyOption,
     Options,
     ReferenceOption,
     UniqueOption,
@@ -59,8 +61,10 @@ def refund(
     reason: _Reason = "other",
     reference: ReferenceOption = "0",
     unique: UniqueOption = False,
+    idempotency_key: IdempotencyKeyOption = None,
 ) -> None:
     """Return some or all of what a record paid you. Signed by the payee."""
+    reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
     with options.session(sends=True, owner=_side_of(cited, of_payee=True)) as opened:
         steps, account = _amount(opened, cited, amount, of_payee=True)
         receipt = opened.client.payments.refund(

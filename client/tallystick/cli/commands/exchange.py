@@ -4,10 +4,12 @@ from typing import Annotated
 
 import typer
 
+from tallystick.building.references import resolve_idempotency_key
 from tallystick.cli.support.amounts import AmountCommand
 from tallystick.cli.support.options import (
     AmountArgument,
     AmountOptions,
+    IdempotencyKeyOption,
     ReferenceOption,
     UniqueOption,
 )
@@ -28,8 +30,10 @@ def exchange(
     quote: Annotated[str, typer.Option(help="The quote, as `quote exchange` printed it.")],
     reference: ReferenceOption = "0",
     unique: UniqueOption = False,
+    idempotency_key: IdempotencyKeyOption = None,
 ) -> None:
     """Pay AMOUNT to the maker of a quote and receive another unit: both or neither."""
+    reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
     read = ExchangeQuote.from_hex(quote)
     read.verify()
     with options.session(sends=True, owner=payer) as opened:

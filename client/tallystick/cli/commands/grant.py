@@ -7,6 +7,7 @@ from typing import Annotated
 
 import typer
 
+from tallystick.building.references import resolve_idempotency_key
 from tallystick.cli.support.amounts import AmountCommand
 from tallystick.cli.support.formatting import counted
 from tallystick.cli.support.ids import id_of
@@ -14,6 +15,7 @@ from tallystick.cli.support.options import (
     MAX_DAYS,
     AmountArgument,
     AmountOptions,
+    IdempotencyKeyOption,
     Options,
     ReferenceOption,
     UniqueOption,
@@ -73,8 +75,10 @@ def make(
     ] = "",
     reference: ReferenceOption = "0",
     unique: UniqueOption = False,
+    idempotency_key: IdempotencyKeyOption = None,
 ) -> None:
     """Set AMOUNT aside for a principal. It pays a share of what the principal is charged."""
+    reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
     lists = [_list(text) for text in (providers, models, regions)]
     with options.session(sends=True, owner=pool) as opened:
         account, party = opened.book.account(pool), opened.book.principal(grantee)

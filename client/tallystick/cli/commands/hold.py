@@ -7,6 +7,7 @@ from typing import Annotated
 
 import typer
 
+from tallystick.building.references import resolve_idempotency_key
 from tallystick.cli.commands.card import read_card
 from tallystick.cli.support.amounts import AmountCommand, ParsedAmount
 from tallystick.cli.support.formatting import counted
@@ -15,6 +16,7 @@ from tallystick.cli.support.options import (
     MAX_SECONDS,
     AmountArgument,
     AmountOptions,
+    IdempotencyKeyOption,
     Options,
     ReferenceOption,
     UniqueOption,
@@ -155,6 +157,7 @@ def reserve(
     ] = 60.0,
     reference: ReferenceOption = "0",
     unique: UniqueOption = False,
+    idempotency_key: IdempotencyKeyOption = None,
     card: Annotated[str, typer.Option(help="The rate card that prices the hold.")] = "",
     quote: Annotated[str, typer.Option(help="A signed quote that prices it, not a card.")] = "",
     model: _Model = "",
@@ -175,6 +178,7 @@ def reserve(
     ] = "",
 ) -> None:
     """Hold up to AMOUNT of an account for a payee. A card or quote can set the prices."""
+    reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
     if card and quote:
         raise InvalidArgument("A hold has one price list.", advice="Give --card or --quote.")
     quoted = Quote.from_hex(quote) if quote else None

@@ -5,6 +5,7 @@ from typing import Annotated
 
 import typer
 
+from tallystick.building.references import resolve_idempotency_key
 from tallystick.cli.support.amounts import AmountCommand
 from tallystick.cli.support.formatting import counted, span
 from tallystick.cli.support.ids import id_of
@@ -12,6 +13,7 @@ from tallystick.cli.support.options import (
     MAX_DAYS,
     AmountArgument,
     AmountOptions,
+    IdempotencyKeyOption,
     Options,
     ReferenceOption,
     UniqueOption,
@@ -51,8 +53,10 @@ def meter(
     mandate: Annotated[str, typer.Option(help="Id of the mandate, if the payee signs.")] = "",
     reference: ReferenceOption = "0",
     unique: UniqueOption = False,
+    idempotency_key: IdempotencyKeyOption = None,
 ) -> None:
     """Pay AMOUNT for a usage. The ledger checks that this is exactly what the usage costs."""
+    reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
     usage = read_served(used, tier, region)
     if bool(card) == bool(quote):
         raise InvalidArgument("A usage has one price list.", advice="Give --card or --quote.")

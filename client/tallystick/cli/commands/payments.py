@@ -6,6 +6,7 @@ from typing import Annotated, Any
 
 import typer
 
+from tallystick.building.references import resolve_idempotency_key
 from tallystick.cli.commands import cross_ledger
 from tallystick.cli.support.amounts import AmountCommand, ParsedAmount
 from tallystick.cli.support.options import (
@@ -13,6 +14,7 @@ from tallystick.cli.support.options import (
     MAX_SECONDS,
     AmountArgument,
     AmountOptions,
+    IdempotencyKeyOption,
     ReferenceOption,
     UniqueOption,
 )
@@ -42,8 +44,10 @@ def issue(
     unit: _Unit = "",
     reference: ReferenceOption = "0",
     unique: UniqueOption = False,
+    idempotency_key: IdempotencyKeyOption = None,
 ) -> None:
     """Issue new units to an account. Signed by the unit's issuer."""
+    reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
     with options.session(sends=True, owner=_issuer(to, amount, unit)) as opened:
         account = opened.book.account(to)
         parsed, unit_id = _amount_of(opened, amount, unit, account)
@@ -62,8 +66,10 @@ def burn(
     amount: AmountArgument,
     reference: ReferenceOption = "0",
     unique: UniqueOption = False,
+    idempotency_key: IdempotencyKeyOption = None,
 ) -> None:
     """Destroy units you issued. They are taken from one of your accounts."""
+    reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
     with options.session(sends=True, owner=account) as opened:
         debit = opened.book.account(account)
         parsed, unit_id = _amount_of(opened, amount, "", debit)
@@ -103,6 +109,7 @@ def transfer(
     amount: AmountArgument,
     reference: ReferenceOption = "0",
     unique: UniqueOption = False,
+    idempotency_key: IdempotencyKeyOption = None,
     at_most: Annotated[
         str | None, _abroad("The highest price, with the fee: '13 USD'.", metavar="AMOUNT")
     ] = None,
@@ -125,6 +132,7 @@ def transfer(
 
     An amount in the payee's unit is what arrives; one in your own is the most that you spend.
     """
+    reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
     terms = cross_ledger.Terms(at_most, via, held_days, wait_s, out, dry_run)
     if "@" in payee and payee not in options.book().accounts:
         cross_ledger.transfer(options, (payer, payee), amount, terms, reference, unique=unique)

@@ -1,6 +1,6 @@
 """`tallystick repeated`: what was paid more than once under a reference that was to be unique.
 
-The ledger refuses to repeat a --unique reference for some time, and then executes it again. Ledgers
+The ledger refuses to repeat an idempotency key for some time, and then executes it again. Ledgers
 of earlier releases forgot references after a day.
 """
 
@@ -33,7 +33,7 @@ def repeated(
     end: ToOption = "",
     zone: ZoneOption = "UTC",
 ) -> None:
-    """List --unique references that were used again, with all their uses, from the whole history.
+    """List idempotency keys that were used again, with all their uses, from the whole history.
 
     Name all accounts of an owner: what was paid from two of them counts, too.
     """

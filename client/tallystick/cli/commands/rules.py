@@ -94,13 +94,13 @@ def references(
     options: Options,
     days: Annotated[int, typer.Argument(help="For how many days.", min=1, max=400)],
 ) -> None:
-    """Change how long the ledger remembers --unique references, by an order of the operators.
+    """Change how long the ledger remembers idempotency keys, by an order of the operators.
 
     It needs version 3 of the rules. References that were used before are not forgotten earlier.
     """
     with options.session(sends=True) as opened:
         receipt = opened.client.rules.remember_references(days)
-    done = f"References with --unique are refused for {counted(days, 'day')} from now on."
+    done = f"References with --idempotency-key are refused for {counted(days, 'day')} from now on."
     options.signed(receipt, done, days=days)
 
 

@@ -61,7 +61,7 @@ def status(
     facts, summary = [("profile", str(find_profile(profile) or "environment"))], ""
     window_ns = max((node["reference_window_ns"] for node in answering), default=0)
     if window_ns:
-        facts.append(("references", f"with --unique refused for {duration(window_ns)}"))
+        facts.append(("references", f"with --idempotency-key refused for {duration(window_ns)}"))
     if digest:
         data["digests_agree"], summary = compare_digests(answering, len(nodes))
         facts += [(f"node {node['raft_id']}", node["state_digest"]) for node in answering]

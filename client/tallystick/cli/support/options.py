@@ -61,17 +61,18 @@ YesOption: TypeAlias = Annotated[
 ReferenceOption: TypeAlias = Annotated[
     str,
     typer.Option(
-        help="Your own id for it: a number, or a text such as pi_3Nx. With --unique, it can be "
-        "used only once.",
+        help="Your own id for it: a number, or a text such as pi_3Nx.",
         show_default=False,
     ),
 ]
-UniqueOption: TypeAlias = Annotated[
-    bool,
+# `--reference X --unique` is the earlier spelling of `--idempotency-key X`.
+UniqueOption: TypeAlias = Annotated[bool, typer.Option("--unique", hidden=True)]
+IdempotencyKeyOption: TypeAlias = Annotated[
+    str | None,
     typer.Option(
-        "--unique",
-        help="Refuse it if the reference was used before. The ledger remembers it for 100 days, "
-        "unless `tallystick status` says otherwise.",
+        help="A reference that can be used only once, so that a retry is safe. The ledger "
+        "remembers it for 100 days, unless `tallystick status` says otherwise.",
+        metavar="KEY",
     ),
 ]
 JsonOption: TypeAlias = Annotated[bool, typer.Option("--json", help="Print one JSON object.")]
