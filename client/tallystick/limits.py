@@ -18,8 +18,6 @@ STREAM_WINDOW: Final = 3
 # this size each. Larger ones do, so that bulk senders slow down for an overloaded node.
 MAX_PARKED_MESSAGES: Final = 1_024
 MAX_PARKED_BYTES: Final = 32 << 10
-# A message that follows an answer within that time goes over an open call (transport/line.py). The
-# call ends when none has come for as long. Nodes give calls a minute when a connection is to end.
 # A message that follows an answer within that time goes over an open call
 # (transport/persistent_stream.py). The call ends when none has come for as long. Nodes give calls a
 # minute when a connection is to end.

@@ -38,8 +38,8 @@ from tallystick.building.draft import build
 from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import Signer
 from tallystick.off_ledger.quotes import Quote
-from tallystick_ledger.checks import check_envelope
-from tallystick_ledger.envelope import Envelope
+from tallystick_ledger.encoding.envelope import Envelope
+from tallystick_ledger.encoding.validation import check_envelope
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.ids import (
     NO_ID,

@@ -17,13 +17,13 @@ from tallystick import (
     MandateId,
     ZoneRow,
 )
-from tallystick.cli.amounts import AmountCommand
-from tallystick.cli.output import Report, Table
-from tallystick.cli.phrases import counted, moment
-from tallystick.cli.session import AmountArgument, AmountOptions, JsonOption, Options
+from tallystick.cli.support.amounts import AmountCommand
+from tallystick.cli.support.formatting import counted, moment
+from tallystick.cli.support.options import AmountArgument, AmountOptions, JsonOption, Options
+from tallystick.cli.support.output import Report, Table
 from tallystick.errors import InvalidArgument
+from tallystick.texts.address_book import load_book
 from tallystick.texts.amounts import format_amount, parse_amount
-from tallystick.texts.book import load_book
 from tallystick.texts.hexadecimal import digits_of
 from tallystick.texts.settings_files import Address, Section, checked
 from tallystick_gateway import setup

@@ -218,7 +218,7 @@ class Node:
     async def start(self) -> None:
         """Recovers, joins its group and opens its ports."""
         loop = asyncio.get_running_loop()
-        identity, machine = self.identity, self._machine
+        identity, machine, now_s = self.identity, self._machine, self._machine.monotonic_s
         self.store = Store.open(
             self.config.directory / DATABASE_DIRECTORY, identity, database=self._rows
         )
@@ -251,11 +251,9 @@ class Node:
             connections=self._connections,
             operators=operators,
         )
-        self.disk = DiskMonitor(
-            self.store, self.metrics, self.replica.hand_over, machine.monotonic_s
-        )
+        self.disk = DiskMonitor(self.store, self.metrics, self.replica.hand_over, now_s)
         self._make_readers(applied)
-        self.budget = LogBudget(self.kernel, self.config.work.daily_log_bytes, machine.monotonic_s)
+        self.budget = LogBudget(self.kernel, self.config.work.daily_log_bytes, now_s)
         self._make_pipeline()
         self.ticker = Ticker(
             pipeline=self.pipeline,

@@ -16,8 +16,8 @@ from tallystick_cluster.manage import kill_node, start_node, stop_nodes, wait_re
 
 # The SDK takes no proxy to nodes on its own machine; here it has to, to be cut off.
 _AGENT = """
-from tallystick.transport import dialling
-dialling.is_this_machine = lambda address: False
+from tallystick.transport import grpc_channels
+grpc_channels.is_this_machine = lambda address: False
 from tallystick.cli import main
 main()
 """

@@ -26,14 +26,7 @@ from typing import Final
 from tests.differential import authority_metering as made
 from tests.differential.authority_world import World
 from tests.differential.book import SECOND_NS
-from tests.differential.builders import raw, raw_grants, raw_quotes, raw_recovery
-from tests.differential.builders.raw_proposals import (
-    SUSPEND,
-    quorum,
-    reference_window,
-    suspend,
-    upgrade,
-)
+from tests.differential.builders import raw, raw_grants, raw_proposals, raw_quotes, raw_recovery
 
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import LedgerId, PublicKey, joined_operator_principal
@@ -540,17 +533,20 @@ ROWS: Final = (
     *(
         Row(kind.name, kind, make, scopes(OPERATE), only(OPERATOR, Code.SCOPE_DENIED))
         for kind, make in (
-            (Kind.SUSPEND, lambda w: suspend(SUSPEND, w.book.account(w.payer))),
-            (Kind.REFERENCE_WINDOW, lambda _: reference_window(SECOND_NS)),
+            (
+                Kind.SUSPEND,
+                lambda w: raw_proposals.suspend(raw_proposals.SUSPEND, w.book.account(w.payer)),
+            ),
+            (Kind.REFERENCE_WINDOW, lambda _: raw_proposals.reference_window(SECOND_NS)),
             (Kind.NODE, lambda w: w.moved_node()),
-            (Kind.QUORUM, lambda _: quorum(1)),
+            (Kind.QUORUM, lambda _: raw_proposals.quorum(1)),
             (Kind.AUTHORITY, lambda w: w.new_authority()),
         )
     ),
     Row(
         "UPGRADE, after the ledger has changed over",
         Kind.UPGRADE,
-        lambda _: upgrade(2, [bytes([1]) * 96 + bytes(8)]),
+        lambda _: raw_proposals.upgrade(2, [bytes([1]) * 96 + bytes(8)]),
         scopes(OPERATE),
         {OPERATOR: Code.RULES_STATE, ELSE: Code.SCOPE_DENIED},
     ),

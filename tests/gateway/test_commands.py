@@ -14,7 +14,8 @@ from typing import Any
 import pytest
 from tests.client.cluster_profile import cluster_in
 
-from tallystick import Client, ConfigurationError, LimitWindow, blocking, cli
+from tallystick import Client, ConfigurationError, LimitWindow, cli
+from tallystick.base import blocking_calls as blocking
 from tallystick_gateway import ApiKeys, Settings, limits
 from tallystick_gateway import run as run_gateway
 

@@ -11,7 +11,7 @@ from tallystick import Scope, Signer, SigningKey
 from tallystick_gateway import Gateway, Payer, limits
 from tallystick_gateway.fairness import ParseBudget
 from tallystick_ledger.codes import Code
-from tallystick_ledger.envelope import Envelope
+from tallystick_ledger.encoding.envelope import Envelope
 
 
 async def connect(gateway, data=b""):

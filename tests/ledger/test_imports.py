@@ -49,6 +49,6 @@ def test_a_module_that_cannot_come_first_is_seen() -> None:
 def test_trees_need_no_core() -> None:
     assert not _run(
         "import sys; sys.modules['tallystick_core'] = None\n"
-        "from tallystick_ledger import merkle\n"
+        "from tallystick_ledger.proofs import merkle\n"
         "if merkle.root_of(bytes(48), 16) != merkle.tree_root([bytes(16)] * 3): sys.exit('wrong')\n"
     )

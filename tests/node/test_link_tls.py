@@ -35,7 +35,7 @@ from gevent import monkey
 monkey.patch_all()
 import asyncio, os, sys, time
 from tallystick import Client, SigningKey
-from tallystick.transport import green
+from tallystick.transport import gevent_threads
 
 endpoint, ledger, authority, seed = sys.argv[1], *map(bytes.fromhex, sys.argv[2:])
 with Client([endpoint], ledger, tls=authority, signer=SigningKey(seed)) as client:
@@ -46,7 +46,7 @@ with Client([endpoint], ledger, tls=authority, signer=SigningKey(seed)) as clien
             client.register_principal(SigningKey(os.urandom(32)))
             print("linked")
             break
-print(green.start(asyncio.to_thread(len, "four"), green.start_loop()).result(20))
+print(gevent_threads.start(asyncio.to_thread(len, "four"), gevent_threads.start_loop()).result(20))
 """
 
 

@@ -207,7 +207,8 @@ async def test_what_a_newcomer_signs_counts_for_released_sdks(
     monkeypatch.setattr(membership_proofs, "_ASK_AGAIN_S", 0.0)
     world = World(tmp_path)
     steps, genesis = world.steps, world.ledger.genesis
-    steps.membership = lambda: SimpleNamespace(members={2: None, 4: None})  # type: ignore[assignment]
+    remaining = SimpleNamespace(members={2: None, 4: None})
+    steps.membership = lambda: remaining  # type: ignore[assignment]
     own, known = (Note.parse(world.signed(each).decode()) for each in (4, 1))
     assert await steps.for_everybody(known) == known
     assert await steps.for_everybody(own) == own, "it does not wait for ever"

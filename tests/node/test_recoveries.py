@@ -326,7 +326,8 @@ async def test_a_node_that_has_forgotten_something_itself_lets_nobody_back(node:
 async def test_a_stranger_has_no_say(node: Node) -> None:
     """The keys of a node are needed besides: operators alone bring nobody back."""
     lineage = SimpleNamespace(hello=Hello(node.ledger_id, 1, INCARNATIONS[1]))
-    lanes = InboundStreams(node.membership.others(1).values(), lineage, node.pins)  # type: ignore[arg-type]
+    others = node.membership.others(1).values()
+    lanes = InboundStreams(others, lineage, node.pins)  # type: ignore[arg-type]
     for certificate in (b"", b"no certificate"):
         with pytest.raises(PeerRefusalError, match="not in the genesis"):
             lanes.identify(certificate)

@@ -39,7 +39,7 @@ from tallystick.transport.outcomes import (
 )
 from tallystick.transport.retry import Backoff
 from tallystick_ledger.codes import Code
-from tallystick_proto.wire import SubmitResponse
+from tallystick_proto.transport.wire import SubmitResponse
 
 
 class Submitter(Delivery[Receipt]):
