@@ -26,7 +26,7 @@ from cryptography.x509 import load_pem_x509_certificate
 
 from tallystick_cluster.errors import NodeFailedError, NodeStateError, NotReadyError
 from tallystick_cluster.layout import ClusterLayout, NodeAddress
-from tallystick_cluster.statuses import POLL_S, STATUS_METHOD, STATUS_TIMEOUT_S, ask_node
+from tallystick_cluster.node_status import POLL_S, STATUS_METHOD, STATUS_TIMEOUT_S, ask_node
 from tallystick_ledger.ids import TimestampNs
 from tallystick_ledger.signing.read_token import METADATA_KEY, sign
 from tallystick_node.directory_sync import private

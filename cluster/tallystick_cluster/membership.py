@@ -22,7 +22,7 @@ from tallystick import Client
 from tallystick.profile import FILE_NAME
 from tallystick.texts.text_files import locked, write_text
 from tallystick_cluster import pki
-from tallystick_cluster.agreed import who_runs
+from tallystick_cluster.agreed_membership import who_runs
 from tallystick_cluster.errors import (
     CalledOffError,
     ClusterError,
@@ -43,7 +43,7 @@ from tallystick_cluster.manage import (
     process_of,
     start_node,
 )
-from tallystick_cluster.statuses import POLL_S
+from tallystick_cluster.node_status import POLL_S
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.records import Node, NodeDetails, NodeOperation, NodeRole

@@ -21,7 +21,7 @@ from tallystick_cluster.manage import (
     start_node,
     stop_nodes,
 )
-from tallystick_cluster.statuses import POLL_S
+from tallystick_cluster.node_status import POLL_S
 from tallystick_proto.v1.ledger_pb2 import GetStatusResponse
 
 CATCH_UP_TIMEOUT_S: Final = 60.0

@@ -21,8 +21,8 @@ from tallystick.keys.keyfile import Signer
 from tallystick_cluster.errors import ClusterError
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import node_states
+from tallystick_cluster.node_status import DIRECT
 from tallystick_cluster.population import fresh_id, plan_population, sealed
-from tallystick_cluster.statuses import DIRECT
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.envelope import HEADER
 from tallystick_ledger.ids import (

@@ -30,8 +30,8 @@ from rich.table import Table
 
 from tallystick import AsyncClient, PastCaptures, RollingP95, Signer, SigningKey, WorstCase, errors
 from tallystick.holding.sizing import Sizing
-from tallystick_cluster.data import TRACE_ROWS, load_usage
 from tallystick_cluster.interrupts import run_interruptible
+from tallystick_demo.data import TRACE_ROWS, load_usage
 from tallystick_ledger.ids import AccountId, UnitId
 from tallystick_loadtests.session import running_cluster
 from tallystick_loadtests.work_directory import working_directory

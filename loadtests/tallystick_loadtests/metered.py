@@ -18,8 +18,8 @@ from array import array
 from functools import cache
 from typing import Final
 
-from tallystick_cluster.data import TRACE_ROWS, load_usage
 from tallystick_cluster.population import Offers, Population, fresh_id, sealed
+from tallystick_demo.data import TRACE_ROWS, load_usage
 from tallystick_ledger.encoding.bulk import captures, reserves, vouchers
 from tallystick_ledger.ids import CardId, ChannelId, NameId
 from tallystick_ledger.limits import (

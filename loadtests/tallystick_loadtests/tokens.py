@@ -2,14 +2,14 @@
 
 A voucher or a hold settles one request; how many tokens that is, is not for the ledger to know. To
 compare a rate with what is used in the world, each request is taken for a mean one of the public
-trace that tallystick_cluster ships (its NOTICE.md names it): tokens in and out.
+trace that tallystick_demo ships (its NOTICE.md names it): tokens in and out.
 """
 
 from dataclasses import dataclass
 from statistics import fmean
 from typing import Final
 
-from tallystick_cluster.data import TRACE_ROWS, load_usage
+from tallystick_demo.data import TRACE_ROWS, load_usage
 
 # A national figure, 140 trillion tokens a day: the size that a ledger for all has to settle.
 NATIONAL_TOKENS_PER_DAY: Final = 140e12

@@ -31,8 +31,8 @@ from tallystick import (
 from tallystick.texts.address_book import UnitEntry, load_book
 from tallystick_bridge import Settings
 from tallystick_cluster.commands.cluster import make_cluster
+from tallystick_cluster.genesis_terms import Terms
 from tallystick_cluster.layout import ClusterLayout
-from tallystick_cluster.terms import Terms
 
 MONEY = 10**10  # of each account, in hundredths
 HOLD_S = 4 * 86_400 + 600  # the default margin, and ten minutes

@@ -3,11 +3,12 @@
     python -m tests.campaign --kills 30
 
 Theory of operation. Workers (clients.py) submit envelopes of one transfer each and send the same
-bytes again, to any node, until they are decided. A witness (demo/witness.py) keeps all answers
-outside the nodes, and the workers send some decided envelopes once more on purpose. Meanwhile the
-nemesis (nemesis.py) waits for a number of acknowledgements, kills a node at a random moment (every
-second time the leader, at the end all at once), sometimes once more while it recovers, and starts
-it again. At the end all nodes are stopped, and their stores must show (demo/stores.py):
+bytes again, to any node, until they are decided. A witness (tallystick_demo/acknowledgements.py)
+keeps all answers outside the nodes, and the workers send some decided envelopes once more on
+purpose. Meanwhile the nemesis (nemesis.py) waits for a number of acknowledgements, kills a node at
+a random moment (every second time the leader, at the end all at once), sometimes once more while it
+recovers, and starts it again. At the end all nodes are stopped, and their stores must show
+(tallystick_demo/stores.py):
 
 1. every acknowledged envelope was executed exactly once in every node's log, with the sequence
    number, timestamp and results that the client received;

@@ -26,7 +26,6 @@ from tests.campaign.nemesis import AWAY_S, READY_TIMEOUT_S, Kills, recovery
 from tests.campaign.run import Findings, judge, settle
 
 from tallystick.errors import TallystickError
-from tallystick_cluster.demo.witness import Witness
 from tallystick_cluster.errors import ClusterError, NodeStateError
 from tallystick_cluster.layout import ClusterLayout, NodeAddress, create_cluster
 from tallystick_cluster.manage import (
@@ -39,8 +38,9 @@ from tallystick_cluster.manage import (
     wait_answer,
 )
 from tallystick_cluster.membership import add_node, remove_node
-from tallystick_cluster.statuses import all_statuses
+from tallystick_cluster.node_status import all_statuses
 from tallystick_cluster.traffic import setup_traffic
+from tallystick_demo.acknowledgements import AcknowledgementLog
 from tallystick_node.errors import NodeError
 
 _log = logging.getLogger(__name__)
@@ -72,7 +72,7 @@ def run_changes(directory: Path, *, kills: int, seed: int = 1) -> Findings:
         StartRefusedError: A node's directory is not whole at the end.
     """
     layout = create_cluster(directory, node_count=3, now_ns=time.time_ns())
-    witness = Witness()
+    witness = AcknowledgementLog()
     try:
         start_all(layout)
         changes = asyncio.run(_change_and_kill(layout, witness, kills, seed))
@@ -84,7 +84,7 @@ def run_changes(directory: Path, *, kills: int, seed: int = 1) -> Findings:
 
 
 async def _change_and_kill(
-    layout: ClusterLayout, witness: Witness, kills: int, seed: int
+    layout: ClusterLayout, witness: AcknowledgementLog, kills: int, seed: int
 ) -> tuple[Kills, int]:
     """Changes the nodes, and kills some; returns the kills and how many receipts were looked up."""
     traffic = await asyncio.to_thread(setup_traffic, layout)
@@ -129,7 +129,7 @@ class _Change:
     """
 
     layout: ClusterLayout
-    witness: Witness
+    witness: AcknowledgementLog
     generator: random.Random
     found: Kills
     leaving: bool

@@ -18,10 +18,10 @@ from grpc import aio
 from tallystick.async_client import AsyncClient
 from tallystick.errors import Refused
 from tallystick.results import OUTCOME, Receipt
-from tallystick_cluster.demo.witness import Told, Witness
 from tallystick_cluster.layout import ClusterLayout
-from tallystick_cluster.statuses import DIRECT
+from tallystick_cluster.node_status import DIRECT
 from tallystick_cluster.traffic import UNDECIDED, Traffic, async_submitter
+from tallystick_demo.acknowledgements import Acknowledgement, AcknowledgementLog
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_proto.transport import wire
@@ -51,7 +51,7 @@ class PersistentClient(Protocol):
 
         Args:
             envelope: The bytes.
-            sent_after: `Witness.newest` before the first time.
+            sent_after: `AcknowledgementLog.newest` before the first time.
         """
 
     async def close(self) -> None:
@@ -61,7 +61,7 @@ class PersistentClient(Protocol):
 class RawClient:
     """Sends one envelope a message by the wire format alone."""
 
-    def __init__(self, layout: ClusterLayout, witness: Witness) -> None:
+    def __init__(self, layout: ClusterLayout, witness: AcknowledgementLog) -> None:
         self._witness = witness
         self._addresses = layout.endpoints
         credentials = grpc.ssl_channel_credentials(layout.ca_pem)
@@ -89,7 +89,9 @@ class RawClient:
                 self._witness.refuse(envelope, Code(code))
                 return False
             results = answer.results if any(answer.results) else b""
-            self._witness.tell(envelope, Told(first_sequence, timestamp_ns, results), sent_after)
+            self._witness.tell(
+                envelope, Acknowledgement(first_sequence, timestamp_ns, results), sent_after
+            )
             return True
 
     async def _look_elsewhere(self, asked: int, hint: wire.LeaderHint | None) -> None:
@@ -113,7 +115,9 @@ class SdkClient:
         looked_up: Envelopes whose receipts were compared with GetEnvelope.
     """
 
-    def __init__(self, layout: ClusterLayout, traffic: Traffic, witness: Witness) -> None:
+    def __init__(
+        self, layout: ClusterLayout, traffic: Traffic, witness: AcknowledgementLog
+    ) -> None:
         self._witness = witness
         self._traffic = traffic
         self._client = AsyncClient(layout.endpoints, layout.genesis, tls=layout.ca_pem)
@@ -161,8 +165,8 @@ class SdkClient:
         await self._client.close()
 
 
-def _told(receipt: Receipt) -> Told:
-    return Told(receipt.sequence, receipt.timestamp_ns, receipt.result_bytes)
+def _told(receipt: Receipt) -> Acknowledgement:
+    return Acknowledgement(receipt.sequence, receipt.timestamp_ns, receipt.result_bytes)
 
 
 @dataclass(slots=True)
@@ -178,7 +182,12 @@ class Load:
 
 @asynccontextmanager
 async def under_load(
-    client: PersistentClient, traffic: Traffic, witness: Witness, *, workers: int, seed: int
+    client: PersistentClient,
+    traffic: Traffic,
+    witness: AcknowledgementLog,
+    *,
+    workers: int,
+    seed: int,
 ) -> AsyncIterator[Load]:
     """Keeps `workers` workers busy; at the end, each envelope they have begun is decided first.
 

@@ -10,9 +10,9 @@ from typing import Final
 
 from tests.campaign.clients import THINK_S, THINK_WHILE_STARTING_S, Load
 
-from tallystick_cluster.demo.witness import Witness
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import kill_node, start_node, wait_ready
+from tallystick_demo.acknowledgements import AcknowledgementLog
 
 READY_TIMEOUT_S: Final = 60.0
 # A kill comes at a random moment within that time of its cue, so that it hits any phase of a write.
@@ -54,7 +54,7 @@ class Nemesis:
     """
 
     layout: ClusterLayout
-    witness: Witness
+    witness: AcknowledgementLog
     generator: random.Random
     between: int
     kills: Kills = field(default_factory=Kills)
@@ -106,7 +106,7 @@ class Nemesis:
         load.think_s = THINK_S
 
 
-async def recovery(witness: Witness, kills: Kills) -> None:
+async def recovery(witness: AcknowledgementLog, kills: Kills) -> None:
     """Notes how long it takes from a kill, which has just come, to the next acknowledgement."""
     killed_s = time.monotonic()
     await witness.more(1)

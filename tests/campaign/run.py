@@ -13,8 +13,6 @@ from typing import Final
 from tests.campaign.clients import RawClient, SdkClient, under_load
 from tests.campaign.nemesis import Kills, Nemesis
 
-from tallystick_cluster.demo.stores import compare, read_holdings
-from tallystick_cluster.demo.witness import Witness
 from tallystick_cluster.errors import NotReadyError
 from tallystick_cluster.layout import ClusterLayout, create_cluster
 from tallystick_cluster.manage import (
@@ -23,6 +21,8 @@ from tallystick_cluster.manage import (
     stop_nodes,
 )
 from tallystick_cluster.traffic import setup_traffic
+from tallystick_demo.acknowledgements import AcknowledgementLog
+from tallystick_demo.stores import compare, read_holdings
 
 SETTLE_TIMEOUT_S: Final = 60.0
 SETTLE_POLL_S: Final = 0.1
@@ -52,7 +52,7 @@ class Findings:
         faults: What is wrong, in sentences; nothing is good.
     """
 
-    witness: Witness
+    witness: AcknowledgementLog
     kills: Kills
     executed: int
     looked_up: int
@@ -104,7 +104,7 @@ def run_campaign(
         StartRefusedError: A node's directory is not whole at the end.
     """
     layout = create_cluster(directory, node_count=nodes, now_ns=time.time_ns())
-    witness = Witness()
+    witness = AcknowledgementLog()
     try:
         start_all(layout)
         kill_count, looked_up = asyncio.run(
@@ -117,7 +117,11 @@ def run_campaign(
 
 
 def judge(
-    layout: ClusterLayout, witness: Witness, kills: Kills, looked_up: int, told_digest: bytes
+    layout: ClusterLayout,
+    witness: AcknowledgementLog,
+    kills: Kills,
+    looked_up: int,
+    told_digest: bytes,
 ) -> Findings:
     """Compares the stores of a stopped cluster with all answers that clients received.
 
@@ -132,7 +136,7 @@ def judge(
 
 async def _load_and_kill(
     layout: ClusterLayout,
-    witness: Witness,
+    witness: AcknowledgementLog,
     kills: int,
     between: int,
     seed: int,

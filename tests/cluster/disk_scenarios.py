@@ -17,8 +17,8 @@ import grpc
 from tests.campaign.clients import RawClient, under_load
 from tests.cluster.nodes import Nodes, until
 
-from tallystick_cluster.demo.witness import Witness
 from tallystick_cluster.traffic import UNDECIDED, Traffic, setup_traffic
+from tallystick_demo.acknowledgements import AcknowledgementLog
 from tallystick_ledger.codes import Code
 from tallystick_node.fatal_errors import ExitCode
 
@@ -43,9 +43,9 @@ class Break:
     mend: Callable[[Nodes, int], None] = lambda _nodes, _raft_id: None
 
 
-def _prepared(nodes: Nodes) -> tuple[Traffic, Witness]:
+def _prepared(nodes: Nodes) -> tuple[Traffic, AcknowledgementLog]:
     """An idle cluster in which something was acknowledged, and all nodes have all of it."""
-    traffic, witness = setup_traffic(nodes.layout), Witness()
+    traffic, witness = setup_traffic(nodes.layout), AcknowledgementLog()
     asyncio.run(nodes.acknowledge(traffic, witness, BEFORE, workers=WORKERS))
     nodes.settled()
     return traffic, witness
@@ -59,7 +59,9 @@ def _ended_by_it(nodes: Nodes, raft_id: int, breaking: Break) -> None:
         assert word in last_words[0]
 
 
-def _heal(nodes: Nodes, witness: Witness, broken: Sequence[int], breaking: Break) -> None:
+def _heal(
+    nodes: Nodes, witness: AcknowledgementLog, broken: Sequence[int], breaking: Break
+) -> None:
     """Restart with whole disks: everything acknowledged is there, on all nodes, once."""
     for raft_id in broken:
         breaking.mend(nodes, raft_id)
@@ -162,7 +164,7 @@ def _is_acknowledged(nodes: Nodes, raft_id: int, envelope: bytes) -> bool:
     return False
 
 
-async def _decide(nodes: Nodes, witness: Witness, envelope: bytes) -> None:
+async def _decide(nodes: Nodes, witness: AcknowledgementLog, envelope: bytes) -> None:
     client = RawClient(nodes.layout, witness)
     try:
         assert await client.decide(envelope, 0)

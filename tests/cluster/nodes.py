@@ -17,11 +17,11 @@ from tests.campaign.clients import RawClient, under_load
 from tests.campaign.run import settle
 
 from tallystick import AsyncClient, Signer
-from tallystick_cluster.demo.stores import compare, read_holdings
-from tallystick_cluster.demo.witness import Witness
 from tallystick_cluster.layout import ClusterLayout, create_cluster
 from tallystick_cluster.manage import LOG_FILE, ask_status, start_node, stop_nodes, wait_ready
 from tallystick_cluster.traffic import Traffic, submitter
+from tallystick_demo.acknowledgements import AcknowledgementLog
+from tallystick_demo.stores import compare, read_holdings
 from tallystick_ledger.codes import Code
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.signing.keys import SigningKey
@@ -208,7 +208,7 @@ class Nodes:
     async def acknowledge(
         self,
         traffic: Traffic,
-        witness: Witness,
+        witness: AcknowledgementLog,
         count: int,
         *,
         workers: int = 16,
@@ -234,7 +234,7 @@ class Nodes:
         finally:
             await client.close()
 
-    def faults(self, witness: Witness) -> list[str]:
+    def faults(self, witness: AcknowledgementLog) -> list[str]:
         """Settle, stop, read all stores: what is wrong with them; nothing is good."""
         digest = self.settled()
         self.stop()

@@ -13,19 +13,19 @@ from tests.cluster.nodes import Nodes
 
 from tallystick import Client, Signer
 from tallystick.profile import write_profile
-from tallystick_cluster.demo.stores import compare, read_holdings
-from tallystick_cluster.demo.witness import Told, Witness
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import stop_nodes
 from tallystick_cluster.membership import add_node, remove_node
 from tallystick_cluster.traffic import Traffic, setup_traffic
+from tallystick_demo.acknowledgements import Acknowledgement, AcknowledgementLog
+from tallystick_demo.stores import compare, read_holdings
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
 NO_ANSWER = 5  # exit code of the command line
 
 
-class Listener(Witness):
+class Listener(AcknowledgementLog):
     """Also knows how long the ledger was silent at most."""
 
     def __init__(self) -> None:
@@ -33,7 +33,7 @@ class Listener(Witness):
         self.longest_silence_s = 0.0
         self._heard_s = time.monotonic()
 
-    def tell(self, envelope: bytes, told: Told, sent_after: int) -> None:
+    def tell(self, envelope: bytes, told: Acknowledgement, sent_after: int) -> None:
         now_s = time.monotonic()
         self.longest_silence_s = max(self.longest_silence_s, now_s - self._heard_s)
         self._heard_s = now_s
@@ -103,7 +103,7 @@ def test_a_ledger_outlives_its_first_nodes(changeable: Nodes, tmp_path: Path) ->
 
 
 async def _replace_all(
-    layout: ClusterLayout, traffic: Traffic, witness: Witness, used: Person
+    layout: ClusterLayout, traffic: Traffic, witness: AcknowledgementLog, used: Person
 ) -> None:
     """Each of the three nodes leaves after another one has come, while payments go on."""
     client = SdkClient(layout, traffic, witness)

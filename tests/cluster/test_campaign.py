@@ -7,16 +7,20 @@ from dataclasses import replace
 
 import pytest
 
-from tallystick_cluster.demo.stores import Holding, compare
-from tallystick_cluster.demo.witness import Told, Witness, header_digest
+from tallystick_demo.acknowledgements import Acknowledgement, AcknowledgementLog, header_digest
+from tallystick_demo.stores import Holding, compare
 from tallystick_ledger.codes import Code
 
 A, B, C = (bytes([letter]) * 320 for letter in b"ABC")
-TOLD = {A: Told(1, 100, b""), B: Told(2, 101, b"\x01" * 16), C: Told(3, 102, b"")}
+TOLD = {
+    A: Acknowledgement(1, 100, b""),
+    B: Acknowledgement(2, 101, b"\x01" * 16),
+    C: Acknowledgement(3, 102, b""),
+}
 
 
-def _witness() -> Witness:
-    witness = Witness()
+def _witness() -> AcknowledgementLog:
+    witness = AcknowledgementLog()
     for envelope, told in TOLD.items():
         witness.tell(envelope, told, witness.newest)
     return witness
@@ -47,7 +51,7 @@ def _double(holding: Holding) -> None:
 
 
 def _double_untold(holding: Holding) -> None:
-    holding.executed[b"u" * 32] = [Told(4, 103, b""), Told(5, 104, b"")]
+    holding.executed[b"u" * 32] = [Acknowledgement(4, 103, b""), Acknowledgement(5, 104, b"")]
 
 
 def _move(holding: Holding) -> None:
@@ -110,7 +114,7 @@ def test_a_digest_that_running_nodes_told_counts() -> None:
         replace(TOLD[A], results=b"\x01" * 16),
     ],
 )
-def test_two_outcomes_for_one_envelope_are_noticed(again: Told) -> None:
+def test_two_outcomes_for_one_envelope_are_noticed(again: Acknowledgement) -> None:
     witness = _witness()
     witness.tell(A, TOLD[A], 0)
     assert (witness.contradictions, witness.repeats) == ([], 1)
@@ -130,14 +134,14 @@ def test_a_refusal_after_an_acknowledgement_is_noticed() -> None:
 
 def test_an_order_that_contradicts_events_is_noticed() -> None:
     witness = _witness()
-    witness.tell(b"D" * 320, Told(4, 103, b""), sent_after=3)
+    witness.tell(b"D" * 320, Acknowledgement(4, 103, b""), sent_after=3)
     assert witness.contradictions == []
-    witness.tell(b"E" * 320, Told(5, 104, b""), sent_after=5)
+    witness.tell(b"E" * 320, Acknowledgement(5, 104, b""), sent_after=5)
     assert len(witness.contradictions) == 1
 
 
 async def test_who_waits_for_a_count_is_woken_at_it() -> None:
-    witness = Witness()
+    witness = AcknowledgementLog()
     waiting = [asyncio.create_task(witness.until(count)) for count in (3, 1, 2)]
     await witness.until(0)
     woken = []

@@ -16,9 +16,9 @@ from tests.campaign.clients import RawClient
 from tests.campaign.run import settle
 from tests.cluster.nodes import Nodes
 
-from tallystick_cluster.demo.witness import Witness
 from tallystick_cluster.population import fresh_id, sealed
 from tallystick_cluster.traffic import MAX_TRANSFER, Traffic, setup_traffic
+from tallystick_demo.acknowledgements import AcknowledgementLog
 from tallystick_ledger.encoding.bulk import transfers
 from tallystick_ledger.limits import MAX_RECORDS, NONCE_BYTES
 
@@ -44,7 +44,7 @@ def _bulk_envelope(traffic: Traffic, generator: random.Random) -> bytes:
     return sealed(traffic.ledger_id, payer.key, fresh_id(), records)
 
 
-async def _send(nodes: Nodes, traffic: Traffic, witness: Witness) -> None:
+async def _send(nodes: Nodes, traffic: Traffic, witness: AcknowledgementLog) -> None:
     """Have all envelopes acknowledged, a few at a time."""
     client = RawClient(nodes.layout, witness)
     generator = random.Random(4)
@@ -67,7 +67,7 @@ async def _send(nodes: Nodes, traffic: Traffic, witness: Witness) -> None:
 def test_a_follower_that_missed_100_mib_comes_back_equal(
     nodes: Nodes, way: str, record_property: Callable[[str, object], None]
 ) -> None:
-    traffic, witness = setup_traffic(nodes.layout), Witness()
+    traffic, witness = setup_traffic(nodes.layout), AcknowledgementLog()
     leader = nodes.leader()
     absent, present = (raft_id for raft_id in nodes.raft_ids if raft_id != leader)
     nodes.settled()

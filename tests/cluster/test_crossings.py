@@ -14,8 +14,8 @@ from tallystick import SignedReceipt, verify_crossing
 from tallystick.cross_ledger.address_book import RemoteAddressBook
 from tallystick.cross_ledger.introductions import make_introduction
 from tallystick.texts.address_book import FILE_NAME, AccountEntry, AddressBook
-from tallystick_cluster.commands.audit import Given, audit_both
-from tallystick_cluster.crossings.judge import Fault, Verdict
+from tallystick_admin.commands.audit import Given, audit_both
+from tallystick_admin.cross_ledger_audit.reconcile import Fault, Verdict
 from tallystick_ledger.governance.members_file import MembersFile
 from tallystick_ledger.records import Destination
 

@@ -4,8 +4,9 @@ from collections import Counter
 
 import pytest
 
-from tallystick_cluster.data import TRACE_ROWS, ClientWeight, Usage, load_usage, load_weights
-from tallystick_cluster.demo.plan import (
+from tallystick_cluster.errors import DataError, DemoError
+from tallystick_demo.data import TRACE_ROWS, ClientWeight, Usage, load_usage, load_weights
+from tallystick_demo.plan import (
     CENT_NANO,
     CONTEXT_LIMIT_TOKENS,
     NANO_PER_USD,
@@ -15,7 +16,6 @@ from tallystick_cluster.demo.plan import (
     Offer,
     make_plan,
 )
-from tallystick_cluster.errors import DataError, DemoError
 
 WEIGHTS = (ClientWeight(7, 60), ClientWeight(3, 30), ClientWeight(9, 9), ClientWeight(1, 1))
 USAGE = tuple(Usage(number, 100 + number, number % 50) for number in range(1, 401))

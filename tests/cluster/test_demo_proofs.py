@@ -9,12 +9,12 @@ import pytest
 from tests.ledger.receipt_samples import GENESIS, note, receipt
 
 from tallystick import Receipt, Signer
-from tallystick_cluster.data import ClientWeight, Usage
-from tallystick_cluster.demo.plan import Offer, Plan, make_plan
-from tallystick_cluster.demo.population import Party, Population
-from tallystick_cluster.demo.proofs import Evidence, Told, prove, usd
-from tallystick_cluster.demo.replay import NodeReplay
-from tallystick_cluster.demo.witness import Told as Stored
+from tallystick_demo.acknowledgements import Acknowledgement as Stored
+from tallystick_demo.data import ClientWeight, Usage
+from tallystick_demo.plan import Offer, Plan, make_plan
+from tallystick_demo.population import Party, Population
+from tallystick_demo.proofs import Evidence, ReportedState, prove, usd
+from tallystick_demo.replay import NodeReplay
 from tallystick_ledger.ids import (
     AccountId,
     Amount,
@@ -127,7 +127,7 @@ def _evidence() -> Evidence:
         )
         for position, result_bytes in enumerate(RESULTS)
     }
-    told = [Told(raft_id, 9, b"state") for raft_id in (1, 2, 3)]
+    told = [ReportedState(raft_id, 9, b"state") for raft_id in (1, 2, 3)]
     return Evidence(
         nodes,
         acknowledged,

@@ -13,7 +13,7 @@ import pytest
 from tallystick.errors import ConfigurationError
 from tallystick.texts.amounts import format_amount
 from tallystick_cluster import testing
-from tallystick_cluster.dev.place import running
+from tallystick_cluster.dev.directory import running
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import process_of
 

@@ -10,14 +10,14 @@ import typer
 from typer.testing import CliRunner
 
 from tallystick.statements.posting import Posting, Side
-from tallystick_cluster.demo.app import app
-from tallystick_cluster.demo.screen import Screen
-from tallystick_cluster.economy import app as economy_app
-from tallystick_cluster.economy.books import Closing
-from tallystick_cluster.economy.figures import Figures
-from tallystick_cluster.economy.run import Options, Outcome, figures_of, play
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import process_of
+from tallystick_demo.app import app
+from tallystick_demo.console import Screen
+from tallystick_demo.economy import app as economy_app
+from tallystick_demo.economy.figures import Figures
+from tallystick_demo.economy.run import Options, Outcome, figures_of, play
+from tallystick_demo.economy.statements import Closing
 from tallystick_ledger.ids import AccountId, TimestampNs
 
 # Two minutes, most of them the cards' notice.

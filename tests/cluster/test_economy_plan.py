@@ -5,12 +5,13 @@ from dataclasses import replace
 import pytest
 
 from tallystick.prices import Meter, Served, Window
-from tallystick_cluster.data import ClientWeight, load_weights
-from tallystick_cluster.data.arrivals import Arrival, Trace, load_arrivals
-from tallystick_cluster.demo.checks import check
-from tallystick_cluster.economy.day import NS_PER_S, Day, clock
-from tallystick_cluster.economy.netting import passed_on
-from tallystick_cluster.economy.offers import (
+from tallystick_cluster.errors import DemoError
+from tallystick_demo.checks import check
+from tallystick_demo.data import ClientWeight, load_weights
+from tallystick_demo.data.arrivals import Arrival, Trace, load_arrivals
+from tallystick_demo.economy.day import NS_PER_S, Day, clock
+from tallystick_demo.economy.netting import passed_on
+from tallystick_demo.economy.offers import (
     OFFERS,
     PRICE_LISTS,
     PRICES_AT_NS,
@@ -19,10 +20,9 @@ from tallystick_cluster.economy.offers import (
     moved,
     price_list,
 )
-from tallystick_cluster.economy.plan import DAY_MS, Plan, Role, Way, make_plan
-from tallystick_cluster.economy.tariffs import LEAD_NS, dearest_nano, set_times
-from tallystick_cluster.economy.vouchers import chained
-from tallystick_cluster.errors import DemoError
+from tallystick_demo.economy.plan import DAY_MS, Plan, Role, Way, make_plan
+from tallystick_demo.economy.rate_cards import LEAD_NS, dearest_nano, set_times
+from tallystick_demo.economy.vouchers import chained
 
 ALL = 20_000
 WEIGHTS = load_weights()

@@ -15,14 +15,14 @@ from typer.testing import CliRunner
 from tallystick import Client, SigningKey
 from tallystick.cli import app
 from tallystick_cluster import membership
-from tallystick_cluster.agreed import who_runs
-from tallystick_cluster.demo.stores import compare, read_holdings
-from tallystick_cluster.demo.witness import Witness
+from tallystick_cluster.agreed_membership import who_runs
 from tallystick_cluster.errors import CalledOffError, ClusterError
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import log_tail, stop_nodes, wait_ready
 from tallystick_cluster.membership import add_node, remove_node
 from tallystick_cluster.traffic import setup_traffic
+from tallystick_demo.acknowledgements import AcknowledgementLog
+from tallystick_demo.stores import compare, read_holdings
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.membership import Membership
 from tallystick_node.fatal_errors import ExitCode
@@ -144,9 +144,9 @@ def _run(command: str, nodes: Nodes, *options: str) -> str:
     return done.stdout
 
 
-async def _replace_one(nodes: Nodes) -> Witness:
+async def _replace_one(nodes: Nodes) -> AcknowledgementLog:
     """Node 4 joins, and then node 1 leaves, while payments go on."""
-    traffic, witness = await asyncio.to_thread(setup_traffic, nodes.layout), Witness()
+    traffic, witness = await asyncio.to_thread(setup_traffic, nodes.layout), AcknowledgementLog()
     client = SdkClient(nodes.layout, traffic, witness)
     try:
         async with under_load(client, traffic, witness, workers=8, seed=1):

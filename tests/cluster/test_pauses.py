@@ -15,9 +15,9 @@ from tests.cluster.nodes import Nodes, until_async
 
 from tallystick import AsyncClient, Signer
 from tallystick.errors import ConnectionFailed
-from tallystick_cluster.demo.witness import Told, Witness
 from tallystick_cluster.population import fresh_id, sealed
 from tallystick_cluster.traffic import Party, Traffic, setup_traffic
+from tallystick_demo.acknowledgements import Acknowledgement, AcknowledgementLog
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import Amount
 from tallystick_ledger.records import Transfer
@@ -59,7 +59,7 @@ async def _submit(channel: aio.Channel, envelope: bytes) -> wire.SubmitResponse 
         return None
 
 
-async def _pay(nodes: Nodes, witness: Witness, node: int, envelope: bytes) -> None:
+async def _pay(nodes: Nodes, witness: AcknowledgementLog, node: int, envelope: bytes) -> None:
     """Have one payment acknowledged by a leader that is known."""
     sent_after = witness.newest
     answer = await asyncio.to_thread(nodes.order, node, envelope)
@@ -68,7 +68,10 @@ async def _pay(nodes: Nodes, witness: Witness, node: int, envelope: bytes) -> No
 
 
 def _take(
-    witness: Witness, envelope: bytes, answer: wire.SubmitResponse | None, sent_after: int
+    witness: AcknowledgementLog,
+    envelope: bytes,
+    answer: wire.SubmitResponse | None,
+    sent_after: int,
 ) -> None:
     if answer is None:
         return
@@ -76,12 +79,12 @@ def _take(
     if int.from_bytes(outcome[:2], "little") in (Code.OK, Code.DUPLICATE):
         sequence, timestamp_ns = (int.from_bytes(outcome[at : at + 8], "little") for at in (8, 16))
         results = answer.results if any(answer.results) else b""
-        witness.tell(envelope, Told(sequence, timestamp_ns, results), sent_after)
+        witness.tell(envelope, Acknowledgement(sequence, timestamp_ns, results), sent_after)
 
 
 async def test_a_frozen_leader_wakes_up_and_answers_nothing_stale(nodes: Nodes) -> None:
     traffic = await asyncio.to_thread(setup_traffic, nodes.layout)
-    witness, generator = Witness(), random.Random(3)
+    witness, generator = AcknowledgementLog(), random.Random(3)
     payer, payee = traffic.parties[:2]
     answered = 0
     for _ in range(ROUNDS):
@@ -127,7 +130,7 @@ async def test_a_frozen_leader_wakes_up_and_answers_nothing_stale(nodes: Nodes) 
 
 async def test_a_leader_frozen_under_load_loses_nothing(nodes: Nodes) -> None:
     traffic = await asyncio.to_thread(setup_traffic, nodes.layout)
-    witness = Witness()
+    witness = AcknowledgementLog()
     for seed in range(LOADED_ROUNDS):
         frozen = await asyncio.to_thread(nodes.leader)
         others = [raft_id for raft_id in nodes.raft_ids if raft_id != frozen]
@@ -138,7 +141,7 @@ async def test_a_leader_frozen_under_load_loses_nothing(nodes: Nodes) -> None:
 
 
 async def _freeze_for_an_election(
-    nodes: Nodes, frozen: int, others: list[int], witness: Witness
+    nodes: Nodes, frozen: int, others: list[int], witness: AcknowledgementLog
 ) -> None:
     await witness.more(200)
     nodes.signal(frozen, signal.SIGSTOP)

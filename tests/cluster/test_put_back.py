@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from tests.cluster.nodes import Nodes, until
 
-from tallystick_cluster.demo.witness import Witness
 from tallystick_cluster.traffic import setup_traffic
+from tallystick_demo.acknowledgements import AcknowledgementLog
 from tallystick_node.consensus.actions import AlarmKind
 from tallystick_node.consensus.stale_replica import ORIGINAL_FILE
 from tallystick_node.peers.identity import DATABASE_DIRECTORY
@@ -34,7 +34,7 @@ def _put_back_in_place(backup: Path, home: Path) -> None:
 
 def test_no_acknowledged_payment_is_lost_after_a_restore_in_place(nodes: Nodes) -> None:
     """The leader and one follower have them; then that one is put back, and the leader is away."""
-    traffic, witness = setup_traffic(nodes.layout), Witness()
+    traffic, witness = setup_traffic(nodes.layout), AcknowledgementLog()
     leader = nodes.leader()
     restored, behind = (each for each in nodes.raft_ids if each != leader)
     home = nodes.directory(restored)

@@ -11,10 +11,10 @@ from tests.cluster.nodes import Nodes, until
 from typer.testing import CliRunner, Result
 
 from tallystick.cli import app
-from tallystick_cluster.demo.witness import Witness
 from tallystick_cluster.layout import CLUSTER_FILE, ClusterLayout
 from tallystick_cluster.manage import kill_node, stop_nodes, wait_ready
 from tallystick_cluster.traffic import setup_traffic
+from tallystick_demo.acknowledgements import AcknowledgementLog
 from tallystick_node.admin.key_backup import keep, keep_of
 from tallystick_node.consensus.stale_replica import votes_again
 from tallystick_node.fatal_errors import ExitCode
@@ -52,7 +52,7 @@ def _find_again(nodes: Nodes, raft_id: int) -> None:
 
 def test_a_disk_is_lost_under_load(nodes: Nodes) -> None:
     """One command brings the node back while payments go on."""
-    traffic, witness = setup_traffic(nodes.layout), Witness()
+    traffic, witness = setup_traffic(nodes.layout), AcknowledgementLog()
     leader = nodes.leader()
     lost = next(each for each in nodes.raft_ids if each != leader)
     asyncio.run(nodes.acknowledge(traffic, witness, 2_000))

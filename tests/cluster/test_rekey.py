@@ -10,7 +10,7 @@ from typer.testing import CliRunner
 
 from tallystick.cli import app
 from tallystick.cli.support.options import Options
-from tallystick_cluster.commands import rekey as rekeying
+from tallystick_admin.commands import rekey as rekeying
 from tallystick_node.admin.join import JOINING_FILE
 from tallystick_node.admin.key_rotation import NEXT_DIRECTORY
 from tallystick_node.admin.node_recovery import ask_by_tls

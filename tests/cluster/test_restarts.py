@@ -15,9 +15,9 @@ from tests.cluster.nodes import CALL_TIMEOUT_S, Nodes, forget
 
 from tallystick import Signer
 from tallystick.errors import ConnectionFailed
-from tallystick_cluster.demo.stores import open_store
-from tallystick_cluster.demo.witness import Witness
 from tallystick_cluster.traffic import Party, Traffic, setup_traffic
+from tallystick_demo.acknowledgements import AcknowledgementLog
+from tallystick_demo.stores import open_store
 from tallystick_ledger.encoding.block import Block
 from tallystick_ledger.ids import EnvelopeId
 from tallystick_node.fatal_errors import ExitCode
@@ -31,7 +31,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 LOAD = 300
 
 
-def _load(nodes: Nodes, traffic: Traffic, witness: Witness, seed: int = 1) -> None:
+def _load(nodes: Nodes, traffic: Traffic, witness: AcknowledgementLog, seed: int = 1) -> None:
     asyncio.run(nodes.acknowledge(traffic, witness, LOAD, seed=seed))
 
 
@@ -54,7 +54,7 @@ def _replayed(nodes: Nodes, raft_id: int) -> tuple[int, int]:
 
 
 def test_after_a_stop_in_good_order_nothing_is_replayed(nodes: Nodes) -> None:
-    traffic, witness = setup_traffic(nodes.layout), Witness()
+    traffic, witness = setup_traffic(nodes.layout), AcknowledgementLog()
     _load(nodes, traffic, witness)
     digest = nodes.settled()
     nodes.stop()
@@ -71,7 +71,7 @@ def test_after_a_stop_in_good_order_nothing_is_replayed(nodes: Nodes) -> None:
 
 
 def test_killed_before_any_checkpoint_the_whole_log_is_replayed(nodes: Nodes) -> None:
-    traffic, witness = setup_traffic(nodes.layout), Witness()
+    traffic, witness = setup_traffic(nodes.layout), AcknowledgementLog()
     _load(nodes, traffic, witness)
     digest = nodes.settled()
     reached = {raft_id: nodes.must_say(raft_id).applied_index for raft_id in nodes.raft_ids}
@@ -87,7 +87,7 @@ def test_killed_before_any_checkpoint_the_whole_log_is_replayed(nodes: Nodes) ->
 
 
 def test_damaged_checkpoints_are_passed_over(nodes: Nodes) -> None:
-    traffic, witness = setup_traffic(nodes.layout), Witness()
+    traffic, witness = setup_traffic(nodes.layout), AcknowledgementLog()
     _load(nodes, traffic, witness, seed=1)
     nodes.settled()
     nodes.stop()
@@ -137,7 +137,9 @@ def _replace_payload(nodes: Nodes, raft_id: int, index: int) -> None:
     database.close()
 
 
-def _goes_on_without(nodes: Nodes, raft_id: int, traffic: Traffic, witness: Witness) -> None:
+def _goes_on_without(
+    nodes: Nodes, raft_id: int, traffic: Traffic, witness: AcknowledgementLog
+) -> None:
     """The others settle more; the node that was refused acknowledges nothing."""
     others = [each for each in nodes.raft_ids if each != raft_id]
     leader = nodes.leader(*others)
@@ -150,7 +152,7 @@ def _goes_on_without(nodes: Nodes, raft_id: int, traffic: Traffic, witness: Witn
     )
 
 
-def _repair(nodes: Nodes, raft_id: int, index: int, witness: Witness) -> None:
+def _repair(nodes: Nodes, raft_id: int, index: int, witness: AcknowledgementLog) -> None:
     """Have the one damaged entry put back; the node has everything then, and goes on."""
     command = Path(sys.executable).with_name("tallystick")
     done = subprocess.run(
@@ -167,7 +169,7 @@ def _repair(nodes: Nodes, raft_id: int, index: int, witness: Witness) -> None:
 
 
 def test_a_damaged_acknowledged_entry_is_refused_until_it_is_repaired(nodes: Nodes) -> None:
-    traffic, witness = setup_traffic(nodes.layout), Witness()
+    traffic, witness = setup_traffic(nodes.layout), AcknowledgementLog()
     _load(nodes, traffic, witness)
     nodes.settled()
     nodes.kill()
@@ -185,7 +187,7 @@ def test_a_damaged_acknowledged_entry_is_refused_until_it_is_repaired(nodes: Nod
 
 def test_a_damaged_entry_behind_a_checkpoint_stops_the_node_when_it_is_read(nodes: Nodes) -> None:
     """A start does not read it. Whoever asks for it gets no answer, and the node does not stay."""
-    traffic, witness = setup_traffic(nodes.layout), Witness()
+    traffic, witness = setup_traffic(nodes.layout), AcknowledgementLog()
     _load(nodes, traffic, witness)
     nodes.settled()
     nodes.stop()
@@ -213,7 +215,7 @@ async def _look_up(nodes: Nodes, raft_id: int, party: Party, envelope_id: Envelo
 
 
 def test_a_damaged_write_ahead_log_is_refused(nodes: Nodes) -> None:
-    traffic, witness = setup_traffic(nodes.layout), Witness()
+    traffic, witness = setup_traffic(nodes.layout), AcknowledgementLog()
     _load(nodes, traffic, witness)
     nodes.settled()
     nodes.kill()
@@ -230,7 +232,7 @@ def test_a_damaged_write_ahead_log_is_refused(nodes: Nodes) -> None:
 
 def test_an_emptied_directory_does_not_start_and_is_no_old_friend(nodes: Nodes) -> None:
     """Emptied more and more, at last made anew: each time the node does not come back."""
-    traffic, witness = setup_traffic(nodes.layout), Witness()
+    traffic, witness = setup_traffic(nodes.layout), AcknowledgementLog()
     _load(nodes, traffic, witness)
     nodes.kill(3)
     directory = nodes.directory(3)
@@ -262,7 +264,7 @@ def _is_refused(nodes: Nodes, raft_id: int, why: str) -> None:
 
 def test_a_node_made_anew_is_no_majority_with_one_other(nodes: Nodes) -> None:
     """With one node down, the one that forgot must not help to elect or to acknowledge."""
-    traffic, witness = setup_traffic(nodes.layout), Witness()
+    traffic, witness = setup_traffic(nodes.layout), AcknowledgementLog()
     _load(nodes, traffic, witness)
     leader = nodes.leader()
     down, forgetful = (each for each in nodes.raft_ids if each != leader)

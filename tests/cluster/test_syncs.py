@@ -12,8 +12,8 @@ import random
 import pytest
 from tests.cluster.nodes import Nodes
 
-from tallystick_cluster.demo.witness import Witness
 from tallystick_cluster.traffic import setup_traffic
+from tallystick_demo.acknowledgements import AcknowledgementLog
 from tallystick_ledger.codes import Code
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
@@ -45,7 +45,7 @@ def test_each_acknowledgement_of_a_lone_client_costs_a_sync_on_a_majority(nodes:
 
 
 def test_each_group_under_load_costs_a_sync_on_a_majority(nodes: Nodes) -> None:
-    traffic, witness = setup_traffic(nodes.layout), Witness()
+    traffic, witness = setup_traffic(nodes.layout), AcknowledgementLog()
     committed, before = _counts(nodes)
     asyncio.run(nodes.acknowledge(traffic, witness, 3_000, workers=48))
     committed_after, after = _counts(nodes)

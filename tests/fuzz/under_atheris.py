@@ -15,6 +15,8 @@ import atheris
 PACKAGES: Final = (
     "tallystick",
     "tallystick_cluster",
+    "tallystick_admin",
+    "tallystick_demo",
     "tallystick_ledger",
     "tallystick_node",
     "tallystick_proto",

@@ -19,9 +19,9 @@ from grpc import aio
 from tests.cluster.nodes import Nodes
 
 from tallystick.results import OUTCOME
-from tallystick_cluster.demo.witness import Told, Witness
 from tallystick_cluster.population import fresh_id, sealed
 from tallystick_cluster.traffic import UNDECIDED, Party, Traffic
+from tallystick_demo.acknowledgements import Acknowledgement, AcknowledgementLog
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import Amount, EnvelopeId
 from tallystick_ledger.limits import NONCE_BYTES
@@ -44,7 +44,7 @@ class Arena:
 
     nodes: Nodes
     traffic: Traffic
-    witness: Witness
+    witness: AcknowledgementLog
 
     @property
     def leader(self) -> int:
@@ -103,7 +103,9 @@ class Arena:
         code, _, _, first_sequence, timestamp_ns = OUTCOME.unpack_from(answer.outcomes)
         assert code in (Code.OK, Code.DUPLICATE)
         results = answer.results if any(answer.results) else b""
-        self.witness.tell(envelope, Told(first_sequence, timestamp_ns, results), sent_after)
+        self.witness.tell(
+            envelope, Acknowledgement(first_sequence, timestamp_ns, results), sent_after
+        )
 
 
 def codes(answer: wire.SubmitResponse) -> list[int]:

@@ -6,8 +6,8 @@ import pytest
 from tests.cluster.nodes import nodes_in
 from tests.hostile.arena import Arena, same_leader
 
-from tallystick_cluster.demo.witness import Witness
 from tallystick_cluster.traffic import setup_traffic
+from tallystick_demo.acknowledgements import AcknowledgementLog
 
 
 @pytest.fixture(scope="session")
@@ -16,7 +16,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Arena]:
     with nodes_in(tmp_path_factory.mktemp("hostile")) as nodes:
         nodes.start()
         nodes.ready()
-        arena = Arena(nodes, setup_traffic(nodes.layout), Witness())
+        arena = Arena(nodes, setup_traffic(nodes.layout), AcknowledgementLog())
         yield arena
         assert nodes.faults(arena.witness) == []
         print(f"\nread back from three stores: {arena.witness.count:,} acknowledged, none lost")

@@ -188,7 +188,7 @@ def test_a_usage_is_three_records(run: Run) -> None:
 
 
 def _check_tokens(tokens: dict[str, float], requests_per_s: float) -> None:
-    packed = files("tallystick_cluster.data").joinpath("azure-llm-2023-conv.csv.gz").read_bytes()
+    packed = files("tallystick_demo.data").joinpath("azure-llm-2023-conv.csv.gz").read_bytes()
     rows = [line.split(",") for line in gzip.decompress(packed).decode().splitlines()][1:]
     mean = sum(int(context) + int(generated) for _, context, generated in rows) / len(rows)
     assert tokens["requests_per_s"] == pytest.approx(requests_per_s, rel=0.01)

@@ -25,10 +25,10 @@ from tallystick.cli.support.options import Options
 from tallystick.cli.support.output import CommandFailed
 from tallystick.keys.keyfile import new_key_file, write_key_file
 from tallystick.profile import KEYS_DIRECTORY
-from tallystick_cluster import backing_up
-from tallystick_cluster.backing_up import back_up
-from tallystick_cluster.commands.backup import backup as add
-from tallystick_cluster.commands.restore import restore
+from tallystick_admin import backup as backing_up
+from tallystick_admin.backup import back_up
+from tallystick_admin.commands.backup import backup as add
+from tallystick_admin.commands.restore import restore
 from tallystick_cluster.layout import OPERATOR_KEY_FILE, create_cluster, free_addresses
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance import restore as restoration

@@ -13,9 +13,9 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding
 from tests.node.test_joining import AUTHORITY, INVITATION, PLACE
 
+from tallystick_admin.certificates import Nodes
+from tallystick_admin.commands.join import _make
 from tallystick_cluster import pki
-from tallystick_cluster.certificates import Nodes
-from tallystick_cluster.commands.join import _make
 from tallystick_cluster.errors import ClusterError
 from tallystick_node.clients.certificates_service import CertificatesService
 from tallystick_node.directory_sync import replace_file

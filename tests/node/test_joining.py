@@ -12,9 +12,9 @@ import pytest
 from tests.client.fake_node import make_genesis
 
 from tallystick.errors import ConfigurationError
-from tallystick_cluster import agreed, pki
-from tallystick_cluster.commands.join import _certify, _check, _make, make_keys
-from tallystick_cluster.commands.places import Place
+from tallystick_admin.commands.addresses import NodeAddresses
+from tallystick_admin.commands.join import _certify, _check, _make, make_keys
+from tallystick_cluster import agreed_membership, pki
 from tallystick_cluster.errors import ClusterError
 from tallystick_ledger.genesis import GenesisNode
 from tallystick_ledger.governance.membership import Membership
@@ -48,7 +48,7 @@ MEMBERSHIP = replace(
     },
 )
 INVITATION = JoinFile(GENESIS, 4, NOW_NS + VALID_NS, MEMBERSHIP.table, AUTHORITY.certificate_pem)
-PLACE = Place("node4.example:7401", "node4.example:7501")
+PLACE = NodeAddresses("node4.example:7401", "node4.example:7501")
 
 
 @pytest.fixture
@@ -165,13 +165,13 @@ def test_a_used_invitation_admits_nobody_else(answer: JoinFile, tmp_path: Path) 
 )
 def test_a_certificate_never_passes_for_another_node(tmp_path: Path, host: str) -> None:
     """Clients go by host names, as TLS compares them, and nodes that dial by `node-1`."""
-    answer = _make(INVITATION, tmp_path / "node", Place(f"{host}:1", "node4.example:2"))
+    answer = _make(INVITATION, tmp_path / "node", NodeAddresses(f"{host}:1", "node4.example:2"))
     with pytest.raises(JoiningError, match="could pass for another node"):
         _check(answer, answer.fingerprint, MEMBERSHIP)
 
 
 def test_a_node_is_somewhere(tmp_path: Path) -> None:
-    answer = _make(INVITATION, tmp_path / "node", Place("node4.example:1", "nowhere"))
+    answer = _make(INVITATION, tmp_path / "node", NodeAddresses("node4.example:1", "nowhere"))
     with pytest.raises(ConfigurationError, match="'nowhere' is no endpoint"):
         _check(answer, answer.fingerprint, MEMBERSHIP)
 
@@ -211,7 +211,7 @@ def test_who_does_not_hold_a_key_gets_no_certificate_for_it(
 def test_nobody_gets_the_keys_of_a_living_node_replaced_unseen(tmp_path: Path) -> None:
     """Whoever runs node 4 asks an operator to sign, and the file is about node 2."""
     known = JoinFile(GENESIS, 2, NOW_NS + VALID_NS, b"", AUTHORITY.certificate_pem)
-    place = Place("node2.example:7401", "node2.example:7501")
+    place = NodeAddresses("node2.example:7401", "node2.example:7501")
     taking = make_keys(known, tmp_path, place, NodeOperation.CHANGE)
     for named in (None, 4):
         with pytest.raises(JoiningError, match="gives node 2 other keys"):
@@ -227,20 +227,20 @@ def test_one_node_does_not_say_who_the_others_are(monkeypatch: pytest.MonkeyPatc
     rows = list(map(NodeRow.decode, NodeRow.split(MEMBERSHIP.table)))
     lie = [replace(row, addresses="") for row in rows[1:]]
     told = [(9, lie), (7, rows), (7, rows)]
-    monkeypatch.setattr(agreed, "_AGREED_WITHIN_S", 0.0)
+    monkeypatch.setattr(agreed_membership, "_AGREED_WITHIN_S", 0.0)
     monkeypatch.setattr(
-        agreed,
+        agreed_membership,
         "all_statuses",
         lambda *_: [
             GetStatusResponse(applied_index=index, nodes=b"".join(each.encode() for each in table))
             for index, table in told
         ],
     )
-    found = agreed.agreed_membership(GENESIS, b"", ())
+    found = agreed_membership.agreed_membership(GENESIS, b"", ())
     assert found.voters == {1, 2, 3}
     assert "node1.example:7401" in found.members[1].addresses
     del told[2]
     with pytest.raises(ClusterError, match="one of them lies"):
-        agreed.agreed_membership(GENESIS, b"", ())
+        agreed_membership.agreed_membership(GENESIS, b"", ())
     del told[0]  # whoever knows only one node has to believe it
-    assert agreed.agreed_membership(GENESIS, b"", ()).rows == MEMBERSHIP.table
+    assert agreed_membership.agreed_membership(GENESIS, b"", ()).rows == MEMBERSHIP.table

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 from tests.node.test_joining import AUTHORITY, GENESIS, INVITATION, MEMBERSHIP, NOW_NS, PLACE
 
+from tallystick_admin.commands.join import _certify, _make, make_keys
 from tallystick_cluster import pki
-from tallystick_cluster.commands.join import _certify, _make, make_keys
 from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.records import Members, NodeOperation, NodeRole
 from tallystick_node.admin import key_backup, previous_keys

@@ -17,9 +17,9 @@ from tallystick.cli.support.options import Options
 from tallystick.cli.support.output import CommandFailed
 from tallystick.errors import InvalidArgument
 from tallystick.profile import KEYS_DIRECTORY
-from tallystick_cluster.commands import restore as module
-from tallystick_cluster.commands.backup import backup as add
-from tallystick_cluster.commands.restore import restore
+from tallystick_admin.commands import restore as module
+from tallystick_admin.commands.backup import backup as add
+from tallystick_admin.commands.restore import restore
 from tallystick_cluster.layout import OPERATOR_KEY_FILE, ClusterLayout, create_cluster
 from tallystick_ledger.governance.node_recovery import VALID_NS
 from tallystick_ledger.proofs.notes import KeyType, Note, NoteKey

@@ -18,6 +18,8 @@ FILES = ("pyproject.toml", "setup.py", "MANIFEST.in", "README.md", "LICENSE", "N
 PACKAGES = (
     "tallystick",
     "tallystick_cluster",
+    "tallystick_admin",
+    "tallystick_demo",
     "tallystick_core",
     "tallystick_bridge",
     "tallystick_gateway",

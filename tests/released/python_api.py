@@ -18,7 +18,7 @@ from types import SimpleNamespace
 
 from tests.released import scope
 
-PACKAGES = ("", "_ledger", "_proto", "_cluster", "_gateway", "_bridge")
+PACKAGES = ("", "_ledger", "_proto", "_cluster", "_admin", "_demo", "_gateway", "_bridge")
 Entries = Iterator[tuple[str, str]]
 _ATTRIBUTE = object()  # stands for an attribute that only instances have
 

@@ -11,7 +11,7 @@ PUBLIC: Final = """
     tallystick tallystick.* tallystick_ledger.* tallystick_proto.v1.*_grpc tallystick_bridge
     tallystick_gateway tallystick_gateway.api_keys tallystick_gateway.settings
     tallystick_cluster.data tallystick_cluster.layout tallystick_cluster.manage
-    tallystick_cluster.testing
+    tallystick_cluster.testing tallystick_demo.data
 """
 # Exceptions to PUBLIC. What a public module exports from them is still public, at both paths.
 INTERNAL: Final = """
@@ -38,6 +38,7 @@ INTERNAL: Final = """
 # Public names in modules that are otherwise internal.
 PUBLIC_NAMES: Final = """
     tallystick.cli:main tallystick_cluster.commands.audit:audit_both
+    tallystick_admin.commands.audit:audit_both
     tallystick_gateway.demo_model:* tallystick_gateway.price_lists:read_prices
     tallystick_gateway.litellm_hook:budgets tallystick_gateway.litellm_hook:user_of
     tallystick_gateway.litellm_hook:Budgets tallystick_gateway.opening:[a-z]*

@@ -31,10 +31,10 @@ from tests.cluster.nodes import until
 from tests.released import payer
 from tests.released.programs import ROOT, TODAY, Program, build
 
-from tallystick_cluster.demo.stores import compare, read_holdings
-from tallystick_cluster.demo.witness import Witness
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import node_states, start_node, stop_nodes, wait_ready
+from tallystick_demo.acknowledgements import AcknowledgementLog
+from tallystick_demo.stores import compare, read_holdings
 from tallystick_ledger import rules
 
 # Payments of each program after each step.
@@ -226,7 +226,7 @@ def play(release: Program, directory: Path) -> list[str]:
         digest = settle(upgrade.layout)
         stop_nodes(upgrade.layout)
         holdings = read_holdings(upgrade.layout)
-    return faults + compare(holdings, Witness(), digest)
+    return faults + compare(holdings, AcknowledgementLog(), digest)
 
 
 def main() -> int:

@@ -53,9 +53,11 @@ FLOAT_MATH: Final = frozenset({"comb", "factorial", "gcd", "isqrt", "lcm", "perm
 FIRST_PARTY: Final = frozenset(
     {
         "tallystick",
+        "tallystick_admin",
         "tallystick_bridge",
         "tallystick_cluster",
         "tallystick_core",
+        "tallystick_demo",
         "tallystick_gateway",
         "tallystick_ledger",
         "tallystick_loadtests",
@@ -63,6 +65,7 @@ FIRST_PARTY: Final = frozenset(
         "tallystick_proto",
     }
 )
+_ABOVE_CLUSTER: Final = frozenset({"tallystick_admin", "tallystick_demo", "tallystick_loadtests"})
 # Package: what it may import of ours, besides itself.
 LAYERS: Final[dict[str, frozenset[str]]] = {
     "tallystick_ledger": frozenset(),
@@ -70,7 +73,9 @@ LAYERS: Final[dict[str, frozenset[str]]] = {
     "tallystick_bridge": frozenset({"tallystick"}),
     "tallystick_gateway": frozenset({"tallystick"}),
     "tallystick_node": frozenset({"tallystick_core", "tallystick_ledger", "tallystick_proto"}),
-    "tallystick_cluster": FIRST_PARTY - {"tallystick_loadtests"},
+    "tallystick_cluster": FIRST_PARTY - _ABOVE_CLUSTER,
+    "tallystick_admin": FIRST_PARTY - _ABOVE_CLUSTER,
+    "tallystick_demo": FIRST_PARTY - _ABOVE_CLUSTER,
     "tallystick_loadtests": FIRST_PARTY,
 }
 # The node's folders from the ground up: each imports those below it, and no other.
@@ -111,6 +116,8 @@ THIRD_PARTY: Final[dict[str, frozenset[str]]] = {
     "tallystick": _SDK | {"h11", "pyarrow"},  # pyarrow is an extra, loaded where it is used
     "tallystick_node": _SDK | _NODE,
     "tallystick_cluster": _SDK | _NODE | _CLUSTER | {"pytest"},  # which reads `testing` itself
+    "tallystick_admin": _SDK | _NODE | _CLUSTER,
+    "tallystick_demo": _SDK | _NODE | _CLUSTER,
 }
 
 # What has to work in a simulation, and what in it may ask the machine itself.
@@ -121,7 +128,7 @@ MACHINE_CALLS: Final = frozenset(
 )
 # These may ask a genesis for its nodes: they show it, or make a membership or state of it.
 READS_FIRST_NODES: Final = (
-    "cluster/tallystick_cluster/commands/genesis.py",
+    "cluster/tallystick_admin/commands/genesis.py",
     "ledger/tallystick_ledger/genesis.py",
     "ledger/tallystick_ledger/governance/membership.py",
     "ledger/tallystick_ledger/spec/state.py",

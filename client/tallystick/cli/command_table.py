@@ -25,7 +25,12 @@ if TYPE_CHECKING:
 # Typer gives these options to every app; they belong to a root command that knows all others.
 _COMPLETION: Final = frozenset({"install_completion", "show_completion"})
 # Each has a module `commands`, where it is installed; the SDK imports nothing else of them.
-_ABOVE: Final = ("tallystick_cluster", "tallystick_loadtests")
+_ABOVE: Final = (
+    "tallystick_cluster",
+    "tallystick_admin",
+    "tallystick_demo",
+    "tallystick_loadtests",
+)
 # Earlier names of subcommands. They still work, but `--help` does not list them.
 _OLD_NAMES: Final = {"order": "proposal"}
 

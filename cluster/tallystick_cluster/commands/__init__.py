@@ -1,4 +1,4 @@
-"""The subcommands of `tallystick` that make and run ledgers."""
+"""The subcommands of `tallystick` that run a ledger on this machine."""
 
 from typing import Final
 
@@ -16,31 +16,6 @@ COMMANDS: Final[Panels] = {
             "Start and stop a ledger on this machine.",
             "cluster",
             is_first=True,
-        ),
-    },
-    "Operating nodes": {
-        "genesis": Entry(
-            f"{_HERE}.genesis:app", "Make the genesis file of a new ledger; show one."
-        ),
-        "backup": Entry(
-            f"{_HERE}.backup:app", "Copy what is new in the log, and check it.", "node"
-        ),
-        "restore": Entry(f"{_HERE}.restore:app", "Check a back-up; go on from it.", "node"),
-        "authority": Entry(
-            f"{_HERE}.authority:app",
-            "Renew the nodes' certificates; change who signs them.",
-            "node",
-        ),
-        "node": Entry(f"{_HERE}.node:app", "Prepare, run and repair a node.", "node"),
-    },
-    "Proofs and reports": {
-        "audit": Entry(f"{_HERE}.audit:app", "Check a whole ledger, offline.", "node"),
-    },
-    "Trying it out": {
-        "demo": Entry(
-            "tallystick_cluster.demo.app:app",
-            "Watch three nodes settle real usage and survive a kill.",
-            "cluster",
         ),
     },
 }

@@ -12,7 +12,8 @@ from tallystick.cli.support.output import CommandFailed
 from tallystick.errors import InvalidArgument
 from tallystick_cluster import manage
 from tallystick_cluster.commands.failures import reason_of
-from tallystick_cluster.dev import place, serving
+from tallystick_cluster.dev import directory as place
+from tallystick_cluster.dev import serving
 from tallystick_cluster.errors import ClusterError
 from tallystick_cluster.interrupts import ended_by_signals
 from tallystick_cluster.layout import HOST, free_addresses

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from tallystick.texts.address_book import load_book
-from tallystick_cluster.dev.place import CUSTOMER, SHOP, UNIT, Place
+from tallystick_cluster.dev.directory import CUSTOMER, SHOP, UNIT, DevMarket
 from tallystick_cluster.interrupts import ENDING
 from tallystick_cluster.layout import free_addresses
 from tallystick_gateway import ApiKeys, Gateway, Route, Settings, demo_model
@@ -38,7 +38,7 @@ class Upstream:
 
 
 def settings_of(
-    place: Place, upstream: Upstream, prices: Mapping[str, Mapping[str, str]], listen: str
+    place: DevMarket, upstream: Upstream, prices: Mapping[str, Mapping[str, str]], listen: str
 ) -> tuple[Settings, str]:
     """Makes or changes the place's gateway; returns its settings, and where the small model is.
 

@@ -1,0 +1,107 @@
+"""The certificates of a ledger's nodes, seen and renewed from elsewhere.
+
+Every node shows its certificate to whoever connects, and takes a newer one from anybody, if the
+right authority has signed it (tallystick_node/peers/certificate_updates.py). So whoever has the
+authority's key renews all nodes without a file for each.
+"""
+
+import ssl
+import time
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Final
+
+import grpc
+from cryptography import x509
+
+from tallystick.cli.support.output import CommandFailed
+from tallystick_cluster import pki
+from tallystick_cluster.agreed_membership import agreed_membership
+from tallystick_cluster.errors import ClusterError
+from tallystick_cluster.node_status import DIRECT, POLL_S
+from tallystick_ledger.genesis import Genesis
+from tallystick_ledger.governance.membership import Member
+from tallystick_node.peers.certificates import is_good_certificate
+from tallystick_proto.transport import wire
+from tallystick_proto.v1 import ledger_pb2
+
+_OFFER: Final = f"/{wire.SERVICE}/OfferCertificates"
+_ANSWER_TIMEOUT_S: Final = 5.0
+# A node knows what operators have named once a majority of the nodes has signed that.
+_NAMED_WITHIN_S: Final = 30.0
+
+
+@dataclass(frozen=True, slots=True)
+class Nodes:
+    """Those of a ledger.
+
+    Attributes:
+        ca_pem: Their authorities, PEM.
+        members: Each with its address for clients.
+    """
+
+    ca_pem: bytes
+    members: tuple[Member, ...]
+
+    @classmethod
+    def find(cls, genesis: Genesis, ca_pem: bytes, endpoints: Sequence[str]) -> "Nodes":
+        """Asks the nodes who they are; raises what `agreed_membership` does."""
+        return cls(ca_pem, tuple(agreed_membership(genesis, ca_pem, endpoints).members.values()))
+
+    def certificate_of(self, member: Member) -> bytes:
+        """Returns the certificate that a node shows, PEM.
+
+        Raises:
+            ClusterError: It does not answer, or somebody else does.
+        """
+        host, _, port = member.client_address.rpartition(":")
+        try:
+            shown = ssl.get_server_certificate(
+                (host.strip("[]"), int(port)), timeout=_ANSWER_TIMEOUT_S
+            ).encode("ascii")
+        except (OSError, ValueError) as error:
+            raise ClusterError(f"node {member.raft_id} does not answer") from error
+        if pki.transport_identity(shown) != member.transport_identity:
+            raise ClusterError(f"somebody else answers at {member.client_address}")
+        # Else a node could name the hosts of others, and have its certificate renewed for them.
+        if not is_good_certificate(shown, member.transport_identity, self.ca_pem):
+            raise ClusterError(f"node {member.raft_id} has a certificate of no known authority")
+        return shown
+
+    def offer(self, member: Member, certificates: Sequence[bytes]) -> None:
+        """Brings certificates to a node, PEM each; returns once it goes by all of them.
+
+        Raises:
+            ClusterError: It does not answer, or does not take them.
+        """
+        offered = [ssl.PEM_cert_to_DER_cert(each.decode("ascii")) for each in certificates]
+        request = ledger_pb2.OfferCertificatesRequest(certificates=offered).SerializeToString()
+        deadline_s = time.monotonic() + _NAMED_WITHIN_S
+        while self._offer(member, request) < len(offered):
+            if time.monotonic() > deadline_s:
+                raise ClusterError(f"node {member.raft_id} does not take the certificate")
+            time.sleep(POLL_S)
+
+    def _offer(self, member: Member, request: bytes) -> int:
+        credentials = grpc.ssl_channel_credentials(self.ca_pem)
+        with grpc.secure_channel(member.client_address, credentials, options=DIRECT) as channel:
+            call: grpc.UnaryUnaryMultiCallable[bytes, ledger_pb2.OfferCertificatesResponse]
+            call = channel.unary_unary(
+                _OFFER, response_deserializer=ledger_pb2.OfferCertificatesResponse.FromString
+            )
+            try:
+                return int(call(request, timeout=_ANSWER_TIMEOUT_S).taken)
+            except grpc.RpcError as error:
+                raise ClusterError(f"node {member.raft_id} does not answer") from error
+
+
+def authorities_in(pem: bytes) -> list[x509.Certificate]:
+    """Returns the certificates of a PEM file.
+
+    Raises:
+        CommandFailed: There is none.
+    """
+    try:
+        return x509.load_pem_x509_certificates(pem)
+    except ValueError as error:
+        raise CommandFailed("There is no certificate in PEM.") from error

@@ -1,0 +1,94 @@
+"""Where nodes listen, as people write it for `tallystick node`, and the node.toml that follows."""
+
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from ipaddress import ip_address
+from typing import Final
+
+from tallystick.errors import InvalidArgument
+
+_HOST: Final = (
+    r"(?P<host>\[[0-9a-fA-F:.]+\]|[\w.-]+)(:(?P<client>[0-9]{1,5}):(?P<peer>[0-9]{1,5}))?"
+)
+_PLACE: Final = re.compile(_HOST, re.ASCII)
+_PLACE_OF: Final = re.compile(r"(?P<raft_id>[0-9]{1,5})=(?P<place>.+)", re.ASCII)
+_CLIENT_PORT, _PEER_PORT = "7401", "7501"
+
+
+@dataclass(frozen=True, slots=True)
+class NodeAddresses:
+    """Where a node is reached: two addresses, `host:port` each."""
+
+    client: str
+    peer: str
+
+
+def read_place(text: str) -> NodeAddresses | None:
+    """Returns what HOST or HOST:CLIENT_PORT:PEER_PORT means; None if it is neither."""
+    found = _PLACE.fullmatch(text)
+    if found is None:
+        return None
+    ports = (found["client"] or _CLIENT_PORT, found["peer"] or _PEER_PORT)
+    return NodeAddresses(*(f"{found['host']}:{port}" for port in ports))
+
+
+def read_places(hosts: Sequence[str], nodes: Sequence[int]) -> dict[int, NodeAddresses]:
+    """Returns the places of all nodes of a genesis.
+
+    Args:
+        hosts: `RAFT_ID=HOST` each, as `read_place` takes the host.
+        nodes: The Raft ids of the genesis; none if nobody knows them.
+
+    Raises:
+        InvalidArgument: A host cannot be read, or a node of the genesis has none.
+    """
+    places: dict[int, NodeAddresses] = {}
+    for text in hosts:
+        found = _PLACE_OF.fullmatch(text)
+        place = read_place(found["place"]) if found else None
+        if found is None or place is None or int(found["raft_id"]) in places:
+            raise InvalidArgument(
+                f"{text!r} gives no address for one more node.",
+                advice="Write --host 1=node1.example.org, once for each node.",
+            )
+        places[int(found["raft_id"])] = place
+    if nodes and sorted(places) != sorted(nodes):
+        raise InvalidArgument(
+            f"The genesis has the nodes {', '.join(map(str, nodes))}, and --host names "
+            f"{', '.join(map(str, places))}.",
+            advice="Give one --host for each node of the genesis.",
+        )
+    return places
+
+
+def settings(raft_id: int, places: Mapping[int, NodeAddresses]) -> str:
+    """Returns the text of a node's node.toml."""
+    client, peer = (
+        address.rpartition(":")[2] for address in (places[raft_id].client, places[raft_id].peer)
+    )
+    lines = [
+        f"raft_id = {raft_id}",
+        f'listen_client = "0.0.0.0:{client}"',
+        f'listen_peer = "0.0.0.0:{peer}"',
+    ]
+    for node, place in sorted(places.items()):
+        lines += ["", f"[nodes.{node}]", f'client = "{place.client}"', f'peer = "{place.peer}"']
+    return "\n".join(lines) + "\n"
+
+
+def host_of(address: str) -> str:
+    """Returns the host of `host:port`, written as TLS compares it, without the brackets of IPv6."""
+    host = address.rpartition(":")[0].strip("[]").lower().removesuffix(".")
+    try:
+        return str(ip_address(host))
+    except ValueError:
+        return host
+
+
+def is_loopback(host: str) -> bool:
+    """Whether only this machine reaches a host."""
+    try:
+        return ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost"

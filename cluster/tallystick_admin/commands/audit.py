@@ -1,0 +1,392 @@
+"""`tallystick audit`: a whole ledger, or two, checked offline from the log."""
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from tempfile import TemporaryFile
+from typing import Annotated
+
+import typer
+from tallystick_core import Applied
+
+from tallystick.cli.support.formatting import counted, moment
+from tallystick.cli.support.genesis_file import read_genesis
+from tallystick.cli.support.ledger_files import files_of, history_of, origin_in_restored
+from tallystick.cli.support.output import CommandFailed, Report
+from tallystick.errors import ConfigurationError, InvalidArgument
+from tallystick.texts.members_files import GET_ONE
+from tallystick.texts.proof_files import parse_sent
+from tallystick.texts.text_files import read_text
+from tallystick.texts.timestamps import format_instant
+from tallystick_admin.commands.audit_cross_ledger import print_crossings
+from tallystick_admin.cross_ledger_audit.extract import Extract
+from tallystick_admin.cross_ledger_audit.reconcile import Direction, Payment, judge
+from tallystick_cluster.commands.progress import progress
+from tallystick_ledger.encoding.envelope import Header
+from tallystick_ledger.errors import LedgerError, ProofError, SavedTextError, UnknownNodesError
+from tallystick_ledger.genesis import Genesis
+from tallystick_ledger.governance.members_file import History
+from tallystick_ledger.governance.restore import Restoration, check_all, parse_all
+from tallystick_ledger.ids import LedgerId
+from tallystick_ledger.limits import BLOCK_HEADER_BYTES, ENVELOPE_HEADER_BYTES
+from tallystick_ledger.proofs.checkpoints import Checkpoint
+from tallystick_ledger.proofs.notes import Note
+from tallystick_ledger.proofs.receipts import FIRST_LINE, SignedReceipt
+from tallystick_node.admin.audit import Audited, Blocks, FileBlocks, NodeBlocks, audit
+from tallystick_node.backups.files import Backup, is_backup
+from tallystick_node.backups.gaps import Signed, signed_in, without_given_up
+from tallystick_node.config import NodeConfig
+from tallystick_node.errors import NodeError
+from tallystick_node.launch import processor_count
+from tallystick_node.peers.identity import (
+    DATABASE_DIRECTORY,
+    GENESIS_FILE,
+    RESTORED_FILE,
+    NodeIdentity,
+)
+from tallystick_node.storage import Store
+
+app = typer.Typer(help="Check a whole ledger, offline.")
+
+
+@app.command("audit")
+def audit_ledger(
+    source: Annotated[
+        Path,
+        typer.Argument(help="A back-up, a stopped node's directory, or a file of `node export`."),
+    ],
+    other: Annotated[
+        Path | None,
+        typer.Argument(help="The same of a second ledger: also checks the payments between both."),
+    ] = None,
+    genesis: Annotated[
+        list[Path] | None,
+        typer.Option(help="Each ledger's genesis, from a source you trust. Default: SOURCE's."),
+    ] = None,
+    signed: Annotated[
+        list[Path] | None,
+        typer.Option(help="Receipts and checkpoints that nodes have signed: the log has to fit."),
+    ] = None,
+    members: Annotated[
+        list[Path] | None,
+        typer.Option(
+            help="Who the nodes were: a file of `tallystick members save`. Default: SOURCE's."
+        ),
+    ] = None,
+    restored: Annotated[
+        list[Path] | None,
+        typer.Option(
+            help="What operators have decided when they restored a ledger. Default: SOURCE's."
+        ),
+    ] = None,
+    by_specification: Annotated[
+        bool,
+        typer.Option(
+            "--specification", help="Apply everything by the specification, too: much slower."
+        ),
+    ] = False,
+    as_json: Annotated[bool, typer.Option("--json", help="Print one JSON object.")] = False,
+) -> None:
+    """Check every signature, root and rule of a ledger, from its log alone.
+
+    With two ledgers, also check that all that left one through an agent arrived on the other or
+    came back. Each file of an option counts for the ledger that it is about.
+
+    Exit code 1 if anything is wrong; the message names the first block that is, and a table lists
+    the payments.
+    """
+    given = Given(genesis or (), signed or (), members or (), restored or (), by_specification)
+    if other is None:
+        ledgers = _geneses([source], given.genesis)
+        _report(_audit(source, ledgers[0], ledgers, given)).print(as_json=as_json)
+        return
+    both = audit_both(source, other, given)
+    reports = [(str(each.source), _report(each)) for each in both.ledgers]
+    print_crossings(reports, both.directions, as_json=as_json)
+    if both.faults:
+        raise typer.Exit(1)
+
+
+@dataclass(frozen=True, slots=True)
+class Given:
+    """The options of `tallystick audit`; each file counts for the ledger that it is about."""
+
+    genesis: Sequence[Path] = ()
+    signed: Sequence[Path] = ()
+    members: Sequence[Path] = ()
+    restored: Sequence[Path] = ()
+    by_specification: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class AuditedSource:
+    """A log in which every record is as the rules say.
+
+    Attributes:
+        source: Where it lies.
+        genesis: Of its ledger.
+        found: What the audit has seen.
+        restorations: What operators have decided.
+        given_up: Signed files that cover more than these left.
+    """
+
+    source: Path
+    genesis: Genesis
+    found: Audited
+    restorations: Sequence[Restoration]
+    given_up: Sequence[tuple[Signed, Restoration]]
+
+
+@dataclass(frozen=True, slots=True)
+class AuditedPair:
+    """Two valid logs, and the payments between them.
+
+    Attributes:
+        ledgers: The first and the second.
+        directions: From the first to the second, and back.
+    """
+
+    ledgers: tuple[AuditedSource, AuditedSource]
+    directions: tuple[Direction, Direction]
+
+    @property
+    def faults(self) -> list[Payment]:
+        """The payments that went wrong, in either direction."""
+        return [payment for each in self.directions for payment in each.faults]
+
+
+def audit_both(first: Path, second: Path, given: Given | None = None) -> AuditedPair:
+    """Audits two ledgers and the payments between them. Faulty payments are part of the result.
+
+    Args:
+        first: A back-up, a stopped node's directory, or a file of `node export`.
+        second: The same of the other ledger.
+        given: Further files; an exported log needs its genesis.
+
+    Raises:
+        CommandFailed: A log breaks the rules, or is not the one that nodes have signed.
+        InvalidArgument, ConfigurationError: A file cannot be used, or both are of one ledger.
+    """
+    given = given or Given()
+    ledgers = _geneses([first, second], given.genesis)
+    if ledgers[0] == ledgers[1]:
+        raise InvalidArgument(
+            f"{first} and {second} are of the same ledger.", advice="Audit each one alone."
+        )
+    with TemporaryFile() as one, TemporaryFile() as other:
+        here, there = Extract(ledgers[0].ledger_id, one), Extract(ledgers[1].ledger_id, other)
+        audited = (
+            _audit(first, ledgers[0], ledgers, given, here.add),
+            _audit(second, ledgers[1], ledgers, given, there.add),
+        )
+        return AuditedPair(audited, (judge(here, there), judge(there, here)))
+
+
+def _geneses(sources: Sequence[Path], paths: Sequence[Path]) -> list[Genesis]:
+    """The genesis for each source: the one given for its ledger, else its own.
+
+    A given genesis is never left unused: a source that it does not fit fails its audit.
+    """
+    for source in sources:
+        if not source.exists():
+            raise InvalidArgument(f"There is no {source}.")
+    given = {each.ledger_id: each for each in map(read_genesis, paths)}
+    if len(given) > len(sources):
+        raise InvalidArgument(
+            f"--genesis names {len(given)} ledgers, for {counted(len(sources), 'log')}."
+        )
+    claimed = [_claimed_ledger(source) if given else None for source in sources]
+    spare = [each for ledger_id, each in given.items() if ledger_id not in claimed]
+    found = {at: given[each] for at, each in enumerate(claimed) if each in given}
+    for at, source in sorted(enumerate(sources), key=lambda each: each[1].is_dir()):
+        if at in found:
+            continue
+        if not spare and not source.is_dir():
+            raise InvalidArgument(
+                f"A file has no genesis: {source}.", advice="Name the ledger's with --genesis."
+            )
+        found[at] = spare.pop(0) if spare else read_genesis(source / GENESIS_FILE)
+    return [found[at] for at in range(len(sources))]
+
+
+def _claimed_ledger(source: Path) -> LedgerId | None:
+    """Which ledger a source says that it is of; None if it does not say."""
+    try:
+        if source.is_dir():
+            return Genesis.decode((source / GENESIS_FILE).read_bytes()).ledger_id
+        with source.open("rb") as file:
+            file.seek(BLOCK_HEADER_BYTES)
+            return Header.decode(file.read(ENVELOPE_HEADER_BYTES)).ledger_id
+    except (OSError, LedgerError):
+        return None
+
+
+def _audit(
+    source: Path,
+    trusted: Genesis,
+    among: Sequence[Genesis],
+    given: Given,
+    on_applied: Callable[[bytes, Applied], None] = lambda _, __: None,
+) -> AuditedSource:
+    decisions = files_of(trusted, among, given.restored, origin_in_restored)
+    restorations = max(
+        (_restorations(path, trusted) for path in decisions or [source / RESTORED_FILE]), key=len
+    )
+    history = history_of(trusted, among, given.members, source)
+    kept = read_signed(files_of(trusted, among, given.signed, _origin_in_signed), history)
+    shown, given_up = without_given_up(kept, restorations)
+    roots = {each.size: each.root for each in restorations} | roots_of(shown)
+    try:
+        if is_backup(source) and (endorsed := Backup(source).signed(trusted)):
+            tree = endorsed.checkpoint
+            roots = {tree.size: tree.root} | roots
+        with _blocks(source) as (blocks, total), progress("checking the log") as advance:
+            found = audit(
+                trusted,
+                blocks,
+                signed=roots,
+                by_specification=given.by_specification,
+                threads=processor_count(),
+                on_block=lambda number: advance(number, total),
+                on_applied=on_applied,
+            )
+    except NodeError as error:
+        raise CommandFailed(f"{source}: {error}.", advice="Keep it as it is.") from error
+    return AuditedSource(source, trusted, found, restorations, given_up)
+
+
+def _origin_in_signed(path: Path) -> str:
+    read = parse_sent(path.read_bytes(), _parse)
+    return Checkpoint.parse((read if isinstance(read, Note) else read.checkpoint).text).origin
+
+
+@contextmanager
+def _blocks(source: Path) -> Iterator[tuple[Blocks, int | None]]:
+    """The blocks of a source, and how many at most, where that is known."""
+    if is_backup(source):
+        with Backup(source).log() as joined:
+            yield FileBlocks(joined), None
+        return
+    if not source.is_dir():
+        try:
+            with source.open("rb") as file:
+                yield FileBlocks(file), None
+        except OSError as error:
+            raise InvalidArgument(f"{source} cannot be read: {error.strerror}.") from error
+        return
+    with open_store(source) as store:
+        yield NodeBlocks(store), store.commit_index
+
+
+@contextmanager
+def open_store(directory: Path) -> Iterator[Store]:
+    """The store of a node that does not run.
+
+    Raises:
+        NodeError: It cannot be opened.
+    """
+    identity = NodeIdentity.load(directory, NodeConfig.load(directory).raft_id)
+    store = Store.open(directory / DATABASE_DIRECTORY, identity)
+    try:
+        yield store
+    finally:
+        store.close()
+
+
+def roots_of(signed: Iterable[Signed]) -> dict[int, bytes]:
+    """Roots that nodes have signed, by size.
+
+    Raises:
+        CommandFailed: Two of the files contradict each other: no log can fit both.
+    """
+    found: dict[int, Signed] = {}
+    for each in signed:
+        other = found.setdefault(each.size, each)
+        if other.root != each.root:
+            raise CommandFailed(
+                f"{other.name} and {each.name} are about the same {each.size:,} envelopes, with "
+                "different roots: nodes have signed two logs.",
+                advice="Keep both files as evidence.",
+            )
+    return {size: each.root for size, each in found.items()}
+
+
+def read_signed(paths: Iterable[Path], history: History) -> list[Signed]:
+    """Reads receipts and checkpoints that people kept.
+
+    Raises:
+        ConfigurationError: One cannot be read, or no node of this ledger has signed it.
+    """
+    found = []
+    for path in paths:
+        try:
+            found.append(signed_in(str(path), parse_sent(path.read_bytes(), _parse), history))
+        except OSError as error:
+            raise ConfigurationError(f"{path} cannot be read: {error.strerror}.") from error
+        except UnknownNodesError as error:
+            raise ConfigurationError(
+                f"{path} cannot be checked: {error}.", advice=GET_ONE
+            ) from error
+        except (ProofError, SavedTextError) as error:
+            raise ConfigurationError(f"{path} proves nothing: {error}.") from error
+    return found
+
+
+def _parse(text: str) -> SignedReceipt | Note:
+    return SignedReceipt.parse(text) if text.startswith(FIRST_LINE) else Note.parse(text)
+
+
+def _restorations(path: Path, genesis: Genesis) -> tuple[Restoration, ...]:
+    """What the operators have decided, if the file is there.
+
+    Raises:
+        CommandFailed: They have not.
+    """
+    if not path.is_file():
+        return ()
+    try:
+        return check_all(parse_all(read_text(path)), genesis)
+    except ProofError as error:
+        raise CommandFailed(f"{path} restores nothing: {error}.") from error
+
+
+def _report(audited: AuditedSource) -> Report:
+    found, genesis = audited.found, audited.genesis
+    restorations, given_up = audited.restorations, audited.given_up
+    first, last = map(format_instant, (found.first_ns, found.last_ns))
+    data = {
+        "ledger_id": genesis.ledger_id.hex(),
+        "blocks": found.blocks,
+        "envelopes": found.envelopes,
+        "records": found.records,
+        "signatures": found.signatures,
+        "first_ns": found.first_ns,
+        "last_ns": found.last_ns,
+        "tree_root": found.tree_root.hex(),
+        "state_digest": found.state_digest.hex(),
+        "compared": found.compared,
+        "restored_after": [each.last_sequence for each in restorations],
+        "given_up": [each.name for each, _ in given_up],
+    }
+    facts = [
+        ("ledger", genesis.ledger_id.hex()),
+        ("time", f"{first} to {last} UTC, by the log"),
+        (
+            "log",
+            f"{found.blocks:,} blocks, {found.envelopes:,} envelopes, {found.records:,} records",
+        ),
+        ("signatures", f"{found.signatures:,}, all good"),
+        ("tree root", found.tree_root.hex()),
+        ("state digest", found.state_digest.hex()),
+    ]
+    if found.compared:
+        sizes = ", ".join(f"{size:,}" for size in found.compared)
+        facts.append(("signed", f"as nodes have signed it, at {sizes} envelopes"))
+    for restoration in restorations:
+        when = f"operators decided that on {moment(restoration.time_ns)}"
+        facts.append(("restored", f"after record {restoration.last_sequence:,}; {when}"))
+    for each, restoration in given_up:
+        gone = counted(each.size - restoration.size, "envelope")
+        facts.append(("given up", f"{gone} that {each.name} covers"))
+    return Report(data, "Every record is as the rules say.", facts)

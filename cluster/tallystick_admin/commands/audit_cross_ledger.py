@@ -1,0 +1,234 @@
+"""What `tallystick audit A B` prints about the payments between two ledgers.
+
+For each direction: a table for each agent's account, then the payments that are not finished or
+went wrong. People get the first lines of each list, programs all of them.
+"""
+
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any, Final, TypeVar
+
+import typer
+
+from tallystick.cli.support.output import Report, Table, fields_of, print_json, steps_of
+from tallystick.texts.amounts import format_amount
+from tallystick.texts.escaping import for_terminal
+from tallystick.texts.timestamps import format_instant
+from tallystick_admin.cross_ledger_audit.reconcile import (
+    Direction,
+    Fault,
+    Paid,
+    Payment,
+    RelayerAccount,
+    Total,
+    Verdict,
+)
+from tallystick_ledger.ids import UnitId
+
+_T = TypeVar("_T", Payment, Paid)
+_MOST_LINES: Final = 20  # of one list: a busy agent has thousands under way
+_ALWAYS_SHOWN: Final = (Verdict.ARRIVED, Verdict.CAME_BACK, Verdict.UNDER_WAY)
+
+
+def print_crossings(
+    reports: Sequence[tuple[str, Report]], directions: Sequence[Direction], *, as_json: bool
+) -> None:
+    """Prints the audits of both ledgers, and then both directions.
+
+    Args:
+        reports: What the user calls each ledger, and its own audit.
+        directions: From the first ledger to the second, and back.
+        as_json: Whether to print one object for programs instead.
+    """
+    if as_json:
+        print_json(
+            {
+                "ledgers": [report.data for _, report in reports],
+                "directions": [_direction_data(each) for each in directions],
+                "fault_count": sum(len(each.faults) for each in directions),
+                "not_judged_count": sum(each.not_judged_count for each in directions),
+            }
+        )
+        return
+    for letter, (name, report) in zip("AB", reports, strict=True):
+        _heading(f"Ledger {letter}: {name}", is_first=letter == "A")
+        report.print(as_json=False)
+    for direction, here, there in zip(directions, "AB", "BA", strict=True):
+        _Words(direction, here, there).print()
+    typer.echo()
+    Report({}, _summary(directions)).print(as_json=False)
+
+
+def _heading(text: str, *, is_first: bool = False) -> None:
+    typer.echo(("" if is_first else "\n") + for_terminal(text))
+
+
+def _count(count: int, noun: str) -> str:
+    return f"{count:,} {noun}{'' if count == 1 else 's'}"
+
+
+def _summary(directions: Sequence[Direction]) -> str:
+    sent = sum(len(each.payments) for each in directions)
+    counts = {verdict: sum(len(each.having(verdict)) for each in directions) for verdict in Verdict}
+    shown = ", ".join(
+        f"{count:,} {verdict.value}"
+        for verdict, count in counts.items()
+        if count or verdict in _ALWAYS_SHOWN
+    )
+    said = [f"{_count(sent, 'payment')} between the ledgers: {shown}."]
+    if refunds := sum(len(each.refunds_due) for each in directions):
+        said.append(f"{_count(refunds, 'refund')} not yet passed on.")
+    if others := sum(len(each.by_others) for each in directions):
+        said.append(f"{_count(others, 'fitting transfer')} not tied to an agent.")
+    if not_judged := sum(each.not_judged_count for each in directions):
+        said.append(
+            f"Not proved: {_count(not_judged, 'record')} beyond the other log; audit later logs."
+        )
+    if faults := counts[Verdict.FAULT]:
+        said.append(f"Found {_count(faults, 'fault')}.")
+    elif not not_judged:
+        said.append("Found no fault.")
+    return " ".join(said)
+
+
+class _Words:
+    """One direction for people; `here` and `there` are the letters of its ledgers."""
+
+    def __init__(self, direction: Direction, here: str, there: str) -> None:
+        self._direction, self._here, self._there = direction, here, there
+
+    def print(self) -> None:
+        direction, here, there = self._direction, self._here, self._there
+        if not direction.agents:
+            _heading(f"From {here} to {there}: no payments.")
+        for agent in direction.agents.values():
+            _heading(f"From {here} to {there}, through account {agent.account.hex()}")
+            columns = ("", "payments>", f"held on {here}>", "charged>", f"for payees on {there}>")
+            Table(columns, list(self._rows(agent))).print()
+        shorter = "Cannot be judged yet, the log of {} is shorter"
+        self._list("Faults", direction.faults, self._payment)
+        self._list("Under way", direction.having(Verdict.UNDER_WAY), self._payment)
+        self._list(shorter.format(there), direction.having(Verdict.NOT_JUDGED), self._payment)
+        elsewhere = f"{shorter.format(here)} or the hold is elsewhere"
+        self._list(elsewhere, direction.without_hold, self._transfer)
+        untied = "Paid from an account that no capture ties to the agent"
+        self._list(untied, direction.by_others, self._transfer)
+        self._list(f"Refunded on {there}, not yet on {here}", direction.refunds_due, self._refund)
+
+    def _list(self, title: str, items: Sequence[_T], line: Callable[[_T], str]) -> None:
+        if items:
+            _heading(f"{self._here} to {self._there}. {title}:")
+            rows = [(_hold(each), line(each)) for each in items[:_MOST_LINES]]
+            Table(("hold", "what"), rows).print()
+        if len(items) > _MOST_LINES:
+            typer.echo(f"and {len(items) - _MOST_LINES:,} more; --json lists all")
+
+    def _rows(self, agent: RelayerAccount) -> Iterator[tuple[str, ...]]:
+        totals = {"sent": agent.sent} | {
+            verdict.value: total
+            for verdict, total in agent.totals.items()
+            if total.count or verdict in _ALWAYS_SHOWN
+        }
+        for label, total in totals.items():
+            amounts = (self._money(steps, unit) for unit, steps in total.amounts.items())
+            here = (self._money(steps, agent.unit) for steps in (total.held, total.charged))
+            yield label, f"{total.count:,}", *here, " + ".join(amounts) or "0"
+
+    def _transfer(self, paid: Paid) -> str:
+        at = f"record {paid.sequence} of {self._there}, {format_instant(paid.timestamp_ns)} UTC"
+        return f"{self._money(paid.amount, paid.unit)} paid by {at}"
+
+    def _refund(self, payment: Payment) -> str:
+        back = self._money(payment.refunded_there, payment.unit)
+        owed = self._money(payment.refund_due, self._payers_unit(payment))
+        capture = f"record {payment.held.ended_at} of {self._here}"
+        return f"the payee gave back {back}; the agent owes {owed} of {capture}"
+
+    def _payment(self, payment: Payment) -> str:
+        held = payment.held
+        price = self._money(held.charged or held.maximum, self._payers_unit(payment))
+        amount = self._money(held.destination.amount, payment.unit)
+        return f"{self._fate(payment)} ({price} for {amount})"
+
+    def _payers_unit(self, payment: Payment) -> UnitId:
+        return self._direction.agents[payment.held.agent_account].unit
+
+    def _fate(self, payment: Payment) -> str:
+        held, here, there = payment.held, self._here, self._there
+        numbers = ", ".join(str(each.sequence) for each in payment.paid)
+        paid = f"record{'s' if len(payment.paid) > 1 else ''} {numbers} of {there}"
+        cites = f"record {held.ended_at} of {here} cites record {held.delivered} of {there}"
+        expiry = f"{format_instant(held.expires_at_ns)} UTC"
+        if payment.fault is None:
+            if payment.verdict is Verdict.NOT_JUDGED:
+                return cites
+            state = f"paid by {paid}, not yet captured" if payment.paid else "not yet paid"
+            return f"{state}; expires {expiry}"
+        differs = next((f"; {each.misfit}" for each in payment.paid if each.misfit), "")
+        is_elsewhere = any(each.sequence != held.delivered for each in payment.paid)
+        details = {
+            Fault.NOT_DELIVERED: f"{cites}; the agent paid by {paid}" if is_elsewhere else cites,
+            Fault.PAID_AND_RETURNED: f"{paid}, and record {held.ended_at} of {here}",
+            Fault.PAID_AND_EXPIRED: f"{paid}; the hold ended {expiry}",
+        }
+        return f"{payment.fault.value}: {details.get(payment.fault, paid)}{differs}"
+
+    def _money(self, steps: int, unit: UnitId | None) -> str:
+        if unit is None:
+            return f"{_count(steps, 'step')} (no such account)"
+        return format_amount(steps, *self._direction.units[unit])
+
+
+def _hold(item: Payment | Paid) -> str:
+    return (item.hold if isinstance(item, Paid) else item.held.hold).hex()
+
+
+def _direction_data(direction: Direction) -> dict[str, Any]:
+    listed = {
+        "faults": direction.faults,
+        "under_way": direction.having(Verdict.UNDER_WAY),
+        "not_judged": direction.having(Verdict.NOT_JUDGED),
+        "refunds_due": direction.refunds_due,
+    }
+    return {
+        **fields_of(direction, "from_ledger to_ledger"),
+        "units": {
+            unit.hex(): {"symbol": symbol, "exponent": exponent}
+            for unit, (symbol, exponent) in direction.units.items()
+        },
+        "agents": [
+            {
+                **fields_of(agent, "account owner unit"),
+                "sent": _total_data(agent.sent),
+                **{each.name.lower(): _total_data(total) for each, total in agent.totals.items()},
+            }
+            for agent in direction.agents.values()
+        ],
+        **{name: [_payment_data(each) for each in items] for name, items in listed.items()},
+        "without_hold": [_paid_data(each) for each in direction.without_hold],
+        "by_others": [_paid_data(each) for each in direction.by_others],
+    }
+
+
+def _total_data(total: Total) -> dict[str, Any]:
+    amounts = {(unit or b"").hex(): str(steps) for unit, steps in total.amounts.items()}
+    return {"count": total.count, **steps_of(total, "held charged"), "amounts": amounts}
+
+
+def _payment_data(payment: Payment) -> dict[str, Any]:
+    held = payment.held
+    return {
+        **fields_of(held, "hold sequence payer_account agent_account expires_at_ns status"),
+        **fields_of(held, "ended_at delivered reason"),
+        **steps_of(held, "held=maximum charged"),
+        **fields_of(held.destination, "payee_account=account"),
+        **steps_of(held.destination, "amount"),
+        **fields_of(payment, "unit fault"),
+        **steps_of(payment, "refunded_there refunded_here refund_due"),
+        "paid": [_paid_data(each) for each in payment.paid],
+    }
+
+
+def _paid_data(paid: Paid) -> dict[str, Any]:
+    return fields_of(paid, "hold sequence timestamp_ns owner unit misfit") | steps_of(
+        paid, "amount"
+    )

@@ -1,0 +1,174 @@
+"""`tallystick authority renew|add|end`: the certificates of all nodes, and who signs them.
+
+A TLS authority is replaced in three steps, with months between them if you like: `add` has nodes
+and clients trust a second one; `renew` has that one sign the nodes' certificates; `end` has nobody
+trust the first one any more. Each step can be repeated, for nodes that did not answer.
+"""
+
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Annotated
+
+import typer
+from cryptography import x509
+from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.serialization import Encoding
+
+from tallystick.cli.support.options import Options, once_signed
+from tallystick.cli.support.output import CommandFailed, Table
+from tallystick.cli.support.session import Session
+from tallystick.errors import ConfigurationError, RecordRefused
+from tallystick.profile import load_profile
+from tallystick.texts.text_files import write_text
+from tallystick_admin.certificates import Nodes, authorities_in
+from tallystick_cluster import pki
+from tallystick_cluster.commands.failures import command_errors
+from tallystick_cluster.errors import ClusterError
+from tallystick_cluster.layout import AUTHORITY_DIRECTORY
+from tallystick_ledger.codes import Code
+from tallystick_ledger.governance.membership import Member
+from tallystick_ledger.records import Authority, AuthorityOperation
+from tallystick_node.peers.certificates import is_issued_by
+
+app = typer.Typer(
+    no_args_is_help=True, help="Renew the nodes' certificates; change who signs them."
+)
+
+
+@app.command()
+def renew(
+    options: Options,
+    directory: Annotated[
+        Path | None,
+        typer.Argument(help="The TLS authority that signs. Default: `authority` by the profile."),
+    ] = None,
+) -> None:
+    """Renew the certificates of all nodes, wherever they run. They go on running."""
+    with command_errors(), options.session() as opened:
+        authority = pki.read_ca(directory or opened.directory / AUTHORITY_DIRECTORY)
+        nodes = _nodes(options, opened)
+        # All of them first: a node refuses a certificate of an authority that it does not know.
+        _require_all(_each(nodes, lambda member: nodes.offer(member, [authority.certificate_pem])))
+
+        def sign(member: Member) -> None:
+            shown = nodes.certificate_of(member)
+            now_ns = time.time_ns()
+            signed = pki.replace_certificate(authority, shown, member.raft_id, now_ns=now_ns)
+            nodes.offer(member, [signed])
+
+        done = _each(nodes, sign)
+    _report(options, done, "renewed", "The certificates are renewed")
+
+
+@app.command()
+def add(
+    options: Options,
+    directory: Annotated[
+        Path, typer.Argument(help="Of the new TLS authority; created if it is empty.")
+    ],
+) -> None:
+    """Have nodes and clients trust a second TLS authority, by an order of the operators.
+
+    It needs version 3 of the rules. Run it again for nodes that did not answer.
+    """
+    with command_errors(), options.session(sends=True) as opened:
+        if not (directory / pki.CA_KEY_FILE).exists():
+            pki.write_ca(directory, pki.make_ca(now_ns=time.time_ns()))
+        path = _ca_file(options)
+        (new,) = authorities_in(pki.read_ca(directory).certificate_pem)
+        present = [each for each in authorities_in(path.read_bytes()) if each != new]
+        missing = max(_order(opened, AuthorityOperation.ADD, each) for each in (*present, new))
+        if missing:
+            options.report({"missing_signatures": missing}, once_signed(missing, ""))
+            return
+        _write(path, [*present, new])
+        nodes = _nodes(options, opened)
+        certificate = new.public_bytes(Encoding.PEM)
+        done = _each(nodes, lambda member: nodes.offer(member, [certificate]))
+    _report(options, done, "trusted", f"{directory} is trusted beside the present authority")
+
+
+@app.command()
+def end(
+    options: Options,
+    certificate: Annotated[Path, typer.Argument(help="The certificate of the authority: ca.pem")],
+) -> None:
+    """Have nodes and clients no longer trust a TLS authority, by an order of the operators."""
+    with command_errors(), options.session(sends=True) as opened:
+        (ended,) = authorities_in(certificate.read_bytes())
+        path = _ca_file(options)
+        left = [each for each in authorities_in(path.read_bytes()) if each != ended]
+        if not left:
+            raise CommandFailed("The profile knows no other authority.", advice="Add one first.")
+        nodes = _nodes(options, opened)
+
+        def look(member: Member) -> None:
+            (shown,) = authorities_in(nodes.certificate_of(member))
+            if not any(is_issued_by(shown, each) for each in left):
+                raise ClusterError(f"node {member.raft_id} still has a certificate by it")
+
+        _require_all(_each(nodes, look))
+        missing = _order(opened, AuthorityOperation.END, ended)
+        if not missing:
+            _write(path, left)
+    options.report(
+        {"missing_signatures": missing}, once_signed(missing, "The authority has ended.")
+    )
+
+
+def _order(opened: Session, operation: AuthorityOperation, about: x509.Certificate) -> int:
+    """Signs an order; returns how many more operators have to. What is in force already is fine."""
+    try:
+        receipt = opened.client.send(Authority(operation, about.fingerprint(SHA256())))
+    except RecordRefused as error:
+        if error.refusal is not Code.AUTHORITY_STATE:
+            raise
+        return 0
+    return receipt.missing_signatures
+
+
+def _each(nodes: Nodes, work: Callable[[Member], None]) -> dict[int, str]:
+    """Does something with each node; returns what went wrong, or nothing, by Raft id."""
+    done = {}
+    for member in nodes.members:
+        try:
+            work(member)
+            done[member.raft_id] = ""
+        except (ClusterError, ValueError) as error:
+            done[member.raft_id] = str(error)
+    return done
+
+
+def _require_all(done: dict[int, str]) -> None:
+    if failed := [why for why in done.values() if why]:
+        raise CommandFailed(f"{'; '.join(failed)}.", advice="All nodes have to take part in this.")
+
+
+def _report(options: Options, done: dict[int, str], word: str, summary: str) -> None:
+    failed = [each for each, why in done.items() if why]
+    rest = f", but not by {len(failed)} of them: run this again later." if failed else "."
+    rows = [(str(raft_id), why or word) for raft_id, why in done.items()]
+    options.report(
+        {"nodes": [{"raft_id": each, "error": why or None} for each, why in done.items()]},
+        f"{summary} on {len(done) - len(failed)} of {len(done)} nodes{rest}",
+        table=Table(("node>", "certificate"), rows),
+    )
+
+
+def _nodes(options: Options, opened: Session) -> Nodes:
+    client, ca_pem = opened.client, _ca_file(options).read_bytes()
+    if client.genesis is None:
+        raise ConfigurationError("The profile names no genesis.", advice="Add the line genesis.")
+    return Nodes.find(client.genesis, ca_pem, client.endpoints)
+
+
+def _ca_file(options: Options) -> Path:
+    path = load_profile(options.profile).ca
+    if path is None:
+        raise ConfigurationError("The profile names no TLS authority.", advice="Add the line ca.")
+    return path
+
+
+def _write(path: Path, authorities: list[x509.Certificate]) -> None:
+    write_text(path, "".join(each.public_bytes(Encoding.PEM).decode() for each in authorities))

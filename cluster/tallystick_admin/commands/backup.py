@@ -1,0 +1,175 @@
+"""`tallystick backup`: copies what is new in a running ledger's log, and checks it.
+
+For cron: it exits with 0 if the back-up is whole, else with 1 and one line on standard error.
+"""
+
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from tallystick import Client
+from tallystick.cli.support.formatting import counted, moment
+from tallystick.cli.support.options import Options
+from tallystick.cli.support.output import CommandFailed, Report
+from tallystick.errors import AccessDenied, ConfigurationError, LedgerForked, TallystickError
+from tallystick_admin.backup import MIB, back_up
+from tallystick_admin.commands.audit import open_store
+from tallystick_cluster.commands.failures import reason_of
+from tallystick_cluster.commands.progress import progress
+from tallystick_ledger.genesis import Genesis
+from tallystick_node.backups.files import CONTENTS_FILE, Backup, BackupError
+from tallystick_node.backups.restore import add_log_of
+from tallystick_node.backups.writer import Writer
+from tallystick_node.config import NodeConfig
+from tallystick_node.errors import NodeError
+from tallystick_node.launch import processor_count
+from tallystick_node.peers.identity import NodeIdentity
+from tallystick_node.throttle import Throttle
+
+app = typer.Typer(help="Copy what is new in the log, and check it.")
+
+
+@app.command()
+def backup(
+    options: Options,
+    directory: Annotated[
+        Path, typer.Argument(help="The back-up. An empty or missing directory begins one.")
+    ],
+    node: Annotated[
+        Path | None,
+        typer.Option(
+            "--from",
+            help="A stopped node's directory. Adds what it alone still has, after the others are "
+            "lost; the profile is not used then.",
+        ),
+    ] = None,
+    rate: Annotated[
+        float, typer.Option(min=0.1, help="How many MiB a second to copy at most.")
+    ] = 32.0,
+    quorum: Annotated[
+        int | None,
+        typer.Option(min=1, help="How many nodes must have signed the log. Default: a majority."),
+    ] = None,
+) -> None:
+    """Copy what is new in the log of a running ledger into DIRECTORY, and check it.
+
+    It needs an AUDIT key, and no access to the nodes' machines. The exit code is 0 if the back-up
+    is whole, up to the record that the command names; else it is 1.
+    """
+    if node is not None:
+        options.print(_add_from(node, directory))
+        return
+    with options.session() as opened:
+        if opened.client.genesis is None:
+            raise ConfigurationError("The profile names no genesis, which has the nodes' keys.")
+        found = _open(directory, opened.client.genesis)
+        before = found.contents
+        try:
+            complaints = _copy(opened.client, found, rate, quorum)
+        except (AccessDenied, ConfigurationError):
+            raise
+        except LedgerForked as error:
+            raise CommandFailed(
+                f"{_whole(found)}, and the ledger goes on without some of that: {error.details}"
+            ) from error
+        except (NodeError, OSError, TallystickError) as error:
+            why = error.details if isinstance(error, TallystickError) else f"{reason_of(error)}."
+            raise CommandFailed(f"{_whole(found)}, and no further: {why}") from error
+    for complaint in complaints:
+        typer.echo(f"tallystick: another node had to help out: {complaint}", err=True)
+    options.print(_report(found, found.contents.tree.size - before.tree.size))
+
+
+def _add_from(node: Path, directory: Path) -> Report:
+    """Adds the log of a stopped node."""
+    try:
+        identity = NodeIdentity.load(node, NodeConfig.load(node).raft_id)
+        found = _open(directory, identity.genesis)
+        before, threads = found.contents, processor_count()
+        writer = Writer(found, threads=threads)
+        try:
+            with open_store(node) as store, progress("checking the node's log") as advance:
+                last = store.last_index
+                add_log_of(
+                    store,
+                    identity,
+                    found,
+                    writer,
+                    threads=threads,
+                    on_block=lambda number: advance(number, last),
+                )
+        finally:
+            writer.close()
+        if any(note not in found.restorations for note in identity.restorations):
+            found.write_restorations(identity.restorations)
+    except (NodeError, OSError) as error:
+        raise CommandFailed(f"Nothing was added from {node}: {reason_of(error)}.") from error
+    return _report(found, found.contents.tree.size - before.tree.size)
+
+
+def _open(directory: Path, genesis: Genesis) -> Backup:
+    """The back-up in a directory, which is begun if there is none."""
+    try:
+        if (directory / CONTENTS_FILE).exists():
+            found = Backup(directory)
+        else:
+            found = Backup.create(directory, genesis)
+    except OSError as error:
+        raise CommandFailed(f"{directory} cannot be written: {error.strerror}.") from error
+    except BackupError as error:
+        raise CommandFailed(f"There is no whole back-up: {error}.") from error
+    if found.genesis.ledger_id != genesis.ledger_id:
+        raise CommandFailed(f"{directory} is a back-up of another ledger.")
+    return found
+
+
+def _copy(client: Client, found: Backup, rate: float, quorum: int | None) -> list[str]:
+    writer = Writer(found, threads=processor_count())
+    try:
+        with progress("copying the log") as advance:
+            return back_up(
+                client, found, writer, Throttle(rate * MIB), quorum=quorum, on_copied=advance
+            )
+    finally:
+        writer.close()
+
+
+def _whole(found: Backup) -> str:
+    last = found.contents.next_sequence - 1
+    return f"The back-up is whole up to record {last:,}" if last else "The back-up is empty"
+
+
+def facts_of(found: Backup) -> tuple[dict[str, object], list[tuple[str, str]]]:
+    """What a back-up has, for programs and for people."""
+    contents, keys = found.contents, found.private_keys()
+    data: dict[str, object] = {
+        "ledger_id": found.genesis.ledger_id.hex(),
+        "last_sequence": contents.next_sequence - 1,
+        "envelopes": contents.tree.size,
+        "size_bytes": sum(part.size_bytes for part in contents.parts),
+        "private_keys": [str(path) for path in keys],
+    }
+    facts = [("ledger", found.genesis.ledger_id.hex())]
+    signed = found.signed()
+    if signed is not None:
+        last_ns = contents.next_timestamp_ns - 1
+        data |= {
+            "last_ns": last_ns,
+            "tree_root": signed.checkpoint.root.hex(),
+            "cosigners": sorted(signed.cosigners),
+        }
+        facts += [
+            ("whole", f"up to record {contents.next_sequence - 1:,}, of {moment(last_ns)}"),
+            ("signed", f"by {len(signed.cosigners)} of {signed.node_count} nodes"),
+        ]
+    held = f"yes, {counted(len(keys), 'file')}: keep it secret" if keys else "none"
+    return data, [*facts, ("private keys", held)]
+
+
+def _report(found: Backup, added: int) -> Report:
+    data, facts = facts_of(found)
+    came = f"{added:,} envelope{'' if added == 1 else 's'}" if added else "nothing"
+    return Report(
+        {**data, "added": added}, f"{_whole(found)}; {came} came since the last run.", facts
+    )

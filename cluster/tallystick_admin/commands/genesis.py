@@ -1,0 +1,241 @@
+"""`tallystick genesis`: makes and shows genesis files."""
+
+import os
+from collections.abc import Sequence
+from dataclasses import asdict
+from enum import StrEnum
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from tallystick import marketplace
+from tallystick.cli.support.formatting import duration
+from tallystick.cli.support.genesis_file import read_genesis
+from tallystick.cli.support.output import CommandFailed, Report
+from tallystick.errors import ConfigurationError, InvalidArgument
+from tallystick.errors.missing_extras import not_installed
+from tallystick.keys.keyfile import read_key_file
+from tallystick_cluster.commands.options import ReferenceDaysOption, RulesOption
+from tallystick_cluster.genesis_terms import DEFAULT_LIFETIME_S, DEFAULT_REFERENCE_DAYS, Terms
+from tallystick_ledger.errors import LedgerError
+from tallystick_ledger.genesis import Genesis, GenesisNode
+from tallystick_ledger.governance.membership import Membership
+from tallystick_ledger.ids import PublicKey
+from tallystick_ledger.limits import KEY_BYTES
+from tallystick_ledger.proofs import checkpoints
+from tallystick_ledger.rules import NEWEST, Rules
+
+app = typer.Typer(no_args_is_help=True, help="Make the genesis file of a new ledger; show one.")
+
+_Json = Annotated[bool, typer.Option("--json", help="Print one JSON object.")]
+_GENESIS_FILE = "genesis.bin"
+_ORIGIN = "tallystick.local/ledger"
+
+
+class Template(StrEnum):
+    """The purpose of a new ledger."""
+
+    MARKETPLACE = "marketplace"
+
+
+@app.command()
+def new(
+    path: Annotated[
+        Path,
+        typer.Argument(
+            help="The file to make, such as genesis.bin; with --template, the directory."
+        ),
+    ],
+    operator: Annotated[
+        list[str] | None,
+        typer.Option(
+            help="An operator: a key file, or a public key in hexadecimal. With --template and "
+            "without --node, beside the one that is made."
+        ),
+    ] = None,
+    node: Annotated[
+        list[str] | None,
+        typer.Option(
+            help="A node: RAFT_ID:TRANSPORT_IDENTITY:LEDGER_KEY:COSIGNER_KEY, "
+            "as `tallystick node keys` prints it."
+        ),
+    ] = None,
+    template: Annotated[
+        Template | None,
+        typer.Option(
+            help="Also write a plan, for `tallystick marketplace set-up`. Without --node, prepare "
+            "three nodes on this machine, for `tallystick cluster up`."
+        ),
+    ] = None,
+    origin: Annotated[str, typer.Option(help="The ledger's public name: a-z 0-9 . - /")] = _ORIGIN,
+    quorum: Annotated[
+        int,
+        typer.Option(
+            help="How many operators have to sign what concerns the ledger itself: new operators, "
+            "their keys, AUDIT keys, time zones, newer rules."
+        ),
+    ] = 1,
+    max_lifetime_s: Annotated[
+        int, typer.Option(help="Longest validity of an envelope.")
+    ] = DEFAULT_LIFETIME_S,
+    reference_days: ReferenceDaysOption = None,
+    rules: RulesOption = None,
+    as_json: _Json = False,
+) -> None:
+    """Make a genesis file. Its hash is the new ledger's id."""
+    terms = Terms(
+        origin=origin,
+        operators=tuple(_operator(each) for each in operator or ()),
+        operator_quorum=quorum,
+        rules_version=rules or NEWEST,
+        max_lifetime_s=max_lifetime_s,
+        reference_days=reference_days or DEFAULT_REFERENCE_DAYS,
+    )
+    file = path if template is None else path / _GENESIS_FILE
+    plan = file.with_name(marketplace.PLAN_FILE)
+    if template is not None:
+        _require_new(plan)
+    if template is not None and not node:
+        genesis = _make_cluster(path, terms)
+    else:
+        genesis = _make(terms, node or ())
+        if template is not None:
+            path.mkdir(mode=0o700, parents=True, exist_ok=True)
+        _write(file, genesis.encode())
+    if template is not None:
+        _write(plan, marketplace.TEMPLATE.encode())
+    _report(file, genesis).print(as_json=as_json)
+
+
+@app.command()
+def show(
+    path: Annotated[Path, typer.Argument(help="A genesis file.")], as_json: _Json = False
+) -> None:
+    """Show what is in a genesis file."""
+    _report(path, read_genesis(path)).print(as_json=as_json)
+
+
+@app.command()
+def policy(
+    path: Annotated[Path, typer.Argument(help="A genesis file.")],
+    quorum: Annotated[
+        int | None, typer.Option(min=1, help="Number of nodes that must cosign. Default: all.")
+    ] = None,
+) -> None:
+    """Print the C2SP tlog-policy of a ledger's nodes, for other verifiers of receipts."""
+    genesis = read_genesis(path)
+    count = len(Membership.from_genesis(genesis).members)
+    if quorum is not None and quorum > count:
+        raise InvalidArgument(f"The ledger has {count} nodes.")
+    typer.echo(checkpoints.policy(genesis, quorum), nl=False)
+
+
+def _report(path: Path, genesis: Genesis) -> Report:
+    data = {
+        "path": str(path),
+        "ledger_id": genesis.ledger_id.hex(),
+        "origin": genesis.origin,
+        "operators": [key.hex() for key in genesis.operators],
+        "operator_quorum": genesis.operator_quorum,
+        "rules_version": genesis.rules_version,
+        "nodes": [
+            {
+                "raft_id": node.raft_id,
+                "transport_identity": node.transport_identity.hex(),
+                "ledger_key": node.ledger_key.hex(),
+                "cosigner_key": node.cosigner_key.hex(),
+            }
+            for node in genesis.nodes
+        ],
+        "max_lifetime_ns": genesis.max_lifetime_ns,
+        "reference_window_ns": genesis.reference_window_ns,
+        "hold_max_lifetime_ns": genesis.hold_max_lifetime_ns,
+        "hold_retention_ns": genesis.hold_retention_ns,
+        "caps": asdict(genesis.caps),
+        "predecessor": None if genesis.predecessor is None else genesis.predecessor.ledger_id.hex(),
+    }
+    facts = [
+        ("origin", genesis.origin),
+        ("operators", f"{len(genesis.operators)}; {_decide(genesis)}"),
+        ("rules", f"version {genesis.rules_version} at the beginning"),
+        *((f"node {node.raft_id}", node.ledger_key.hex()) for node in genesis.nodes),
+        (
+            "references",
+            f"with --idempotency-key refused for {duration(genesis.reference_window_ns)}",
+        ),
+        ("envelopes live", f"up to {duration(genesis.max_lifetime_ns)}"),
+        ("holds live", f"up to {duration(genesis.hold_max_lifetime_ns)}"),
+        ("ended holds", f"known for {duration(genesis.hold_retention_ns)}"),
+    ]
+    return Report(data, f"Ledger {genesis.ledger_id.hex()}", facts)
+
+
+def _decide(genesis: Genesis) -> str:
+    quorum = genesis.operator_quorum
+    if quorum == 1 or not Rules.of(genesis.rules_version).operators_agree:
+        return "each can act alone"
+    return f"{quorum} have to sign what concerns the ledger itself"
+
+
+def _make(terms: Terms, nodes: Sequence[str]) -> Genesis:
+    if not nodes or not terms.operators:
+        raise InvalidArgument("A genesis has operators and nodes.", advice="See --help.")
+    try:
+        return terms.genesis(os.urandom(32), [_node(each) for each in nodes])
+    except LedgerError as error:
+        raise InvalidArgument(f"This does not make a genesis: {error}.") from error
+
+
+def _make_cluster(directory: Path, terms: Terms) -> Genesis:
+    """Three nodes on this machine, not started yet, with the profile for their operator."""
+    try:
+        from tallystick_cluster.commands.cluster import make_cluster  # noqa: PLC0415 - an extra
+    except ModuleNotFoundError as error:
+        raise not_installed("`tallystick genesis new` without --node", error, "cluster") from error
+    return Genesis.decode(make_cluster(directory, 3, terms).genesis)
+
+
+def _require_new(path: Path) -> None:
+    if path.exists():
+        raise ConfigurationError(
+            f"{path} exists already.", advice="A ledger has one plan: choose another directory."
+        )
+
+
+def _write(path: Path, content: bytes) -> None:
+    try:
+        with path.open("xb") as file:
+            file.write(content)
+    except FileExistsError as error:
+        raise ConfigurationError(
+            f"{path} exists already.", advice="A ledger has one genesis: choose another name."
+        ) from error
+    except OSError as error:
+        raise CommandFailed(f"{path} cannot be written: {error.strerror}.") from error
+
+
+def _operator(text: str) -> PublicKey:
+    if len(text.strip()) == 2 * KEY_BYTES:
+        try:
+            return PublicKey(bytes.fromhex(text.strip()))
+        except ValueError:
+            pass  # a file with a long name
+    return read_key_file(Path(text)).key.public_key
+
+
+def _node(text: str) -> GenesisNode:
+    parts = text.split(":")
+    try:
+        raft_id, transport_identity, ledger_key, cosigner_key = parts
+        return GenesisNode(
+            int(raft_id),
+            bytes.fromhex(transport_identity),
+            PublicKey(bytes.fromhex(ledger_key)),
+            PublicKey(bytes.fromhex(cosigner_key)),
+        )
+    except ValueError as error:
+        raise InvalidArgument(
+            f"{text!r} is not the line of a node: {error}.",
+            advice="Take the line that `tallystick node keys` printed.",
+        ) from error

@@ -1,0 +1,361 @@
+"""`tallystick node invite`, `join`, `admit` and `remove`: nodes of other machines come and go.
+
+One file goes from an operator to whoever runs the new node, back, and back again
+(tallystick_node/admin/join.py). What others may have written into it is checked before an operator
+signs: the order, the fingerprint, and the names for which the node wants a certificate.
+"""
+
+import os
+import re
+import time
+from dataclasses import replace
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from tallystick import Receipt
+from tallystick.cli.support.formatting import moment
+from tallystick.cli.support.options import Options, once_signed
+from tallystick.cli.support.output import Report
+from tallystick.cli.support.session import Session
+from tallystick.errors import ConfigurationError, InvalidArgument
+from tallystick.profile import load_profile
+from tallystick.texts.text_files import read_text, write_text
+from tallystick.transport.nodes import require_address
+from tallystick_admin.commands.addresses import (
+    NodeAddresses,
+    host_of,
+    is_loopback,
+    read_place,
+    settings,
+)
+from tallystick_cluster import pki
+from tallystick_cluster.agreed_membership import agreed_membership, require_proof
+from tallystick_cluster.commands.failures import command_errors
+from tallystick_cluster.layout import AUTHORITY_DIRECTORY
+from tallystick_ledger.genesis import Genesis
+from tallystick_ledger.governance.membership import Membership
+from tallystick_ledger.ids import TimestampNs
+from tallystick_ledger.limits import MAX_RAFT_ID
+from tallystick_ledger.records import Node, NodeDetails, NodeOperation, NodeRole
+from tallystick_ledger.signing.keys import SigningKey
+from tallystick_node.admin.join import FEWEST_DIGITS, JOINING_FILE, VALID_NS, JoinFile
+from tallystick_node.admin.key_backup import advice, keep
+from tallystick_node.config import CONFIG_FILE
+from tallystick_node.errors import JoiningError
+from tallystick_node.peers.certificates import is_good_certificate
+from tallystick_node.peers.identity import (
+    COSIGNER_SEED_FILE,
+    IDENTITY_DIRECTORY,
+    LEDGER_SEED_FILE,
+    create_seeds,
+    initialise,
+    transport_identity,
+)
+
+_NODE_NAME = re.compile(r"node-[0-9]+")
+
+
+def invite(
+    options: Options,
+    file: Annotated[Path, typer.Argument(help="The invitation to write. Nothing in it is secret.")],
+    raft_id: Annotated[
+        int | None,
+        typer.Option(
+            min=1,
+            max=MAX_RAFT_ID,
+            help="The new node's Raft id. Default: the next one that no node ever had.",
+        ),
+    ] = None,
+) -> None:
+    """Write an invitation for a node on another machine, which joins with `node join`.
+
+    It promises nothing: the node joins once operators have signed its keys, with `node admit`.
+    """
+    with command_errors(file), options.session() as opened:
+        genesis, authorities, membership = ledger_of(options, opened)
+        wanted = raft_id or max(membership.known) + 1
+        if wanted in membership.known:
+            raise JoiningError(f"the ledger has or had a node {wanted}, and no number counts twice")
+        until_ns = time.time_ns() + VALID_NS
+        invitation = JoinFile(genesis, wanted, until_ns, membership.rows, authorities)
+        write_text(file, invitation.text, replace=False)
+    options.report(
+        {"file": str(file), "raft_id": wanted, "until_ns": until_ns},
+        f"{file} invites node {wanted} until {moment(TimestampNs(until_ns))}. Send it to whoever "
+        "runs that node.",
+    )
+
+
+def join(
+    invitation: Annotated[Path, typer.Argument(help="The file that an operator sent.")],
+    directory: Annotated[Path, typer.Argument(help="Of the new node: empty, or missing.")],
+    host: Annotated[
+        str,
+        typer.Option(
+            help="Where the others and clients reach this node: node4.example.org or "
+            "HOST:CLIENT_PORT:PEER_PORT.",
+        ),
+    ],
+    as_json: Annotated[bool, typer.Option("--json", help="Print one JSON object.")] = False,
+) -> None:
+    """Make a node that joins a running ledger, with keys of its own.
+
+    Send the file that it writes to an operator, put the one that comes back in its place, and start
+    the node.
+    """
+    with command_errors(invitation):
+        found, place = _read(invitation), read_place(host)
+        if place is None:
+            raise InvalidArgument(f"{host!r} is no address.", advice="Write node4.example.org.")
+        if found.order:
+            raise JoiningError(
+                f"somebody has joined with this as node {found.raft_id} already: ask an operator "
+                "for an invitation of your own"
+            )
+        if directory.exists() and any(directory.iterdir()):
+            raise JoiningError(f"{directory} is not empty: each node has a directory of its own")
+        answer = _make(found, directory, place)
+        kept = keep(directory)
+    path = directory / JOINING_FILE
+    Report(
+        {"raft_id": found.raft_id, "file": str(path), "fingerprint": answer.fingerprint},
+        f"Send {path} to an operator, and tell the fingerprint by another way, such as by "
+        "telephone. Put the file that comes back in its place, and start the node.",
+        [("ledger", found.genesis.ledger_id.hex()), ("fingerprint", answer.fingerprint)],
+    ).print(as_json=as_json)
+    if not as_json:
+        typer.echo(advice(kept), err=True)
+
+
+def admit(
+    options: Options,
+    file: Annotated[Path, typer.Argument(help="What `tallystick node join` or `rekey` wrote.")],
+    fingerprint: Annotated[
+        str,
+        typer.Argument(help=f"As the node's provider told it: {FEWEST_DIGITS} digits or more."),
+    ],
+    authority: Annotated[
+        Path | None,
+        typer.Option(help="Directory of the ledger's TLS authority. Default: beside the profile."),
+    ] = None,
+    rekey: Annotated[
+        int | None,
+        typer.Option(help="The node that gets new keys, if it belongs to the ledger already."),
+    ] = None,
+) -> None:
+    """Sign, as an operator, that a node joins or gets new keys. Then send the file back.
+
+    The file has the node's certificate by then.
+
+    Where several operators decide, the others run this too, or `tallystick proposal sign`.
+    """
+    found, missing = sign(options, file, fingerprint, authority, rekey=rekey)
+    addresses = found.details.addresses
+    done = f"at {addresses} may join" if found.is_new else "gets new keys"
+    signed = once_signed(missing, f"Node {found.raft_id} {done}.")
+    options.report(
+        {"raft_id": found.raft_id, "addresses": addresses, "missing_signatures": missing},
+        f"{signed} Send {file} back to its provider.",
+    )
+
+
+def remove(
+    options: Options, raft_id: Annotated[int, typer.Argument(min=1, max=MAX_RAFT_ID)]
+) -> None:
+    """Order that a node leaves the ledger for good. It ends by itself."""
+    with options.session(sends=True) as opened:
+        receipt = opened.client.send(Node(NodeOperation.REMOVE, raft_id))
+    options.signed(receipt, f"Node {raft_id} leaves the ledger, and then ends.", raft_id=raft_id)
+
+
+def sign(
+    options: Options,
+    file: Path,
+    fingerprint: str,
+    authority: Path | None = None,
+    *,
+    rekey: int | None = None,
+) -> tuple[JoinFile, int]:
+    """Signs the order in a file, and writes the certificate into it.
+
+    Args:
+        options: Of the command.
+        file: Which.
+        fingerprint: Of the order, as the node's provider told it.
+        authority: Directory of the TLS authority; None for that beside the profile.
+        rekey: The node that is to get new keys; None for a new node.
+
+    Returns:
+        What the file says, and how many more operators have to sign.
+
+    Raises:
+        CommandFailed, TallystickError: Nothing was signed; says why.
+    """
+    with command_errors(file), options.session(sends=True) as opened:
+        found = _read(file)
+        genesis, authorities, membership = ledger_of(options, opened)
+        if found.genesis != genesis:
+            raise JoiningError(f"it is for another ledger, {found.genesis.ledger_id.hex()}")
+        found = replace(found, nodes=membership.rows)
+        _check(found, fingerprint, membership, rekey)
+        certificate = _certify(
+            found, authority or opened.directory / AUTHORITY_DIRECTORY, authorities
+        )
+        receipt = _order(opened, found, membership)
+        write_text(file, replace(found, certificate=certificate).text)
+    return found, receipt.missing_signatures if receipt else 0
+
+
+def make_keys(
+    file: JoinFile, directory: Path, place: NodeAddresses, operation: NodeOperation
+) -> JoinFile:
+    """Makes the keys of a node; returns what operators have to sign.
+
+    Args:
+        file: Says which ledger and node.
+        directory: Gets `identity/`.
+        place: Where the node is reached.
+        operation: INVITE for a new node, else CHANGE.
+    """
+    credentials = pki.ask_for_certificate(
+        file.raft_id, authorities=file.authorities, now_ns=time.time_ns()
+    )
+    keys = directory / IDENTITY_DIRECTORY
+    pki.write_node_credentials(keys, credentials)
+    create_seeds(directory)
+    ledger_key, cosigner_key = (
+        SigningKey((keys / name).read_bytes()) for name in (LEDGER_SEED_FILE, COSIGNER_SEED_FILE)
+    )
+    details = NodeDetails.prove(
+        file.genesis.ledger_id,
+        file.raft_id,
+        credentials.transport_identity,
+        (ledger_key, cosigner_key),
+        f"{place.peer} {place.client}",
+    )
+    role = NodeRole.VOTER if operation is NodeOperation.INVITE else None
+    order = Node(operation, file.raft_id, role, details)
+    return replace(
+        file,
+        order=order.encode(os.urandom(order.nonce_bytes)),
+        certificate=credentials.certificate_pem,
+    )
+
+
+def _make(invitation: JoinFile, directory: Path, place: NodeAddresses) -> JoinFile:
+    """Makes the directory of a new node; returns what operators have to sign."""
+    genesis, raft_id = invitation.genesis, invitation.raft_id
+    places = {raft_id: place}
+    for each in Membership.from_rows(genesis, invitation.nodes).peers(raft_id).values():
+        if each.peer_address:
+            places[each.raft_id] = NodeAddresses(each.client_address, each.peer_address)
+    answer = make_keys(invitation, directory, place, NodeOperation.INVITE)
+    write_text(directory / CONFIG_FILE, settings(raft_id, places))
+    initialise(directory, genesis.encode(), raft_id, nodes=answer.nodes_with_newcomer)
+    write_text(directory / JOINING_FILE, answer.text)
+    return answer
+
+
+def _check(
+    joining: JoinFile, fingerprint: str, membership: Membership, rekey: int | None = None
+) -> None:
+    """Finds out whether an operator can sign this without a look at the bytes.
+
+    Raises:
+        JoiningError: It is not what the provider made, or wants what belongs to other nodes.
+    """
+    details, typed = joining.details, fingerprint.strip().lower()
+    if len(typed) < FEWEST_DIGITS or not joining.fingerprint.startswith(typed):
+        raise JoiningError(
+            "that is not its fingerprint. Somebody may have changed the file on its way: have the "
+            f"provider tell you at least {FEWEST_DIGITS} digits"
+        )
+    try:
+        is_same = transport_identity(joining.certificate) == details.keys.transport_identity
+    except ValueError as error:
+        raise JoiningError("its certificate is damaged") from error
+    if not is_same:
+        raise JoiningError("its certificate is for another key than its order")
+    if rekey != (None if joining.is_new else joining.raft_id):
+        what = "is for a new node" if joining.is_new else f"gives node {joining.raft_id} other keys"
+        raise JoiningError(f"it {what}. Sign it only for the provider of that node (--rekey)")
+    known = membership.known.get(joining.raft_id)
+    if known is None and not joining.is_new:
+        raise JoiningError(f"the ledger has no node {joining.raft_id}")
+    if known is not None and joining.is_new and known.ledger_key != details.keys.ledger_key:
+        raise JoiningError(
+            f"another node has joined as node {joining.raft_id}: invite this one once more"
+        )
+    if joining.raft_id in membership.gone:
+        raise JoiningError(f"node {joining.raft_id} has left the ledger, and none comes back")
+    others = " ".join(each.addresses for each in membership.peers(joining.raft_id).values())
+    taken = set(map(host_of, others.split()))
+    for each in details.addresses.split(" "):
+        require_address(each)
+        host = host_of(each)
+        is_name = _NODE_NAME.fullmatch(host) and host != pki.node_name(joining.raft_id)
+        is_odd = read_place(each.rpartition(":")[0]) is None  # such as *.example.org
+        if is_name or is_odd or (host in taken and not is_loopback(host)):
+            raise JoiningError(
+                f"it wants a certificate for {host}, with which it could pass for another node"
+            )
+
+
+def _certify(joining: JoinFile, directory: Path, authorities: bytes) -> bytes:
+    """Returns the node's certificate, signed by the authority if it is not yet."""
+    if is_good_certificate(
+        joining.certificate, joining.details.keys.transport_identity, authorities
+    ):
+        return joining.certificate
+    if not (directory / pki.CA_KEY_FILE).exists():
+        raise ConfigurationError(
+            f"{directory} has no TLS authority, and the node needs a certificate of it.",
+            advice="Name its directory with --authority, or have the operator begin who has it.",
+        )
+    names = tuple(map(host_of, joining.details.addresses.split(" ")))
+    try:
+        return pki.grant_certificate(
+            pki.read_ca(directory),
+            joining.raft_id,
+            joining.certificate,
+            now_ns=time.time_ns(),
+            names=names,
+        )
+    except ValueError as error:
+        raise JoiningError(str(error)) from error
+
+
+def _order(opened: Session, joining: JoinFile, membership: Membership) -> Receipt | None:
+    """Signs the order; None if it has taken effect already."""
+    known, keys = membership.known.get(joining.raft_id), joining.details.keys
+    if known is not None and keys.transport_identity in {
+        known.transport_identity,
+        known.next_identity,
+    }:
+        return None
+    draft = opened.client.draft()
+    draft.add_encoded(joining.order)
+    receipt = opened.client.submit(draft.seal())
+    receipt.require_ok()
+    return receipt
+
+
+def ledger_of(options: Options, opened: Session) -> tuple[Genesis, bytes, Membership]:
+    """Returns genesis, TLS authorities and present nodes of the profile's ledger."""
+    genesis, authorities = opened.client.genesis, load_profile(options.profile).trusted()
+    if genesis is None or authorities is None:
+        raise ConfigurationError(
+            "The profile names no genesis file or no TLS authority, which the new node needs.",
+            advice="Add the lines genesis and ca.",
+        )
+    membership = agreed_membership(genesis, authorities, opened.client.endpoints, to_change=True)
+    require_proof(opened.client, membership)
+    return genesis, authorities, membership
+
+
+def _read(path: Path) -> JoinFile:
+    found = JoinFile.parse(read_text(path, error_type=InvalidArgument))
+    found.require_time(time.time_ns())
+    return found

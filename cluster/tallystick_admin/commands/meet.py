@@ -1,0 +1,39 @@
+"""`tallystick node meet`: a node was away while all others that it knows were replaced.
+
+It finds nobody then, and the new ones do not look for it in vain: they know it. So it only has to
+hear who they are. Nobody can change by that what the node's own log says of a node
+(tallystick_node/peers/connections.py).
+"""
+
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from tallystick.cli.support.options import Options
+from tallystick_admin.commands.join import ledger_of
+from tallystick_cluster.commands.failures import command_errors
+from tallystick_node.config import NodeConfig
+from tallystick_node.directory_sync import replace_file
+from tallystick_node.errors import RemovedError, WrongStoreError
+from tallystick_node.peers.identity import NODES_FILE, NodeIdentity
+
+
+def meet(
+    options: Options,
+    directory: Annotated[Path, typer.Argument(help="The directory of a stopped node.")],
+) -> None:
+    """Tell a node that was away who the nodes of the ledger are, if it finds none of them."""
+    with command_errors(directory), options.session() as opened:
+        genesis, _, membership = ledger_of(options, opened)
+        identity = NodeIdentity.load(directory, NodeConfig.load(directory).raft_id)
+        if identity.genesis != genesis:
+            raise WrongStoreError(f"{directory} belongs to another ledger")
+        if identity.raft_id not in membership.members:
+            raise RemovedError(identity.raft_id)
+        replace_file(directory / NODES_FILE, membership.rows)
+    others = sorted(membership.others(identity.raft_id))
+    options.report(
+        {"raft_id": identity.raft_id, "others": others},
+        f"Node {identity.raft_id} will find the nodes {', '.join(map(str, others))}. Start it.",
+    )

@@ -1,0 +1,259 @@
+"""`tallystick node`: a node's keys, its directory, its process.
+
+A genesis names the keys of all its nodes, so a node is made in three steps: `node keys` makes its
+keys and prints its line for `genesis new`; `node init` takes the finished genesis; `node run` runs.
+`node invite`, `join` and `admit` add one to a ledger that runs (join.py). `node renew` renews its
+certificate; `node repair` puts back what a disk has damaged; `node export` writes the log into a
+file.
+"""
+
+import asyncio
+import time
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from tallystick.cli.support.output import CommandFailed, Report
+from tallystick.errors import InvalidArgument
+from tallystick.texts.text_files import write_text
+from tallystick_admin.commands.addresses import read_places, settings
+from tallystick_admin.commands.audit import open_store
+from tallystick_admin.commands.join import admit, invite, join, remove
+from tallystick_admin.commands.meet import meet
+from tallystick_admin.commands.recover import approve, recover
+from tallystick_admin.commands.rekey import rekey
+from tallystick_admin.commands.systemd_unit import unit
+from tallystick_cluster import pki
+from tallystick_cluster.commands.failures import reason_of
+from tallystick_cluster.commands.progress import progress
+from tallystick_ledger.errors import LedgerError
+from tallystick_ledger.genesis import Genesis
+from tallystick_ledger.governance.membership import Membership
+from tallystick_node.admin.audit import NodeBlocks, write_log
+from tallystick_node.admin.key_backup import advice as advice_on
+from tallystick_node.admin.key_backup import keep
+from tallystick_node.admin.repair import Repaired, repair
+from tallystick_node.config import CONFIG_FILE, NodeConfig
+from tallystick_node.errors import DamagedLogError, NodeError
+from tallystick_node.launch import restart_with_environment
+from tallystick_node.peers.identity import (
+    CERTIFICATE_FILE,
+    IDENTITY_DIRECTORY,
+    NodeIdentity,
+    create_seeds,
+    initialise,
+)
+from tallystick_node.process import run_node
+
+app = typer.Typer(no_args_is_help=True, help="Prepare, run and repair a node.")
+
+_Json = Annotated[bool, typer.Option("--json", help="Print one JSON object.")]
+_Directory = Annotated[Path, typer.Argument(help="The node's directory.")]
+_RaftId = Annotated[int, typer.Option("--raft-id", min=1, max=65_535, help="The node's Raft id.")]
+_NO_NEW_NODES = "Others join later, with an invitation: `tallystick node join`."
+# Most entries that are listed one by one.
+_SHOWN = 10
+
+
+@app.command()
+def keys(
+    directory: _Directory,
+    raft_id: _RaftId,
+    authority: Annotated[
+        Path, typer.Option(help="Directory of the cluster's TLS authority; created if it is empty.")
+    ],
+    host: Annotated[
+        list[str] | None,
+        typer.Option(help="The node's host names and addresses, for its certificate."),
+    ] = None,
+    as_json: _Json = False,
+) -> None:
+    """Make a node's keys and certificate, and print the line that `genesis new` needs."""
+    try:
+        if (authority / pki.CA_KEY_FILE).exists():
+            ca = pki.read_ca(authority)
+        else:
+            ca = pki.make_ca(now_ns=time.time_ns())
+            pki.write_ca(authority, ca)
+        names = [*pki.DEFAULT_NAMES, *(host or ())]
+        credentials = pki.issue_node_certificate(ca, raft_id, now_ns=time.time_ns(), names=names)
+        pki.write_node_credentials(directory / IDENTITY_DIRECTORY, credentials)
+        ledger_key, cosigner_key = create_seeds(directory)
+        kept = keep(directory)
+    except FileExistsError as error:
+        raise CommandFailed(
+            f"The node has keys already: {error.filename}.",
+            advice="For a new certificate of the same key use `tallystick node renew`, for new "
+            "keys `tallystick node rekey`.",
+        ) from error
+    except (OSError, ValueError) as error:
+        raise CommandFailed(f"The keys cannot be made: {reason_of(error)}.") from error
+    parts = (credentials.transport_identity, ledger_key, cosigner_key)
+    line = ":".join([str(raft_id), *(part.hex() for part in parts)])
+    Report({"raft_id": raft_id, "node": line, "kept": str(kept)}, line).print(as_json=as_json)
+    if not as_json:
+        typer.echo(advice_on(kept), err=True)
+
+
+@app.command()
+def renew(
+    nodes: Annotated[
+        list[Path], typer.Argument(help="Directories of nodes, or their files identity/node.pem.")
+    ],
+    authority: Annotated[Path, typer.Option(help="Directory of the cluster's TLS authority.")],
+    host: Annotated[
+        list[str] | None,
+        typer.Option(help="The node's host names and addresses. Default: those it has."),
+    ] = None,
+    as_json: _Json = False,
+) -> None:
+    """Renew the TLS certificates of nodes, for the keys that they have.
+
+    A running node uses the new file by itself.
+    """
+    if host and len(nodes) > 1:
+        raise InvalidArgument("--host is for one node.", advice="Renew each node by itself.")
+    names = [*pki.DEFAULT_NAMES, *host] if host else None
+    renewed = {}
+    for node in nodes:
+        path = node / IDENTITY_DIRECTORY / CERTIFICATE_FILE if node.is_dir() else node
+        try:
+            ca = pki.read_ca(authority)
+            now_ns = time.time_ns()
+            certificate = pki.renew_node_certificate(
+                ca, path.read_bytes(), now_ns=now_ns, names=names
+            )
+            write_text(path, certificate.decode())
+            if node.is_dir():
+                keep(node)
+        except OSError as error:
+            raise CommandFailed(f"{reason_of(error)}.") from error
+        except ValueError as error:
+            raise CommandFailed(f"{path} cannot be renewed: {error}.") from error
+        renewed[str(path)] = pki.expires_on(certificate).isoformat()
+    Report(
+        {"certificates": [{"file": path, "expires": day} for path, day in renewed.items()]},
+        f"Renewed: {len(renewed)}. Running nodes use the new files by themselves.",
+        [(path, f"valid until {day}") for path, day in renewed.items()],
+    ).print(as_json=as_json)
+
+
+@app.command()
+def init(
+    directory: _Directory,
+    raft_id: _RaftId,
+    genesis: Annotated[Path, typer.Option(help="The ledger's genesis file.")],
+    host: Annotated[
+        list[str] | None,
+        typer.Option(
+            help="Address of each node of the genesis, including this one: 1=node1.example.org or "
+            "1=HOST:CLIENT_PORT:PEER_PORT. Writes node.toml.",
+            metavar="RAFT_ID=HOST",
+        ),
+    ] = None,
+    as_json: _Json = False,
+) -> None:
+    """Turn a directory with a node's keys into that node."""
+    try:
+        content = genesis.read_bytes()
+        places = read_places(host, _nodes_of(content)) if host else {}
+        text = settings(raft_id, places) if raft_id in places else ""
+        if text and (directory / CONFIG_FILE).exists():
+            raise CommandFailed(f"{directory / CONFIG_FILE} exists already.")
+        incarnation = initialise(directory, content, raft_id)
+        if text:
+            write_text(directory / CONFIG_FILE, text, replace=False)
+        keep(directory)
+    except NodeError as error:
+        is_new = raft_id not in (_nodes_of(content) or [raft_id])
+        advice = _NO_NEW_NODES if is_new else "A node directory is made once."
+        raise CommandFailed(f"{error}.", advice=advice) from error
+    except OSError as error:
+        raise CommandFailed(f"{reason_of(error)}.") from error
+    next_step = "run it" if text else "write its node.toml and run it"
+    Report(
+        {"directory": str(directory), "raft_id": raft_id, "incarnation": incarnation.hex()},
+        f"{directory} is node {raft_id}; {next_step}.",
+        [("incarnation", incarnation.hex())],
+    ).print(as_json=as_json)
+
+
+def _nodes_of(content: bytes) -> list[int]:
+    """The Raft ids of a genesis; none for other files, which `initialise` rejects with a reason."""
+    try:
+        return list(Membership.from_genesis(Genesis.decode(content)).members)
+    except LedgerError:
+        return []
+
+
+app.command()(unit)
+
+
+@app.command()
+def run(directory: _Directory) -> None:
+    """Run a node until SIGTERM or SIGINT."""
+    restart_with_environment()
+    try:
+        run_node(directory)
+    except NodeError as error:
+        raise CommandFailed(f"{error}.", advice="See the node's log.") from error
+
+
+for _command in (invite, join, admit, remove, rekey, meet):
+    app.command()(_command)
+app.command()(recover)
+app.command()(approve)
+
+
+@app.command("repair")
+def repair_log(directory: _Directory, as_json: _Json = False) -> None:
+    """Check a stopped node's log, and replace damaged entries with those of other nodes."""
+    try:
+        config = NodeConfig.load(directory)
+        identity = NodeIdentity.load(directory, config.raft_id)
+        repaired = asyncio.run(_repair(config, identity))
+    except DamagedLogError as error:
+        advice = "Copy the directory before you try anything else."
+        raise CommandFailed(f"{error}.", advice=advice) from error
+    except NodeError as error:
+        raise CommandFailed(
+            f"{error}.", advice="Give the directory of a node that is stopped."
+        ) from error
+    put_back = [{"index": index, "from": peer} for index, peer in repaired.put_back.items()]
+    Report(
+        {"raft_id": repaired.raft_id, "entries": repaired.entries, "put_back": put_back},
+        f"Entries in the log of node {repaired.raft_id}: {repaired.entries:,}, all whole; "
+        f"put back: {len(put_back):,}.",
+        [(f"entry {each['index']}", f"from node {each['from']}") for each in put_back[:_SHOWN]],
+    ).print(as_json=as_json)
+
+
+@app.command()
+def export(
+    directory: _Directory,
+    file: Annotated[
+        Path, typer.Argument(help="The file to write. It has the whole ledger, unencrypted.")
+    ],
+    as_json: _Json = False,
+) -> None:
+    """Write a stopped node's log into one file, for `tallystick audit` elsewhere."""
+    try:
+        with open_store(directory) as store:
+            blocks = write_log(NodeBlocks(store), file)
+    except NodeError as error:
+        raise CommandFailed(
+            f"{error}.", advice="Give the directory of a node that is stopped."
+        ) from error
+    except OSError as error:
+        raise CommandFailed(f"{file} cannot be written: {error.strerror}.") from error
+    size = file.stat().st_size
+    Report(
+        {"file": str(file), "blocks": blocks, "bytes": size},
+        f"{blocks:,} blocks in {file}: {size:,} bytes.",
+    ).print(as_json=as_json)
+
+
+async def _repair(config: NodeConfig, identity: NodeIdentity) -> Repaired:
+    with progress("checking the log") as advance:
+        return await repair(config, identity, advance)

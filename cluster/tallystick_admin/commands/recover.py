@@ -1,0 +1,201 @@
+"""`tallystick node recover` and `approve`: a node comes back whose disk is lost.
+
+With a cluster on this machine, `recover` does everything. Else it writes what the operators have to
+sign, and goes on when it is called again with the signed file.
+"""
+
+import asyncio
+import time
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Final
+
+import typer
+
+from tallystick.cli.support.output import CommandFailed, Report
+from tallystick.errors import InvalidArgument
+from tallystick.errors.missing_extras import not_installed
+from tallystick.keys.keyfile import read_key_file
+from tallystick.texts.text_files import read_text, write_text
+from tallystick_cluster.commands.failures import command_errors
+from tallystick_cluster.commands.progress import progress
+from tallystick_cluster.layout import ClusterLayout
+from tallystick_ledger.errors import SavedTextError
+from tallystick_ledger.governance.node_recovery import SignedRecovery
+from tallystick_ledger.signing.keys import SigningKey
+from tallystick_node.admin.key_backup import keep_of
+from tallystick_node.admin.node_recovery import (
+    announce,
+    ask_by_tls,
+    begin,
+    draw_up,
+    find_nodes,
+    finish,
+)
+from tallystick_node.config import NodeConfig
+from tallystick_node.errors import AlreadyInitialisedError
+from tallystick_node.peers.identity import IDENTITY_DIRECTORY
+
+if TYPE_CHECKING:
+    from tallystick_admin.catch_up import CaughtUp
+
+RECOVERY_FILE: Final = "recovery.txt"
+
+_Json = Annotated[bool, typer.Option("--json", help="Print one JSON object.")]
+_Key = Annotated[
+    Path | None, typer.Option("--key", help="An operator's key file, to sign with at once.")
+]
+
+
+def recover(
+    directory: Annotated[Path, typer.Argument(help="The node's directory: empty, or missing.")],
+    kept: Annotated[
+        Path | None,
+        typer.Option("--keep", help="The copy of its keys. Default: keep/ beside the directory."),
+    ] = None,
+    lost: Annotated[
+        list[int] | None,
+        typer.Option("--lost", min=1, help="Another node that is lost, too. Repeatable."),
+    ] = None,
+    key: _Key = None,
+    as_json: _Json = False,
+) -> None:
+    """Bring a node back whose disk is lost, under its own id, with the keys that were kept.
+
+    All other nodes have to run. An operator has to sign.
+    """
+    began_s = time.monotonic()
+    copy = kept or keep_of(directory)
+    if not any((each / IDENTITY_DIRECTORY).exists() for each in (directory, copy)):
+        raise CommandFailed(
+            f"There is no copy of the node's keys in {copy}.",
+            advice="Name it with --keep. Without its keys a node cannot come back.",
+        )
+    layout = ClusterLayout.around(directory)
+    try:
+        with command_errors(directory):
+            config = NodeConfig.load(directory if (directory / "node.toml").exists() else copy)
+            operator = _operator(layout, key)
+            work = _come_back(directory, copy, config, frozenset(lost or ()), operator)
+            missing = asyncio.run(work)
+            if missing:
+                _await_operators(directory / RECOVERY_FILE, missing).print(as_json=as_json)
+                return
+            if layout is None:
+                Report(
+                    {"raft_id": config.raft_id, "directory": str(directory)},
+                    f"Node {config.raft_id} may start in {directory}. It copies the log from the "
+                    "others, and then votes again.",
+                ).print(as_json=as_json)
+                return
+            found = _catch_up(layout, config.raft_id)
+    except AlreadyInitialisedError as error:
+        advice = (
+            "Start it, or try `tallystick node repair`. If it is lost for good, move its directory "
+            "away first, and never start that again."
+        )
+        raise CommandFailed(f"{error}.", advice=advice) from error
+    seconds = time.monotonic() - began_s
+    Report(
+        {
+            "raft_id": config.raft_id,
+            "seconds": round(seconds, 1),
+            "nodes": found.nodes,
+            "entries": found.entries,
+            "bytes": found.size_bytes,
+        },
+        f"Node {config.raft_id} is back after {seconds:.1f} s, and {found.nodes} nodes vote again. "
+        f"Its log has {found.entries:,} entries, its store {found.size_bytes / 1e6:,.1f} MB.",
+    ).print(as_json=as_json)
+
+
+def approve(
+    file: Annotated[Path, typer.Argument(help="What `tallystick node recover` wrote.")],
+    key: Annotated[Path, typer.Option("--key", help="The operator's key file.")],
+    as_json: _Json = False,
+) -> None:
+    """Sign, as an operator, that a node may come back with an empty directory."""
+    signed = _read(file).signed_by(read_key_file(key).key)
+    try:
+        write_text(file, signed.text)
+    except OSError as error:
+        raise CommandFailed(f"{file} cannot be written: {error.strerror}.") from error
+    recovery = signed.recovery
+    Report(
+        {
+            "raft_id": recovery.raft_id,
+            "ledger_id": recovery.ledger_id.hex(),
+            "signatures": len(signed.signatures),
+        },
+        f"Signed: node {recovery.raft_id} of ledger {recovery.ledger_id.hex()} starts anew. What "
+        "its lost directory had does not count any more.",
+    ).print(as_json=as_json)
+
+
+async def _come_back(
+    directory: Path,
+    copy: Path,
+    config: NodeConfig,
+    lost: frozenset[int],
+    operator: SigningKey | None,
+) -> int:
+    """Makes the node's directory; returns how many operators have to sign before that."""
+    identity = await asyncio.to_thread(begin, directory, copy, config.raft_id)
+    ask_among, read = partial(ask_by_tls, identity), partial(config.membership, identity.genesis)
+    membership = await find_nodes(read(identity.nodes), config.raft_id, ask_among, read)
+    members = membership.others(config.raft_id)
+    others, ask = sorted(members.keys() - lost), partial(ask_among, members)
+    path = directory / RECOVERY_FILE
+    signed = _read(path) if path.exists() else None
+    _say(f"Asking the other nodes ({', '.join(map(str, others))}) ...")
+    former = signed.recovery if signed else None
+    recovery, quorum = await draw_up(identity, others, ask, time.time_ns(), former, lost)
+    if signed is None or signed.recovery != recovery:
+        signed = SignedRecovery(recovery)
+    if operator is not None:
+        signed = signed.signed_by(operator)
+    write_text(path, signed.text)
+    if len(signed.signatures) < quorum:
+        return quorum - len(signed.signatures)
+    standing = await announce(signed, others, ask)
+    await asyncio.to_thread(finish, directory, identity, signed, standing)
+    path.unlink()
+    _say(f"They take node {config.raft_id} back.")
+    return 0
+
+
+def _await_operators(path: Path, missing: int) -> Report:
+    count = "An operator has" if missing == 1 else f"{missing} operators have"
+    return Report(
+        {"file": str(path), "missing_signatures": missing},
+        f"{count} to sign {path}: `tallystick node approve {path.name} --key operator.key`. Put "
+        "the signed file back, and run this command again.",
+    )
+
+
+def _operator(layout: ClusterLayout | None, key: Path | None) -> SigningKey | None:
+    if key is not None:
+        return read_key_file(key).key
+    return None if layout is None else layout.operator_key
+
+
+def _read(path: Path) -> SignedRecovery:
+    text = read_text(path, error_type=InvalidArgument)
+    try:
+        return SignedRecovery.parse(text)
+    except SavedTextError as error:
+        raise InvalidArgument(f"{path}: {error}.") from error
+
+
+def _catch_up(layout: ClusterLayout, raft_id: int) -> "CaughtUp":
+    """Starts a node, and shows how it catches up; returns when it votes."""
+    try:
+        from tallystick_admin.catch_up import catch_up  # noqa: PLC0415 - of another extra
+    except ModuleNotFoundError as error:
+        raise not_installed("A cluster on this machine", error, "cluster") from error
+    with progress("copying the log") as advance:
+        return catch_up(layout, raft_id, advance)
+
+
+def _say(text: str) -> None:
+    typer.echo(text, err=True)

@@ -1,0 +1,96 @@
+"""`tallystick node rekey`: new keys for a node that runs, signed by the operators.
+
+With a cluster on this machine, the command does everything. Else an operator gets the file that it
+writes, as when a node joins (join.py).
+"""
+
+import shutil
+import time
+from pathlib import Path
+from typing import Annotated, Final
+
+import typer
+
+from tallystick.cli.support.options import Options
+from tallystick.cli.support.output import Report
+from tallystick.errors.missing_extras import not_installed
+from tallystick.texts.text_files import write_text
+from tallystick_admin.commands.addresses import NodeAddresses
+from tallystick_admin.commands.join import make_keys, sign
+from tallystick_cluster.commands.failures import command_errors
+from tallystick_cluster.errors import NotReadyError
+from tallystick_cluster.layout import ClusterLayout
+from tallystick_cluster.node_status import POLL_S
+from tallystick_ledger.records import NodeOperation
+from tallystick_node.admin.join import JOINING_FILE, VALID_NS, JoinFile
+from tallystick_node.admin.key_rotation import NEXT_DIRECTORY
+from tallystick_node.config import NodeConfig
+from tallystick_node.errors import JoiningError
+from tallystick_node.peers.identity import NodeIdentity
+
+_TAKEN_WITHIN_S: Final = 60.0
+
+
+def rekey(
+    directory: Annotated[Path, typer.Argument(help="The node's directory.")],
+    as_json: Annotated[bool, typer.Option("--json", help="Print one JSON object.")] = False,
+) -> None:
+    """Give a node new keys, because the old ones were stolen or are too old. It may run.
+
+    Send the file that it writes to an operator, and put the one that comes back in its place.
+    """
+    layout = ClusterLayout.around(directory)
+    path = directory / NEXT_DIRECTORY / JOINING_FILE
+    with command_errors(directory):
+        file = _make(directory)
+        if layout is not None:
+            operator = Options(profile=layout.directory)
+            _, missing = sign(operator, path, file.fingerprint, rekey=file.raft_id)
+            if missing:
+                raise JoiningError("more operators have to sign: `tallystick proposal list`")
+            is_running = _await(layout, file.raft_id, path)
+            done = "has new keys" if is_running else "takes its new keys when it starts"
+            Report({"raft_id": file.raft_id}, f"Node {file.raft_id} {done}.").print(as_json=as_json)
+            return
+    Report(
+        {"raft_id": file.raft_id, "file": str(path), "fingerprint": file.fingerprint},
+        f"Send {path} to an operator, and tell the fingerprint by another way, such as by "
+        "telephone. Put the file that comes back in its place; the node does the rest.",
+        [("fingerprint", file.fingerprint)],
+    ).print(as_json=as_json)
+
+
+def _make(directory: Path) -> JoinFile:
+    """Makes the keys, unless some wait already; returns what operators have to sign."""
+    config = NodeConfig.load(directory)
+    identity = NodeIdentity.load(directory, config.raft_id)
+    path = directory / NEXT_DIRECTORY / JOINING_FILE
+    if path.exists():
+        return JoinFile.parse(path.read_text(encoding="utf-8", errors="replace"))
+    if path.parent.exists():
+        shutil.rmtree(path.parent)  # the command was interrupted
+    own = config.nodes[config.raft_id]
+    until_ns = time.time_ns() + VALID_NS
+    file = JoinFile(identity.genesis, config.raft_id, until_ns, b"", identity.ca_pem)
+    answer = make_keys(file, path.parent, NodeAddresses(own.client, own.peer), NodeOperation.CHANGE)
+    write_text(path, answer.text)
+    return answer
+
+
+def _await(layout: ClusterLayout, raft_id: int, path: Path) -> bool:
+    """Returns once the node has taken its keys and answers; False if it does not run."""
+    try:
+        from tallystick_cluster.manage import (  # noqa: PLC0415 - of another extra
+            process_of,
+            wait_answer,
+        )
+    except ModuleNotFoundError as error:
+        raise not_installed("A cluster on this machine", error, "cluster") from error
+    deadline_s = time.monotonic() + _TAKEN_WITHIN_S
+    while path.exists():
+        if process_of(layout, raft_id) is None:
+            return False
+        if time.monotonic() > deadline_s:
+            raise NotReadyError(f"node {raft_id} has not taken its new keys yet")
+        time.sleep(POLL_S)
+    return wait_answer(layout, raft_id)

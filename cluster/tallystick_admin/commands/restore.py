@@ -1,0 +1,349 @@
+"""`tallystick restore`: checks a back-up, says what it lacks, and makes nodes from it.
+
+Three steps, each with the whole check before it: look; decide, as operators; make the nodes. The
+decision lies in the back-up (`RESTORED`), so that every machine begins with the same one.
+"""
+
+import sys
+import time
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Annotated, Final
+
+import typer
+
+from tallystick import Client
+from tallystick.cli.support.formatting import counted
+from tallystick.cli.support.genesis_file import read_genesis
+from tallystick.cli.support.options import Options
+from tallystick.cli.support.output import CommandFailed
+from tallystick.errors import ConfigurationError, InvalidArgument, TallystickError
+from tallystick.keys.keyfile import Signer, read_key_file
+from tallystick.profile import find_key
+from tallystick.texts.members_files import find_history
+from tallystick_admin.commands.audit import read_signed, roots_of
+from tallystick_admin.commands.backup import facts_of
+from tallystick_cluster.commands.failures import reason_of
+from tallystick_cluster.commands.progress import progress
+from tallystick_ledger.errors import LedgerError
+from tallystick_ledger.genesis import Genesis
+from tallystick_ledger.governance import restore as restoration
+from tallystick_ledger.governance.membership import Membership
+from tallystick_ledger.governance.node_recovery import VALID_NS
+from tallystick_ledger.governance.restore import Restoration
+from tallystick_ledger.ids import NO_ID, PrincipalId, PublicKey
+from tallystick_ledger.proofs.checkpoints import origin_of
+from tallystick_ledger.proofs.notes import Note
+from tallystick_ledger.signing.keys import SigningKey
+from tallystick_node.admin.audit import Audited, FileBlocks, audit
+from tallystick_node.admin.key_backup import keep_of, put_back
+from tallystick_node.backups.files import Backup
+from tallystick_node.backups.final_backup import add_all, sign_for_all
+from tallystick_node.backups.gaps import Signed, missing, without_given_up
+from tallystick_node.backups.restore import check_directory, make_node
+from tallystick_node.config import NodeConfig
+from tallystick_node.errors import NodeError
+from tallystick_node.launch import processor_count
+
+_ANSWER_WITHIN_S: Final = 2.0
+_SECOND_NS: Final = 1_000_000_000
+
+app = typer.Typer(help="Check a back-up; let a ledger go on from it.")
+
+
+@app.command()
+def restore(
+    options: Options,
+    directory: Annotated[Path, typer.Argument(help="The back-up.", metavar="BACKUP")],
+    nodes: Annotated[
+        list[Path] | None,
+        typer.Argument(
+            help="Directories that become nodes. Their keys are in them, or in `keep` beside them.",
+            metavar="[NODE]...",
+        ),
+    ] = None,
+    signed: Annotated[
+        list[Path] | None,
+        typer.Option(help="Receipts and checkpoints that people kept: what is missing of them?"),
+    ] = None,
+    members: Annotated[
+        Path | None,
+        typer.Option(
+            help="Who the nodes were that signed these: a file of `tallystick members save`. "
+            "Default: the back-up's."
+        ),
+    ] = None,
+    decide: Annotated[
+        bool,
+        typer.Option(
+            "--decide",
+            help="Sign, as an operator, that the ledger goes on from here without the rest.",
+        ),
+    ] = False,
+    ended: Annotated[
+        list[Path] | None,
+        typer.Option(
+            help="The directory of a stopped node. If you name all nodes, nothing can be missing, "
+            "and nobody has to decide; they will not start again."
+        ),
+    ] = None,
+    genesis: Annotated[
+        Path | None,
+        typer.Option(help="The genesis, from a source that you trust. Default: the back-up's."),
+    ] = None,
+    yes: Annotated[
+        bool, typer.Option("--yes", "-y", help="Do not ask before the rest is given up.")
+    ] = False,
+) -> None:
+    """Check a back-up completely, and say what it lacks. Without NODES and --decide that is all.
+
+    The exit code is 1 if anything in the back-up is wrong.
+    """
+    try:
+        found = Backup(directory)
+        by_id = {NodeConfig.load(each).raft_id: each for each in ended or ()}
+        ends = add_all(found, by_id, threads=processor_count()) if by_id else {}
+        trusted = found.genesis if genesis is None else read_genesis(genesis)
+        notes = _standing(found)
+        before = [each for each in _texts(notes) if each.size < found.contents.tree.size]
+        history = find_history(trusted, members, directory)
+        shown, _ = without_given_up(read_signed(signed or (), history), before)
+        audited = _check(found, trusted, shown)
+        lost = missing(found.contents.tree.size, shown)
+        data, facts = _survey(found, lost)
+        at_ns = max([time.time_ns(), *((each.at_s + 1) * _SECOND_NS for each in lost)])
+        if by_id:
+            notes = _decide(found, lambda text: sign_for_all(text, found, by_id, ends), at_ns)
+        elif decide:
+            sign = _operator(found, audited.operators, options)
+            _confirm(found, lost, facts, is_sure=yes, as_json=options.as_json)
+            notes = _decide(found, sign, at_ns)
+        summary = _state(found, notes, audited)
+        if nodes:
+            _require_decided(found, notes, audited)
+            _make(found, notes, nodes)
+            summary = f"Made {counted(len(nodes), 'node')}. Start them once all nodes are made."
+    except (NodeError, LedgerError, OSError) as error:
+        raise CommandFailed(f"{directory}: {reason_of(error)}.") from error
+    options.report(data, summary, facts)
+
+
+def _texts(notes: Sequence[Note]) -> list[Restoration]:
+    return [Restoration.parse(note.text) for note in notes]
+
+
+def _check(found: Backup, genesis: Genesis, shown: Sequence[Signed]) -> Audited:
+    """Reads everything back, and applies all of it; returns what that has shown.
+
+    Raises:
+        NodeError: Something is wrong.
+    """
+    size = found.contents.tree.size
+    endorsed = found.signed(genesis)
+    if endorsed is None:
+        raise InvalidArgument("This back-up is empty.")
+    roots = roots_of([each for each in shown if each.size <= size])
+    roots = {size: endorsed.checkpoint.root} | roots
+    total = sum(part.size_bytes for part in found.contents.parts)
+    with progress("reading the back-up") as advance, found.log() as joined:
+        found.read_back()
+        return audit(
+            genesis,
+            FileBlocks(joined),
+            signed=roots,
+            threads=processor_count(),
+            on_block=lambda _: advance(joined.position, total),
+        )
+
+
+def _survey(
+    found: Backup, lost: Sequence[Signed]
+) -> tuple[dict[str, object], list[tuple[str, str]]]:
+    """What the back-up has and lacks."""
+    data, facts = facts_of(found)
+    size, last = found.contents.tree.size, found.contents.next_sequence - 1
+    data["missing"] = [
+        {"file": each.name, "envelopes": each.size - size, "sequence": each.sequence}
+        for each in lost
+    ]
+    for each in lost:
+        if each.leaf_index >= size:
+            facts.append(("missing", f"record {each.sequence:,}, of {each.name}"))
+        else:
+            after = f"{counted(each.size - size, 'envelope')} after record {last:,}"
+            facts.append(("missing", f"{after}, by {each.name}"))
+    if not lost:
+        facts.append(("missing", "nothing that you have shown"))
+    return data, facts
+
+
+def _state(found: Backup, notes: Sequence[Note], audited: Audited) -> str:
+    """Says how far a decision is."""
+    last = found.contents.next_sequence - 1
+    if not notes or not _is_here(found, notes[-1]):
+        return f"The back-up is whole up to record {last:,}. Nothing was restored."
+    if awaited := _awaited(found, notes[-1], audited):
+        return f"{awaited}: `tallystick restore {found.directory} --decide`."
+    return f"It is decided: the ledger goes on after record {last:,}."
+
+
+def _awaited(found: Backup, note: Note, audited: Audited) -> str:
+    """Says who has to sign a restoration yet; nothing if it is decided."""
+    decision, membership = (
+        restoration.check(note, found.genesis),
+        found.contents.membership(found.genesis),
+    )
+    lacking = decision.lacking(audited.operators.__contains__, audited.operator_quorum, membership)
+    return f"To decide that takes {counted(lacking, 'more operator')}" if lacking else ""
+
+
+def _is_here(found: Backup, note: Note) -> bool:
+    """Whether a restoration is about the very end of this back-up."""
+    decided, tree = Restoration.parse(note.text), found.contents.tree
+    return (decided.size, decided.root) == (tree.size, tree.root())
+
+
+def _is_open(found: Backup, note: Note) -> bool:
+    """Whether nodes may still begin at the end of this back-up by a restoration."""
+    decided_ns = Restoration.parse(note.text).time_ns
+    return _is_here(found, note) and time.time_ns() - decided_ns <= VALID_NS
+
+
+def _standing(found: Backup) -> tuple[Note, ...]:
+    """Returns the ledger's restorations, without one that will never be decided."""
+    notes = found.restorations
+    is_dead = (
+        notes
+        and not _is_open(found, notes[-1])
+        and restoration.check(notes[-1], found.genesis).missing
+    )
+    return notes[:-1] if is_dead else notes
+
+
+def _confirm(
+    found: Backup,
+    lost: Sequence[Signed],
+    facts: Sequence[tuple[str, str]],
+    *,
+    is_sure: bool,
+    as_json: bool,
+) -> None:
+    """Asks whether the rest of the ledger is to be given up.
+
+    Raises:
+        InvalidArgument: Nobody can be asked, and nobody has said yes before.
+        typer.Abort: The answer is no.
+    """
+    if is_sure:
+        return
+    last = found.contents.next_sequence - 1
+    if as_json or not (sys.stdin.isatty() and sys.stdout.isatty()):
+        raise InvalidArgument(
+            f"Everything after record {last:,} would be given up for good.",
+            advice="If that is what you want, add --yes.",
+        )
+    for label, value in facts:
+        typer.echo(f"{label}  {value}", err=True)
+    known = f", {counted(lost[-1].size - found.contents.tree.size, 'envelope')} at least" * bool(
+        lost
+    )
+    typer.confirm(f"Give up everything after record {last:,}{known}?", abort=True, err=True)
+
+
+def _decide(found: Backup, sign: Callable[[str], Note], at_ns: int) -> tuple[Note, ...]:
+    """Has it signed that the ledger goes on from here; returns all restorations."""
+    notes = _standing(found)
+    if notes and _is_open(found, notes[-1]):
+        *before, pending = notes
+    else:
+        genesis, contents, before = found.genesis, found.contents, [*notes]
+        text = Restoration(
+            origin_of(genesis),
+            contents.tree.size,
+            contents.tree.root(),
+            contents.next_sequence - 1,
+            at_ns,
+            restoration.hash_of(notes[-1]) if notes else b"",
+        ).encode()
+        pending = Note(text, ())
+    decided = (*before, pending.with_signatures(sign(pending.text).signatures))
+    found.write_restorations(decided)
+    return decided
+
+
+def _operator(
+    found: Backup, operators: frozenset[PublicKey], options: Options
+) -> Callable[[str], Note]:
+    """Signs as an operator.
+
+    Raises:
+        ConfigurationError: There is no key.
+        InvalidArgument: A majority of the nodes answers, or the key is none of an operator.
+    """
+    path = None if options.key is None else find_key(options.key, options.profile)
+    if path is None:
+        raise ConfigurationError("An operator has to sign that.", advice="Name the key: -k FILE.")
+    operator = read_key_file(path).key
+    if operator.public_key not in operators:
+        raise InvalidArgument(
+            f"{path} is not the key of an operator that the genesis names, or it was revoked."
+        )
+    _require_dead(found, operator, options.profile)
+    return lambda text: restoration.sign(text, found.genesis, operator)
+
+
+def _require_dead(found: Backup, key: SigningKey, profile: Path | None) -> None:
+    """Requires that the ledger does not live, as far as the profile shows."""
+    try:
+        with Client.from_profile(profile, key=Signer(key, PrincipalId(NO_ID))) as client:
+            answering = client.rules(deadline_s=_ANSWER_WITHIN_S).nodes
+            is_it = client.ledger_id == found.genesis.ledger_id
+    except TallystickError:
+        return  # no profile, or nobody answers
+    if is_it and len(answering) >= Membership.from_genesis(found.genesis).majority:
+        raise InvalidArgument(
+            f"{counted(len(answering), 'node')} of this ledger answer: it lives.",
+            advice="Bring back single nodes with `tallystick node recover`. To try a back-up out, "
+            "use another machine, without this profile.",
+        )
+
+
+def _require_decided(found: Backup, notes: Sequence[Note], audited: Audited) -> None:
+    """Requires that those who decide today want the ledger to go on from here."""
+    if not notes or not _is_here(found, notes[-1]):
+        raise InvalidArgument(
+            "Nobody has decided that the ledger goes on from this back-up.",
+            advice="An operator does that: add --decide.",
+        )
+    if not _is_open(found, notes[-1]):
+        raise InvalidArgument(
+            "This was decided more than three days ago. If the ledger has gone on since, these "
+            "nodes would lose that.",
+            advice="Bring back single nodes with `tallystick node recover`. If a majority is lost "
+            "again, decide again: add --decide.",
+        )
+    if awaited := _awaited(found, notes[-1], audited):
+        raise InvalidArgument(
+            f"{awaited}. Keys that were revoked do not count.",
+            advice="Send the back-up's file RESTORED to the next operator.",
+        )
+
+
+def _make(found: Backup, notes: Sequence[Note], directories: Sequence[Path]) -> None:
+    """Makes nodes, or none if one of them cannot be made."""
+    for directory in directories:
+        if (copy := keep_of(directory)).is_dir():
+            put_back(copy, directory)
+    raft_ids = [NodeConfig.load(directory).raft_id for directory in directories]
+    for directory, raft_id in zip(directories, raft_ids, strict=True):
+        check_directory(directory, found, raft_id)
+    total, written = sum(part.size_bytes for part in found.contents.parts) * len(directories), 0
+    with progress("making nodes") as advance:
+
+        def on_written(size_bytes: int) -> None:
+            nonlocal written
+            written += size_bytes
+            advance(written, total)
+
+        for directory, raft_id in zip(directories, raft_ids, strict=True):
+            make_node(directory, found, raft_id, notes, on_written)

@@ -1,0 +1,38 @@
+"""`tallystick demo`, and `economy` below it."""
+
+from typing import Annotated
+
+import typer
+
+from tallystick_demo import options as place
+from tallystick_demo.data import TRACE_ROWS
+from tallystick_demo.economy.app import economy
+from tallystick_demo.report import Reporter
+from tallystick_demo.run import run_demo
+
+app = typer.Typer(help="Three nodes settle real usage and survive a kill.")
+
+
+@app.callback(invoke_without_command=True)
+def demo(
+    context: typer.Context,
+    requests: Annotated[
+        int, typer.Option(min=1, max=TRACE_ROWS, help="How many requests of the trace.")
+    ] = TRACE_ROWS,
+    in_flight: place.InFlight = place.DEFAULT_IN_FLIGHT,
+    seed: place.Seed = place.DEFAULT_SEED,
+    keep: place.Keep = None,
+    as_json: place.AsJson = False,
+) -> None:
+    """Settle real usage on three nodes, kill their leader, and prove that nothing was lost."""
+    if context.invoked_subcommand is not None:
+        return
+    reporter = Reporter(to_stderr=as_json)
+    with place.playing("tallystick demo", keep, reporter) as directory:
+        options = place.Options(directory, requests, in_flight, seed, keep is not None)
+        figures = run_demo(options, reporter)
+    reporter.figures(figures)
+    place.end(figures.as_json(), ok=figures.holds, as_json=as_json)
+
+
+app.command()(economy)

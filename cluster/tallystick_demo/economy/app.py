@@ -1,0 +1,34 @@
+"""`tallystick demo economy`."""
+
+from typing import Annotated, Final
+
+import typer
+
+from tallystick_demo import options as place
+from tallystick_demo.console import Screen
+from tallystick_demo.economy.report import show_figures
+from tallystick_demo.economy.run import Options, run_economy
+
+ALL_REQUESTS: Final = 12_031
+DEFAULT_SECONDS: Final = 75
+
+
+def economy(
+    requests: Annotated[
+        int, typer.Option(min=50, max=ALL_REQUESTS, help="At most so many of each trace.")
+    ] = ALL_REQUESTS,
+    seconds: Annotated[
+        int, typer.Option(min=20, max=600, help="How long the day lasts.")
+    ] = DEFAULT_SECONDS,
+    in_flight: place.InFlight = place.DEFAULT_IN_FLIGHT,
+    seed: place.Seed = place.DEFAULT_SEED,
+    keep: place.Keep = None,
+    as_json: place.AsJson = False,
+) -> None:
+    """Run a day of a token economy on three nodes, and check every charge to the nano-unit."""
+    screen = Screen(to_stderr=as_json)
+    with place.playing("tallystick demo economy", keep, screen) as directory:
+        options = Options(directory, requests, in_flight, seed, keep is not None, seconds)
+        figures = run_economy(options, screen)
+    show_figures(screen, figures)
+    place.end(figures.as_json(), ok=figures.ok, as_json=as_json)

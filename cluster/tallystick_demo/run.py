@@ -1,0 +1,199 @@
+"""The demo from an empty directory to its figures.
+
+make the cluster → start three nodes → register everybody → settle, and half-way kill the leader →
+read balances and state digests → stop the nodes → replay each node's own directory → prove.
+Whatever happens, the nodes are stopped.
+"""
+
+import asyncio
+import os
+import time
+from dataclasses import dataclass
+from typing import Final
+
+from tallystick import AsyncClient
+from tallystick.cli.support.address_book import FILE_NAME, AccountEntry, AddressBook, UnitEntry
+from tallystick.keys.keyfile import KeyFile, write_key_file
+from tallystick.profile import KEYS_DIRECTORY
+from tallystick_cluster.interrupts import run_interruptible
+from tallystick_cluster.layout import ClusterLayout, create_cluster
+from tallystick_demo.data import load_usage, load_weights
+from tallystick_demo.figures import Figures, figures_of
+from tallystick_demo.nodes import agreed, first_failure, led, nodes_stopped, timed
+from tallystick_demo.options import Options
+from tallystick_demo.outage import Outage, kill_and_restart, longest_silence_s
+from tallystick_demo.plan import Plan, make_plan
+from tallystick_demo.population import (
+    MONEY_EXPONENT,
+    MONEY_SYMBOL,
+    TOKEN_EXPONENT,
+    TOKEN_SYMBOL,
+    Population,
+    populate,
+)
+from tallystick_demo.proofs import Evidence, ReportedState
+from tallystick_demo.replay import replay_nodes
+from tallystick_demo.report import Reporter
+from tallystick_demo.settle import Settlement, Settler
+from tallystick_ledger.genesis import Genesis
+from tallystick_ledger.ids import AccountId
+from tallystick_ledger.proofs.receipts import SignedReceipt
+from tallystick_ledger.state_rows import AccountRow
+
+NODES: Final = 3
+# All nodes sign; one of them was started again a moment ago.
+RECEIPT_DEADLINE_S: Final = 60.0
+
+
+@dataclass(frozen=True, slots=True)
+class Observed:
+    """What the client observed while the nodes ran."""
+
+    population: Population
+    settlement: Settlement
+    outage: Outage
+    balances: dict[AccountId, AccountRow]
+    told: list[ReportedState]
+    receipt: SignedReceipt | None
+
+
+def run_demo(options: Options, reporter: Reporter) -> Figures:
+    """Runs everything.
+
+    Raises:
+        ClusterError: The cluster could not be made, or did not do what it should.
+        TallystickError: The ledger refused what it should not.
+    """
+    plan = make_plan(
+        load_usage(options.requests),
+        load_weights(),
+        in_flight=options.in_flight,
+        seed=options.seed,
+    )
+    _introduce(plan, reporter)
+    layout = create_cluster(options.directory, node_count=NODES, now_ns=time.time_ns())
+    with nodes_stopped(layout, reporter):
+        observed = run_interruptible(_observe(layout, plan, options, reporter))
+    with timed(reporter, "each node's own directory read, and its log replayed from the genesis"):
+        evidence = Evidence(
+            nodes=replay_nodes(layout, {told.next_sequence for told in observed.told}),
+            acknowledged=observed.settlement.acknowledged,
+            settled=observed.settlement.settled,
+            told=observed.told,
+            balances=observed.balances,
+            usage=load_usage(options.requests),
+            plan=plan,
+            population=observed.population,
+            genesis=Genesis.decode(layout.genesis),
+            receipt=observed.receipt,
+        )
+    silent_s = longest_silence_s(observed.settlement.acknowledged_at_s, observed.outage.killed_at_s)
+    return figures_of(evidence, observed.settlement, observed.outage, silent_s)
+
+
+async def _observe(
+    layout: ClusterLayout, plan: Plan, options: Options, reporter: Reporter
+) -> Observed:
+    """Everything that needs running nodes.
+
+    What blocks runs in threads, for which the event loop waits when it is interrupted: so no node
+    is started after the nodes were stopped.
+    """
+    async with led(layout, reporter) as client:
+        with timed(reporter, "principals, keys, units and accounts registered, deposits paid"):
+            population = await populate(client, plan, os.urandom)
+        if options.keep:
+            write_names(layout, population)
+        settlement, outage = await _settle(client, layout, plan, population, options, reporter)
+        with timed(reporter, "all nodes have the same sequence number"):
+            told = await agreed(layout)
+        parties = (*population.consumers, *population.providers)
+        # Nodes show balances to their owners only: each party asks for its own.
+        rows = await asyncio.gather(
+            *(
+                client.accounts.get_many([each.money, each.tokens], signer=each.owner)
+                for each in parties
+            )
+        )
+        receipt = await _last_receipt(client, population)
+    balances = {row.account: row for two in rows for row in two if row is not None}
+    return Observed(population, settlement, outage, balances, told, receipt)
+
+
+async def _last_receipt(client: AsyncClient, population: Population) -> SignedReceipt | None:
+    """Returns a receipt for the last payment to a provider."""
+    provider = population.providers[0]
+    page = await client.history.page(provider.money, page_size=1, signer=provider.owner)
+    if not page.records:
+        return None
+    sequence = page.records[0].sequence
+    return await client.proofs.receipt(
+        provider.money, sequence, signer=provider.owner, deadline_s=RECEIPT_DEADLINE_S
+    )
+
+
+async def _settle(
+    client: AsyncClient,
+    layout: ClusterLayout,
+    plan: Plan,
+    population: Population,
+    options: Options,
+    reporter: Reporter,
+) -> tuple[Settlement, Outage]:
+    """Settles all requests; kills the leader when half of them are done."""
+    half = asyncio.Event()
+    with reporter.progress(len(plan.jobs)) as advance:
+
+        def on_done(done: int) -> None:
+            advance(done)
+            if 2 * done >= len(plan.jobs):
+                half.set()
+
+        async def break_leader() -> Outage:
+            await half.wait()
+            return await kill_and_restart(layout, lambda text: reporter.line(f"  {text}"))
+
+        settler = Settler(client, plan, population, on_done)
+        with first_failure():
+            async with asyncio.TaskGroup() as group:
+                breaking = group.create_task(break_leader())
+                settling = group.create_task(settler.run(options.in_flight))
+    return settling.result(), breaking.result()
+
+
+def _introduce(plan: Plan, reporter: Reporter) -> None:
+    usage = [job.usage for job in plan.jobs]
+    context = sum(each.context_tokens for each in usage)
+    generated = sum(each.generated_tokens for each in usage)
+    prices = ", ".join(
+        f"{offer.provider} {offer.input_nano:,}/{offer.output_nano:,}" for offer in plan.offers
+    )
+    short = sum(consumer.is_short for consumer in plan.consumers)
+    reporter.title("Tallystick demo: three nodes settle real usage and lose their leader")
+    for line in (
+        f"real     {len(usage):,} requests of a public trace (Azure LLM inference 2023):",
+        f"         {context:,} tokens in, {generated:,} tokens out",
+        f"         how unevenly {len(plan.consumers)} consumers ask (measured clients, ServeGen)",
+        f"made up  consumers and their money; {short} of them get half of what they need",
+        "         who asks whom, and when: as fast as answers come",
+        "         providers and their prices in nano-USD a token in/out:",
+        f"         {prices}",
+        "",
+    ):
+        reporter.line(line)
+
+
+def write_names(layout: ClusterLayout, population: Population) -> None:
+    """Writes all keys, and an address book, so that the command line can look around later."""
+    for signer in population.signers:
+        key_file = KeyFile(signer.key, signer.principal, signer.name)
+        write_key_file(layout.directory / KEYS_DIRECTORY / f"{signer.name}.key", key_file)
+    book = AddressBook(layout.directory / FILE_NAME)
+    book.units[MONEY_SYMBOL] = UnitEntry(population.money_unit, MONEY_EXPONENT)
+    book.units[TOKEN_SYMBOL] = UnitEntry(population.token_unit, TOKEN_EXPONENT)
+    book.principals[population.issuer.name] = population.issuer.principal
+    for party in (*population.consumers, *population.providers):
+        book.principals[party.name] = party.owner.principal
+        book.accounts[party.name] = AccountEntry(party.money, MONEY_SYMBOL)
+        book.accounts[f"{party.name}-tokens"] = AccountEntry(party.tokens, TOKEN_SYMBOL)
+    book.save()

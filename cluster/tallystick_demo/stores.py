@@ -1,0 +1,140 @@
+"""Reads the directories of stopped nodes.
+
+This code trusts nothing that a running node said. It opens the store with all the checks of a
+start, compares each entry with its digest, and replays the log from the genesis in a kernel
+of this process.
+"""
+
+import hashlib
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass, field
+
+from tallystick_core import Applied, Kernel
+
+from tallystick.results import OUTCOME
+from tallystick_cluster.layout import ClusterLayout
+from tallystick_demo.acknowledgements import Acknowledgement, AcknowledgementLog, header_digest
+from tallystick_ledger.codes import Code
+from tallystick_ledger.encoding.block import Block
+from tallystick_ledger.encoding.envelope import Envelope
+from tallystick_ledger.limits import RESULT_BYTES
+from tallystick_node.config import NodeConfig
+from tallystick_node.peers.identity import DATABASE_DIRECTORY, NodeIdentity
+from tallystick_node.storage import Store
+
+
+@dataclass(slots=True)
+class Holding:
+    """The log of one node, up to the index that all nodes have.
+
+    Attributes:
+        raft_id: The node.
+        entries: SHA-256 of each entry's payload.
+        executed: By header digest, each time that the log executes the envelope. One that was
+            ordered again and answered DUPLICATE was executed once.
+        state_digest: Of the state that the replay ends with.
+        violations: Invariants that do not hold in it.
+    """
+
+    raft_id: int
+    entries: list[bytes] = field(default_factory=list)
+    executed: dict[bytes, list[Acknowledgement]] = field(default_factory=dict)
+    state_digest: bytes = b""
+    violations: list[str] = field(default_factory=list)
+
+
+def open_store(layout: ClusterLayout, raft_id: int) -> Store:
+    """Opens the store of a node that does not run, with all the checks of a start.
+
+    Raises:
+        StartRefusedError: The node itself would not start.
+    """
+    directory = layout.node_directory(raft_id)
+    identity = NodeIdentity.load(directory, NodeConfig.load(directory).raft_id)
+    return Store.open(directory / DATABASE_DIRECTORY, identity)
+
+
+@contextmanager
+def all_stores(layout: ClusterLayout) -> Iterator[tuple[dict[int, Store], int]]:
+    """The stores of a stopped cluster by Raft id, and the last index that all of them have.
+
+    Entries that all nodes hold are committed, even if a node did not know it when it stopped.
+
+    Raises:
+        StartRefusedError: A node itself would not start.
+    """
+    with ExitStack() as stack:
+        stores = {}
+        for node in layout.nodes:
+            stores[node.raft_id] = store = open_store(layout, node.raft_id)
+            stack.callback(store.close)
+        yield stores, min(store.last_index for store in stores.values())
+
+
+def read_holdings(layout: ClusterLayout) -> list[Holding]:
+    """Replays the log of every node of a stopped cluster.
+
+    Raises:
+        StartRefusedError: A node itself would not start.
+        DamagedLogError: An entry does not match its digest.
+    """
+    with all_stores(layout) as (stores, common):
+        return [
+            _replay(raft_id, store, common, layout.genesis) for raft_id, store in stores.items()
+        ]
+
+
+def _replay(raft_id: int, store: Store, last_index: int, genesis: bytes) -> Holding:
+    holding = Holding(raft_id)
+    kernel = Kernel(genesis)
+    for _, payload in store.payloads(1, last_index + 1):
+        holding.entries.append(hashlib.sha256(payload).digest())
+        if payload:
+            for envelope, told in executed_by(payload, kernel.apply(payload)):
+                holding.executed.setdefault(header_digest(envelope.data), []).append(told)
+    holding.state_digest = kernel.state_digest()
+    holding.violations = kernel.verify_invariants()
+    return holding
+
+
+def executed_by(payload: bytes, applied: Applied) -> Iterator[tuple[Envelope, Acknowledgement]]:
+    """The envelopes that a block executes, and what it did; not those that it repeats."""
+    at, results = 0, applied.results
+    for envelope, (code, _, count, sequence, timestamp_ns) in zip(
+        Block.parse(payload).envelopes, OUTCOME.iter_unpack(applied.outcomes), strict=True
+    ):
+        mine, at = results[at : at + count * RESULT_BYTES], at + count * RESULT_BYTES
+        if code == Code.OK:
+            yield envelope, Acknowledgement(sequence, timestamp_ns, mine if any(mine) else b"")
+
+
+def compare(
+    holdings: list[Holding], witness: AcknowledgementLog, told_digest: bytes | None = None
+) -> list[str]:
+    """Returns what is wrong with the stores, in sentences; nothing if all is well.
+
+    Args:
+        holdings: Of all nodes.
+        witness: The answers that clients received.
+        told_digest: The state digest that the running nodes reported at the end, if asked.
+    """
+    faults: list[str] = []
+    first = holdings[0]
+    for holding in holdings:
+        name = f"node {holding.raft_id}"
+        for digest, told in witness.told.items():
+            found = holding.executed.get(digest, [])
+            if found != [told]:
+                faults.append(f"{name}: envelope {digest.hex()[:16]} told {told}, stored {found}")
+        faults += [
+            f"{name}: envelope {digest.hex()[:16]} executed {len(times)} times"
+            for digest, times in holding.executed.items()
+            if len(times) != 1
+        ]
+        faults += [f"{name}: {violation}" for violation in holding.violations]
+        if holding.entries != first.entries:
+            faults.append(f"{name}: its log differs from that of node {first.raft_id}")
+        if holding.state_digest != (told_digest or first.state_digest):
+            faults.append(f"{name}: the replay gives another state digest")
+    return faults
