@@ -30,8 +30,16 @@ from tallystick_gateway.upstream import NETWORK_ERRORS, Upstreams, read_all
 
 _LAST_WORD: Final = re.compile(r"\s+\S{0,24}\s*\Z")
 _LABEL_BYTES: Final = 64  # per message; more than this may be a prompt in disguise
-_TEMPLATE_FIELDS: Final = ("model", "messages", "tools", "chat_template_kwargs")
-_COUNTED_FIELDS: Final = ("model", "messages", "system", "tools", "tool_choice", "thinking")
+_TEMPLATE_FIELDS: Final = ("model", "messages", "tools", "documents", "chat_template_kwargs")
+_COUNTED_FIELDS: Final = (
+    "model",
+    "messages",
+    "system",
+    "tools",
+    "tool_choice",
+    "thinking",
+    "chat_template_kwargs",
+)
 
 
 def new_tracker(request: Request, prompt_estimate: int | None = None) -> UsageTracker:
@@ -89,8 +97,7 @@ class Estimator:
         request, prompt = self._request, self._request.prompt
         steps = [self._prompt_by_text]
         if may_probe and request.route.probe_usage and request.api.generates:
-            is_text = not (prompt.extras or prompt.images)
-            is_text &= prompt.label_bytes <= _LABEL_BYTES * prompt.messages
+            is_text = not (prompt.extras or prompt.images or self._has_long_labels)
             steps.insert(len(steps) if is_text else 0, self._prompt_by_probe)
         if not prompt.images:
             steps.insert(0, self._prompt_by_template)
@@ -120,7 +127,8 @@ class Estimator:
         request = self._request
         if request.size_bytes > limits.MAX_ENCODED_BYTES:
             return None
-        texts = [text for text in (*request.prompt.texts, request.extras_json) if text]
+        labels = request.prompt.labels if self._has_long_labels else ()
+        texts = [text for text in (*request.prompt.texts, *labels, request.extras_json) if text]
         tokens = await self._tokenize(texts) if texts else 0
         return None if tokens is None else request.prompt_estimate(tokens)
 
@@ -189,6 +197,10 @@ class Estimator:
         except (UpstreamError, *NETWORK_ERRORS):
             pass
         return {}
+
+    @property
+    def _has_long_labels(self) -> bool:
+        return self._request.prompt.label_bytes > _LABEL_BYTES * self._request.prompt.messages
 
     @property
     def _timeout_s(self) -> float:

@@ -76,6 +76,14 @@ MAX_LOGGED_FIELDS: Final = 1_000
 # --- Requests
 
 MAX_HEADER_BYTES: Final = 32 << 10
+MAX_HEADERS: Final = 128
+# Each chunk of a request body costs a callback, so only so many may be smaller than this.
+MAX_SMALL_CHUNKS: Final = 256
+SMALL_CHUNK_BYTES: Final = 256
+# A refused request's body is discarded up to this size, so that its client can read the error.
+MAX_DISCARDED_BYTES: Final = 64 << 20
+# Alternatives per token, as in OpenAI's API. Each adds about 100 bytes per token to a response.
+MAX_LOGPROBS: Final = 20
 MAX_JSON_DEPTH: Final = 64
 # Parsing costs by structure, not by text. There is room for OpenAI's 300,000 tokens as numbers.
 MAX_JSON_CONTAINERS: Final = 100_000
@@ -101,6 +109,8 @@ CLIENT_TIMEOUT_S: Final = 60.0
 IDLE_TIMEOUT_S: Final = 75.0
 # Beyond this many connections without a call, the oldest is closed.
 MAX_IDLE_CONNECTIONS: Final = 1_024
+# After `stop_after_s`, calls get this long to be charged and to send their error.
+STOP_MARGIN_S: Final = 5
 # Open files besides connections: ledger, journal, metrics and Python's own.
 OWN_FILES: Final = 256
 # Response headers wait this long for the first token. It is also the interval of keep-alives.

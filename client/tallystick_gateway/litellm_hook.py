@@ -300,6 +300,8 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
         given = {name: data[name] for name in sent if name in data}
         if given.get("extra_body"):
             raise schema.unsupported("extra_body", "Send its fields at the top level.")
+        if data["proxy_server_request"]["body"].get("num_retries"):
+            raise schema.unsupported("num_retries", "Retry in the client.")
         request = CHAT.parse(given, service.settings.routes)
         paid = await service.open(request, Caller(found[0], found[1].principal, found[1]))
         for name in (*(given.keys() - _LITELLM_FIELDS), *_FORBIDDEN_FIELDS):

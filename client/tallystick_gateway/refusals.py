@@ -63,6 +63,11 @@ def internal_error() -> ApiError:
     return ApiError(500, "internal_error", "The gateway failed to serve the request.")
 
 
+def shutting_down() -> ApiError:
+    """Returns the error for a call that shutdown has cut off."""
+    return ApiError(503, "shutting_down", "The gateway is stopping.", headers=_RETRY_SOON)
+
+
 def no_price() -> ApiError:
     """Returns the error for a model that no rate card prices."""
     return ApiError(503, "no_price", "This model has no price at the moment.")

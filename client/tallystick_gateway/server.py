@@ -23,7 +23,6 @@ from typing import Any, Final, Self
 
 import uvicorn
 import uvloop
-from starlette.types import ASGIApp
 
 from tallystick import AsyncClient, ConnectionFailed, read_key_file
 from tallystick.texts.settings_files import listen
@@ -228,7 +227,7 @@ def _run_in_background(stack: AsyncExitStack, work: Coroutine[Any, Any, None]) -
 class _Server(uvicorn.Server):
     """The web server, without signal handlers of its own."""
 
-    def __init__(self, settings: Settings, app: ASGIApp, idle: IdleConnections) -> None:
+    def __init__(self, settings: Settings, app: Application, idle: IdleConnections) -> None:
         config = uvicorn.Config(
             app,
             access_log=False,
@@ -239,12 +238,14 @@ class _Server(uvicorn.Server):
             log_level="error",  # anybody can cause its warnings
             proxy_headers=False,
             server_header=False,
-            timeout_graceful_shutdown=max(1, int(settings.stop_after_s)),
+            timeout_graceful_shutdown=int(settings.stop_after_s) + limits.STOP_MARGIN_S,
             timeout_keep_alive=int(limits.IDLE_TIMEOUT_S),
             ws="none",
         )
         super().__init__(config)
         self._address = settings.listen
+        self._stop_after_s = settings.stop_after_s
+        self._application = app
         self._serving: asyncio.Task[None] | None = None
 
     @contextmanager
@@ -267,4 +268,6 @@ class _Server(uvicorn.Server):
         """Accepts no more calls, and lets the running ones finish for a while."""
         self.should_exit = True
         if self._serving is not None:
+            await asyncio.wait([self._serving], timeout=self._stop_after_s)
+            self._application.abort_calls()
             await self._serving

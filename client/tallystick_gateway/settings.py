@@ -72,6 +72,7 @@ class Route(Section):
             are then sized by tokens instead of bytes.
         image_tokens: The most tokens of one image; 0 for a model that takes no images.
         fields: Further request fields to forward. They must not raise the cost.
+        refused_fields: Request fields to refuse, such as one that crashes the server.
         answer_timeout_s: How long to wait for the next event, or for a non-streaming response.
     """
 
@@ -90,6 +91,7 @@ class Route(Section):
     tokenizer: str | None = Field(default=None, min_length=1)
     image_tokens: int = Field(default=0, ge=0, le=1_000_000)
     fields: tuple[str, ...] = ()
+    refused_fields: tuple[str, ...] = ()
     answer_timeout_s: float = Field(default=300, gt=0, le=86_400)
 
     @field_validator("upstream")

@@ -93,17 +93,17 @@ class Upstreams:
             aiohttp.ClientError, OSError: It is unreachable.
         """
         body = self.body(request, request.cap, stream=request.streams_upstream)
-        detected = ""
+        detected, is_certain = "", False
         while True:
             response = await self.post(request, request.api.path, body, attempt)
             if response.status == 200:
-                if detected:
+                if is_certain:
                     self._cap_names[request.route.upstream, body["model"]] = detected
                 return response
             attempt.was_sent = False  # a refused request costs nothing
             error = await self.error_of(request, response)
             name = next((x for x in (*_CAP_NAMES, request.api.cap_field) if x in body), "")
-            if error.status not in {400, 422}:
+            if error.status not in {400, 422} or response.status >= 500:
                 raise error
             stream_options = body.get("stream_options", {})
             if _RUNNING_USAGE in stream_options and _RUNNING_USAGE in error.message:
@@ -111,6 +111,8 @@ class Upstreams:
             elif not detected and _refuses_name(request, error, name):
                 (detected,) = {*_CAP_NAMES} - {name}
                 body[detected] = body.pop(name)
+                # Only a plain answer may change what other customers' calls send.
+                is_certain = error.code == "unsupported_parameter" or detected in error.message
             elif not request.is_cap_added or body.get(name) != request.cap:
                 raise error
             elif _cap_exceeds_context(request, error):

@@ -122,7 +122,6 @@ ENDLESS = (
     "key add more --scope read --days inf",
     "key recover more --days nan",
     f"refund {10**30} 1",
-    f"transfer till shop 1 --reference {2**128}",
     f"transfer till shop {'9' * 5000}",
     f"issue till {2**128}",
 )
@@ -145,5 +144,5 @@ def test_help_names_types_in_words() -> None:
 def _types(command: Any) -> Iterator[str]:
     for each in getattr(command, "commands", {}).values():
         yield from _types(each)
-    for param in command.params:
+    for param in command.get_params(command.context_class(command)):
         yield param.display_type(None)

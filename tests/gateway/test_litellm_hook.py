@@ -145,7 +145,7 @@ async def test_a_stream_beyond_its_cap_is_charged_or_stopped(
 
 async def test_litellm_gets_only_the_rebuilt_request(hook: ModuleType, place: Place) -> None:
     padded = [{"role": "user", "content": "Hi", "padding": "x"}]
-    more = {"headers": {"a": "b"}, "api_key": "k", "num_retries": 8, "mock_response": "free"}
+    more = {"headers": {"a": "b"}, "api_key": "k", "timeout": 0.2, "mock_response": "free"}
     async with running(hook, place) as proxy:
         data = await proxy.ask(messages=padded, n_predict=4, top_k=3, **more)
     assert not data.keys() & {"n_predict", *more}
@@ -209,6 +209,7 @@ async def test_what_a_client_says_of_a_call_finds_none(hook: ModuleType, place: 
     [
         ({"call_type": "aembedding"}, 400, "unsupported_endpoint"),
         ({"extra_body": {"max_tokens": 9_999}}, 400, "unsupported_parameter"),
+        ({"num_retries": 8}, 400, "unsupported_parameter"),
         ({"model": "m-large"}, 404, "model_not_found"),
     ],
 )

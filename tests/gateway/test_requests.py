@@ -79,6 +79,7 @@ def test_other_fields_are_dropped_and_named(api, fields, dropped):
     ("api", "fields", "param"),
     [
         (CHAT, {"best_of": 20}, "best_of"),
+        (CHAT, {"grammar": 'root ::= <[120]> "."'}, "grammar"),
         (CHAT, {"use_beam_search": True}, "use_beam_search"),
         (CHAT, {"service_tier": "priority"}, "service_tier"),
         (CHAT, {"modalities": ["text", "audio"]}, "modalities"),
@@ -150,9 +151,7 @@ def test_no_address_of_an_image_reaches_the_server(api, items):
     assert URL not in json.dumps(body)
 
 
-@pytest.mark.parametrize(
-    "name", ["reasoning_effort", "tool_choice", "chat_template_kwargs", "stop", "own"]
-)
+@pytest.mark.parametrize("name", ["reasoning_effort", "tool_choice", "chat_template_kwargs", "own"])
 def test_all_forwarded_text_counts_towards_the_hold_and_the_estimate(name):
     request = parse(CHAT, {"fields": ("own",)}, **{name: {"x": "w" * 9_000}})
     assert request.prompt_bound() > 9_000
@@ -237,3 +236,8 @@ def test_large_ordinary_requests_are_parsed():
         json.loads("[" * depth + "]" * depth),
     ):
         assert parse_request(json.dumps({"a": value}).encode(), JsonLimits()) == {"a": value}
+
+
+def test_a_route_can_refuse_a_field():
+    with pytest.raises(ApiError, match="regex is not supported"):
+        parse(CHAT, {"refused_fields": ("regex",)}, regex="a")

@@ -131,7 +131,7 @@ def test_long_chunks_count_by_their_bytes():
         ("o0 u1@0 o1 u1@1 o0 u2@0 o1 u2@1", "4"),  # vLLM, cut off
         ("o0 u1@0 o1 u1@1 f0 u2@0 f1 u2@1 u4", "4"),  # vLLM
         ("f0 u1@0 o1 u1@1 f1 u2@1 u3", "3"),  # vLLM, whose first choice is empty
-        ("o0 u1@0 o1 u2@1 o0 u3@0 o1 u4@1", "4"),  # running totals of all choices
+        ("o0 u1@0 o1 u2@1 o0 u3@0 o1 u4@1", "4 estimated"),  # running totals of all choices
         ("o0 f0 u2", "2"),  # a server that ignores n
     ],
 )

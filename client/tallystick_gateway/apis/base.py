@@ -40,8 +40,21 @@ _GENERATED: Final = frozenset(
 
 def _template_arguments(builder: Builder, value: object, path: str) -> object:
     """Keeps the variables for a chat template, but nothing that would replace the template."""
-    allowed = dict.fromkeys(as_object(value).keys() - _TEMPLATE_ARGUMENTS, schema.option)
+    allowed = dict.fromkeys(as_object(value).keys() - _TEMPLATE_ARGUMENTS, schema.template_option)
     return builder.rebuild(value, allowed, path)
+
+
+def _logprobs(_: Builder, value: object, path: str) -> object:
+    if not isinstance(value, int) or not 0 <= value <= limits.MAX_LOGPROBS:
+        raise schema.expected(path, f"at most {limits.MAX_LOGPROBS} alternatives per token")
+    return value
+
+
+def _grammar(_: Builder, value: object, path: str) -> object:
+    """Refuses token ids in a grammar: llama.cpp aborts on one that is not valid UTF-8."""
+    if type(value) is not str or re.search(r"<\[\s*[0-9]", value):
+        raise schema.expected(path, "a grammar without token ids")
+    return value
 
 
 # Options of OpenAI, vLLM, SGLang, llama.cpp and DashScope that cannot lengthen a response.
@@ -50,18 +63,21 @@ SAMPLING: Final[Schema] = {
         """
         add_special_tokens allowed_token_ids bad_words cache_prompt cache_salt dry_allowed_length
         dry_base dry_multiplier dry_penalty_last_n dry_sequence_breakers dynatemp_exponent
-        dynatemp_range ebnf enable_thinking frequency_penalty grammar guided_choice guided_grammar
+        dynatemp_range ebnf enable_thinking frequency_penalty guided_choice guided_grammar
         guided_json guided_regex ignore_eos include_reasoning include_stop_str_in_output json_schema
-        length_penalty logit_bias logprobs min_keep min_p min_tokens mirostat mirostat_eta
-        mirostat_tau n_probs no_stop_trim post_sampling_probs presence_penalty prompt_cache_key
+        length_penalty logit_bias min_keep min_p min_tokens mirostat mirostat_eta
+        mirostat_tau no_stop_trim post_sampling_probs presence_penalty prompt_cache_key
         prompt_cache_retention reasoning_format regex repeat_last_n repeat_penalty
         repetition_penalty return_progress safety_identifier samplers seed separate_reasoning
         skip_special_tokens spaces_between_special_tokens stop stop_token_ids stream_reasoning
         structured_outputs temperature thinking_budget_tokens thinking_token_budget
-        timings_per_token top_a top_k top_logprobs top_n_sigma top_p typical_p user xtc_probability
+        timings_per_token top_a top_k top_n_sigma top_p typical_p user xtc_probability
         xtc_threshold
         """
     ),
+    **dict.fromkeys(("logprobs", "n_probs", "top_logprobs"), _logprobs),
+    **dict.fromkeys(("reasoning_effort", "tool_choice"), schema.template_option),
+    "grammar": _grammar,
     "chat_template_kwargs": _template_arguments,
     "use_beam_search": schema.refuse("Beams are not counted as tokens. Use n.", False),
     "service_tier": schema.refuse(
@@ -184,8 +200,11 @@ class Api(ABC):
         builder, rules = Builder(route), self._schema
         if route.fields:
             checked = {name: rules[name] for name in (*self.required, "tools") if name in rules}
-            rules = {**rules, **dict.fromkeys(route.fields, schema.option)}
+            rules = {**rules, **dict.fromkeys(route.fields, schema.template_option)}
             rules |= checked | self._reserved
+        for name in route.refused_fields:
+            if given.get(name) is not None:
+                raise schema.unsupported(name, "The provider has turned it off. Remove it.")
         for name in self.required:
             if given.get(name) is None:
                 raise invalid_request(name, f"Missing required field: {name}.")
@@ -266,15 +285,19 @@ def _check_tool_choice(given: Json, builder: Builder, fields: Json) -> None:
     mode = wanted.get("mode", wanted.get("type", choice))
     targets = objects_in(wanted.get("tools")) or [wanted]
 
+    dropped_names = {str(each.get("name")) for each in dropped}
+    allowed_types = kept | {"None", "auto", "any", "none", "required"}
+
     def is_dropped(target: Json) -> bool:
-        kind, name = str(target.get("type")), target.get("name")
-        return any(
-            tool.get("name") == name if kind == "tool" else kind.startswith(str(tool["type"]))
-            for tool in dropped
+        kind = str(target.get("type"))
+        return (
+            str(target.get("name")) in dropped_names
+            if kind == "tool"
+            else kind not in allowed_types
         )
 
     remaining = [each for each in targets if not is_dropped(each)]
-    if mode not in ("auto", "none") and not (remaining and fields["tools"]) and choice is not None:
+    if dropped and mode not in (None, "auto", "none") and not (remaining and fields["tools"]):
         raise schema.unsupported(
             "tool_choice",
             f"It requires the server-side tool {str(dropped[0]['type'])[:64]!r}, which has no "
@@ -358,6 +381,9 @@ class Reader(ABC):
         """Returns the last events of a failed stream, given the error and the charge's details."""
         return b""
 
+    def cut(self) -> None:  # noqa: B027 - optional
+        """Notes that the client gets neither the latest event nor any later one."""
+
     def cut_stream(self, error: ApiError, summary: Summary) -> bytes:
         """Returns the last events of a stream that has outgrown its hold."""
         return self.fail_stream(error, summary.details)
@@ -420,6 +446,15 @@ def generated_text(value: object, name: str = "") -> str:
     names = [x for x in ("reasoning_content", "reasoning", "reasoning_details") if value.get(x)]
     skipped = {"logprobs", "annotations", *names[1:]}
     return "".join(generated_text(each, key) for key, each in value.items() if key not in skipped)
+
+
+def logprob_tokens(logprobs: object) -> str:
+    """Returns the text of log probabilities, which can carry tokens that the content withholds."""
+    fields = as_object(logprobs)
+    tokens = [each.get("token") for each in objects_in(fields.get("content") or logprobs)]
+    if type(fields.get("tokens")) is list:
+        tokens = fields["tokens"]
+    return "".join(each for each in tokens if type(each) is str)
 
 
 def shortened(value: Any, share: float, name: str = "") -> Any:  # noqa: ANN401 - any JSON

@@ -12,6 +12,7 @@ from tallystick_gateway.apis.base import (
     Request,
     Summary,
     generated_text,
+    logprob_tokens,
     shortened,
     without_cost,
 )
@@ -142,7 +143,7 @@ class Chat(ChoicesApi):
         **schema.options(
             """
             add_generation_prompt continue_final_message function_call metadata parallel_tool_calls
-            reasoning_effort tool_choice tool_stream verbosity
+            tool_stream verbosity
             """
         ),
         "messages": schema.conversation(_message),
@@ -186,6 +187,9 @@ class ChatReader(Reader):
         self._usage_chunk: Json | None = None
         self._is_finished: dict[int, bool] = {}
         self._tool_name: object = None
+        self._released: list[Json] = []  # chunks with a finish reason that were passed on
+        self._released_before = 0  # how many, before the latest chunk
+        self._ended: list[Json] | None = None  # those that the client of a cut stream has
 
     def read_event(self, data: bytes) -> bytes:
         """See `Reader`."""
@@ -235,7 +239,7 @@ class ChatReader(Reader):
         for choice in choices:
             if type(choice) is not dict or type(index := choice.get("index") or 0) is not int:
                 raise malformed_response()
-            if text := self._text_of(choice, index):
+            if text := self._text_of(choice, index) or logprob_tokens(choice.get("logprobs")):
                 self._tracker.add_output(text, index)
             reason = choice.get("finish_reason")
             if reason == "error":
@@ -266,10 +270,16 @@ class ChatReader(Reader):
         held_back = data_event(self._held_back) if self._held_back else b""
         return held_back + data_event({**error.body, "tallystick": details})
 
+    def cut(self) -> None:
+        """See `Reader`."""
+        self._ended = self._released[: self._released_before]
+
     def cut_stream(self, _: ApiError, summary: Summary) -> bytes:
         """Ends each choice as if it had reached the cap."""
         nothing: Json = {"delta": {}} if self.is_chat else {"text": ""}
-        indexes = [index for index, is_so in self._is_finished.items() if not is_so] or [0]
+        choices = (choice for chunk in self._ended or () for choice in chunk["choices"])
+        ended = {each.get("index") or 0 for each in choices if each.get("finish_reason")}
+        indexes = sorted(self._is_finished.keys() - ended)
         ends = [{"index": index, **nothing, "finish_reason": "length"} for index in indexes]
         self._held_back = {**self._empty_chunk(), "choices": ends}
         return self.end_stream(summary)
@@ -285,6 +295,7 @@ class ChatReader(Reader):
         return {**body, "choices": choices}
 
     def _forward(self, chunk: Json, *, finishes: bool) -> bytes:
+        self._released_before = len(self._released)
         chunk["model"] = self._request.model
         if "tallystick" in chunk:  # from an upstream that is a gateway, too
             del chunk["tallystick"]
@@ -299,6 +310,8 @@ class ChatReader(Reader):
         if self._held_back is None and not finishes:
             return data_event(chunk)
         events = data_event(self._held_back) if self._held_back else b""
+        if self._held_back:
+            self._released.append(self._held_back)
         self._held_back = chunk if finishes else None
         return events if finishes else events + data_event(chunk)
 
@@ -313,7 +326,8 @@ class ChatReader(Reader):
             raise malformed_response()
         if is_finished:
             self._tracker.finish_choice(index)
-        self.is_complete = all(self._is_finished.values())
+        has_all = len(self._is_finished) >= self._request.choices
+        self.is_complete = has_all and all(self._is_finished.values())
 
     def _add_usage(self, usage: object, choice: int | None) -> None:
         if usage and type(usage) is dict:

@@ -1,6 +1,7 @@
 """Embeddings and reranking. Both charge only their input, on routes with `max_output = 0`."""
 
 import re
+from contextlib import suppress
 from typing import ClassVar, Final
 
 from tallystick_gateway import limits
@@ -9,7 +10,7 @@ from tallystick_gateway.apis.base import Api, Reader, Request, Summary
 from tallystick_gateway.apis.schema import Schema, text
 from tallystick_gateway.apis.upstream_errors import upstream_error
 from tallystick_gateway.billing.tracker import UsageTracker
-from tallystick_gateway.errors import malformed_response
+from tallystick_gateway.errors import UpstreamError, malformed_response
 from tallystick_gateway.json_codec import (
     Json,
     Verbatim,
@@ -110,7 +111,8 @@ def _parse_around_vectors(data: bytes) -> Json:
     """Parses a response except for its `data`: millions of floats would block the event loop."""
     found, end = _DATA.search(data, 0, 4_096), data.rfind(b"]") + 1
     if found is not None and data.find(b'"usage"', found.end(), end) < 0 < end - found.end():
-        body = parse_response(data[: found.end()] + b"0" + data[end:])
-        if body.get("data") == 0:
-            return {**body, "data": Verbatim(data[found.end() : end])}
+        with suppress(UpstreamError):  # the last array was not that of `data`
+            body = parse_response(data[: found.end()] + b"0" + data[end:])
+            if body.get("data") == 0:
+                return {**body, "data": Verbatim(data[found.end() : end])}
     return parse_response(data)

@@ -93,7 +93,7 @@ _BLOCKS: Final = _MEDIA | _cached(
             "content": schema.text_or(schema.array(schema.tagged(_MEDIA, schema.refuse_part))),
         },
         "thinking": {"thinking": extra, "signature": option},
-        "redacted_thinking": {"data": extra},
+        "redacted_thinking": {"data": option},
     }
 )
 _TOOL_FIELDS: Final[Schema] = {
@@ -130,7 +130,7 @@ class Messages(Api):
     keep_alive = named_event({"type": "ping"})
     rules: ClassVar[Schema] = {
         **SAMPLING,
-        **schema.options("cache_control metadata output_format stop_sequences tool_choice"),
+        **schema.options("cache_control metadata output_format stop_sequences"),
         "messages": schema.conversation(
             schema.message(
                 {
@@ -155,7 +155,7 @@ class Messages(Api):
         """Also keeps the thinking budget below a cap that the gateway has lowered."""
         cap = cap or request.cap  # this API requires one
         body = super().upstream_body(request, cap, stream=stream)
-        budget = body.get("thinking", {}).get("budget_tokens")
+        budget = as_object(body.get("thinking")).get("budget_tokens")
         if type(budget) is int and budget >= cap:
             body["thinking"] = {**body["thinking"], "budget_tokens": cap - 1}
             if cap <= _MIN_THINKING_TOKENS <= budget:
@@ -299,7 +299,9 @@ def _assembled(block: Json, deltas: list[Json]) -> Json:
         block["citations"] = citations
     if block.get("type") == "tool_use":
         try:
-            block["input"] = parse_response(block.pop("partial_json", "").encode(errors="replace"))
+            block["input"] = parse_response(
+                str(block.pop("partial_json", "")).encode(errors="replace")
+            )
         except UpstreamError:  # there are no arguments, or the cap has cut them off
             block.setdefault("input", {})
     return block

@@ -14,6 +14,7 @@ from tallystick_gateway.apis.base import (
     Request,
     Summary,
     generated_text,
+    logprob_tokens,
     shortened,
 )
 from tallystick_gateway.apis.chat import CUSTOM_TOOL, FUNCTION
@@ -86,9 +87,9 @@ _TYPED_ITEM: Final = schema.tagged(
             **_ITEM_LABELS,
             "summary": _REASONING_PARTS,
             "content": _REASONING_PARTS,
-            "encrypted_content": extra,
+            "encrypted_content": option,
         },
-        "compaction": {**_ITEM_LABELS, "encrypted_content": extra},
+        "compaction": {**_ITEM_LABELS, "encrypted_content": option},
         "function_call": {**_CALL, "arguments": extra},
         "custom_tool_call": {**_CALL, "input": extra},
         "local_shell_call": {**_CALL, "action": extra},
@@ -138,7 +139,7 @@ class Responses(Api):
     required = ("input",)
     rules: ClassVar[Schema] = {
         **SAMPLING,
-        **schema.options("include metadata parallel_tool_calls text tool_choice truncation"),
+        **schema.options("include metadata parallel_tool_calls text truncation"),
         **dict.fromkeys(("previous_response_id", "conversation"), schema.refuse(_SEND_ALL, "")),
         "input": schema.text_or(schema.conversation(_item)),
         "instructions": text,
@@ -200,9 +201,10 @@ class ResponseReader(Reader):
 
     def _count(self, kind: str, event: Json) -> None:
         if kind.endswith(".delta"):
-            if event.get("delta") and type(event["delta"]) is str:
+            delta = event.get("delta") or logprob_tokens(event.get("logprobs"))
+            if delta and type(delta) is str:
                 self._item_has_deltas = True
-                self._tracker.add_output(event["delta"])
+                self._tracker.add_output(delta)
         elif kind == "response.output_item.done":
             if not self._request.is_stream:
                 self._items.append(event.get("item"))

@@ -25,7 +25,8 @@ class Builder:
         texts: Text that the model certainly reads.
         extras: Values that a chat template may render or leave out, such as tools.
         text_bytes: The size of `texts`.
-        label_bytes: The size of roles, ids and names.
+        labels: Roles, ids and names.
+        label_bytes: Their size.
         tokens: Prompt tokens that were given as numbers.
         messages: How many messages or inputs there are.
         images: How many images there are.
@@ -37,6 +38,7 @@ class Builder:
         self.route = route
         self.texts: list[str] = []
         self.extras: list[object] = []
+        self.labels: list[str] = []
         self.text_bytes = self.label_bytes = self.tokens = 0
         self.messages = self.images = self.image_bytes = 0
         self.dropped: dict[str, None] = {}
@@ -110,6 +112,7 @@ def label(builder: Builder, value: object, path: str) -> str:
     """Rule for a role, an id or a name."""
     if type(value) is not str:
         raise expected(path, "a string")
+    builder.labels.append(value)
     builder.label_bytes += len(value)
     return value
 
@@ -121,11 +124,14 @@ def extra(builder: Builder, value: object, _: str) -> object:
     return value
 
 
-def option(builder: Builder, value: object, path: str) -> object:
-    """Rule for a setting. Some servers pass these to the template, so long ones count as prompt."""
-    if isinstance(value, int | float) or len(dumps(value)) <= _SHORT_OPTION_BYTES:
-        return value
-    return extra(builder, value, path)
+def option(_: Builder, value: object, __: str) -> object:
+    """Rule for a setting that the model does not read. It counts only towards the hold."""
+    return value
+
+
+def template_option(builder: Builder, value: object, path: str) -> object:
+    """Rule for a setting that servers pass to the chat template. A long one counts as prompt."""
+    return value if len(dumps(value)) <= _SHORT_OPTION_BYTES else extra(builder, value, path)
 
 
 def tag(_: Builder, value: object, __: str) -> object:

@@ -18,6 +18,7 @@ _CONTEXT: Final = re.compile(
     r"|maximum (model|prompt) length|range of input length|max_model_len",
     re.IGNORECASE,
 )
+_INPUT_TOO_LARGE: Final = re.compile(r"input \([0-9]+ tokens\) is too large to process[\w .():]*")
 _ABOUT_PROVIDER: Final = frozenset({401, 402, 403, 407})
 _PROVIDER_CODES: Final = frozenset(
     {"insufficient_quota", "invalid_api_key", "billing_error", "Arrearage"}
@@ -57,13 +58,16 @@ def upstream_error(
     message = next((each for each in texts if type(each) is str), "")
     code, kind, param = (_name(route, error.get(name)) for name in ("code", "type", "param"))
     status = status or _status_of(error, code, kind)
-    message = _redacted(route, model, message)
+    is_context = _CONTEXT.search(f"{code} {kind} {message}")
+    if status >= 500 and not _INPUT_TOO_LARGE.fullmatch(message):
+        message = ""  # it can quote the output, which a failed call does not pay for
+    status, message = status or 500, _redacted(route, model, message)
     if status in _ABOUT_PROVIDER or {code, kind} & _PROVIDER_CODES:
         return UpstreamError(502, "upstream_unavailable", "The model server does not serve this.")
     if status in _BUSY:
         headers = {"Retry-After": retry_after if _RETRY_AFTER.fullmatch(retry_after) else "1"}
         return UpstreamError(status, code or "upstream_busy", "The model is busy.", headers=headers)
-    if _CONTEXT.search(f"{code} {kind} {message}"):
+    if is_context:
         message = message or "The prompt is too long for the model."
         return UpstreamError(400, CONTEXT_LENGTH, message, param=param)
     if status in {404, 405, 501}:
@@ -87,7 +91,7 @@ def _status_of(error: Json, code: str | None, kind: str | None) -> int:
     for value in (error.get("code"), error.get("status"), error.get("status_code")):
         if re.fullmatch("[45][0-9][0-9]", str(value)):
             return int(str(value))
-    return _STATUS_BY_NAME.get(code or "") or _STATUS_BY_NAME.get(kind or "", 500)
+    return _STATUS_BY_NAME.get(code or "") or _STATUS_BY_NAME.get(kind or "", 0)
 
 
 def _name(route: Route, value: object) -> str | None:

@@ -13,8 +13,8 @@ With several choices, a usage object does not say what it covers:
 | vLLM and SGLang while streaming | a running count of the chunk's own choice |
 
 So the tracker keeps two readings: the latest report as the total, and the sum over choices. The
-order of events decides between them in the first two cases. Otherwise the reading that is nearer to
-the observed output wins.
+order of events decides between them in the first two cases, and in the third a count that does not
+rise with new output. Otherwise the reading that is nearer to the observed output wins.
 """
 
 from collections.abc import Iterable
@@ -113,7 +113,7 @@ class UsageTracker:
         self._prompt_count = prompts
         self._total = _Count()
         self._choices: dict[int, _Count] = {}
-        self._prompts: dict[int, Counts] = {}
+        self._prompts: dict[int, tuple[int, Counts]] = {}  # each with the choice that reported it
         self._finished: list[int] = []
         self._reports = self._unattached_reports = 0
         self._is_per_choice: bool | None = False if choices == 1 else None
@@ -151,10 +151,10 @@ class UsageTracker:
         if output is not None and sum(output.values()) > self._max_output:
             output = None
         if output is not None:
-            self._total.report(output)
-            self._has_skipped = False
             if self._choice_count > 1:
                 choice = self._attribute(output, choice)
+            self._total.report(output)
+            self._has_skipped = False
         if prompt is not None:
             self._add_prompt(prompt, choice)
 
@@ -183,7 +183,8 @@ class UsageTracker:
     def is_exact(self) -> bool:
         """Whether the server has counted the prompt and all output so far."""
         is_covered = not any(each.estimated_tokens for each in self._reading())
-        return self.prompt is not None and is_covered and not self._has_skipped
+        is_guess = self._is_per_choice is None and len(self._finished) < len(self._choices) > 1
+        return self.prompt is not None and is_covered and not (self._has_skipped or is_guess)
 
     @property
     def is_single_report(self) -> bool:
@@ -227,23 +228,34 @@ class UsageTracker:
             self._unattached_reports += 1
             if self._unattached_reports <= finished:
                 choice = self._finished[self._unattached_reports - 1]
+        tokens, is_own_count = sum(output.values()), False
         if choice is not None:
-            self._choice(choice).report(output)
+            count = self._choice(choice)
+            # A total of all choices would have risen with this choice's new output.
+            has_grown = len(count.texts) > count.covered_chunks
+            is_own_count = is_attached and has_grown and tokens <= self._total.reported_tokens
+            count.report(output)
         is_first_of_its_kind = (self._reports if is_attached else self._unattached_reports) == 1
-        if self._reports == finished < self._choice_count:
+        if is_own_count or self._reports == finished < self._choice_count:
             self._is_per_choice = True
         elif is_first_of_its_kind and finished >= max(1, len(self._choices)):
-            self._is_per_choice = False
+            # No text has more words than tokens. Without a stream, llama.cpp counts one choice.
+            words = sum(len("".join(each.texts).split()) for each in self._choices.values())
+            self._is_per_choice = len(self._choices) > 1 and words > tokens * 5 // 4
         elif self._is_per_choice is False:
             self._is_per_choice = None
         return choice
 
     def _add_prompt(self, prompt: Counts, choice: int | None) -> None:
-        if self._is_per_choice and choice is not None:
+        is_total = self._is_per_choice is False or (
+            not self._is_per_choice and self._prompt_count == 1
+        )
+        if choice is not None and not is_total:
             # Each choice repeats its prompt's count, but the server read each prompt once.
             number = choice * self._prompt_count // self._choice_count % self._prompt_count
-            self._prompts.setdefault(number, prompt)
-            prompt = _sum(self._prompts.values())
+            if self._prompts.get(number, (choice,))[0] == choice:
+                self._prompts[number] = choice, prompt
+            prompt = _sum(counts for _, counts in self._prompts.values())
             if len(self._prompts) < self._prompt_count:
                 return
         elif self.prompt and prompt == {Meter.INPUT: self.prompt_tokens}:

@@ -86,7 +86,7 @@ def read_usage(usage: Json, *, excludes_cache: bool = False) -> Report:
     """Reads a usage object; `excludes_cache` is for Anthropic's format."""
     prompt, output = _first(usage, _PROMPT), _first(usage, _OUTPUT)
     total = _count(usage.get("total_tokens"))
-    if total is not None and prompt is None:
+    if total is not None and (prompt is None or not (prompt or output)):
         prompt = _count(total - (output or 0))
     prompt_details = _details(usage, _PROMPT_DETAILS)
     output_details = _details(usage, _OUTPUT_DETAILS)

@@ -110,7 +110,8 @@ class Application:
         self._parsing = ParseBudget()
         self._abandoned = RateLimit(settings.max_abandoned)
         self._counts = RateLimit(limits.MAX_COUNTS_PER_MINUTE)
-        self._calls: set[asyncio.Task[None]] = set()
+        self._calls: dict[asyncio.Task[None], _Exchange] = {}
+        self._is_stopping = False
         self._with_cors = CORSMiddleware(  # there are no cookies, so even any origin is safe
             self._handle,
             allow_origins=settings.cors_origins,
@@ -131,10 +132,17 @@ class Application:
         is_browser = any(name == b"origin" for name, _ in scope["headers"])
         await (self._with_cors if is_browser else self._handle)(scope, receive, send)
 
+    def abort_calls(self) -> None:
+        """Ends all running calls with an error, and charges what they have delivered."""
+        self._is_stopping = True
+        for exchange in self._calls.values():
+            if exchange.relay is not None:
+                exchange.relay.abort(refusals.shutting_down())
+
     async def close(self) -> None:
         """Waits until all calls are settled. The web server has stopped by then."""
         if self._calls:
-            await asyncio.wait(self._calls)
+            await asyncio.wait([*self._calls])
 
     async def _handle(self, scope: Scope, receive: Receive, send: Send) -> None:
         exchange = _Exchange(scope, receive, Responder(send, self._service.metrics))
@@ -188,16 +196,13 @@ class Application:
             request, caller = await self._parse(exchange, _CALLS[exchange.scope["path"]], caller)
             # In a task of its own, the call is settled even if the web server cancels this one.
             task = asyncio.create_task(self._serve(exchange, request, caller))
-            self._calls.add(task)
-            task.add_done_callback(self._calls.discard)
+            self._calls[task] = exchange
+            task.add_done_callback(self._calls.pop)
             watcher = asyncio.create_task(exchange.watch())
             try:
                 await asyncio.shield(task)
-            except asyncio.CancelledError:  # shutdown
-                exchange.has_left = True
+            except asyncio.CancelledError:  # shutdown, after `abort_calls`
                 exchange.responder.abandon()
-                if exchange.relay is not None:
-                    exchange.relay.abort(ApiError(503, "shutting_down", "The gateway has stopped."))
                 raise
             finally:
                 watcher.cancel()
@@ -233,6 +238,8 @@ class Application:
         exchange.relay = relay
         if exchange.has_left:
             relay.client_left()
+        if self._is_stopping:
+            relay.abort(refusals.shutting_down())
         await relay.run(on_abandoned=lambda: self._abandoned.add(offender))
 
     async def _count_tokens(self, exchange: _Exchange) -> None:

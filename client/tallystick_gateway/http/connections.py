@@ -8,8 +8,9 @@ when there are too many, the oldest is closed: first among those that never had 
 import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Any, Final
+from typing import Any, Final, NoReturn
 
+import httptools
 from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
 
 from tallystick_gateway import limits
@@ -72,6 +73,8 @@ class Connection(HttpToolsProtocol):
         self.app_state = {**self.app_state, CONNECTION: self}
         self._idle = idle
         self._header_bytes = 0  # received outside a body; counts trailers, too
+        self._body_bytes = self._body_chunks = 0
+        self._replay = b""  # the head of a request, without its offer to upgrade
         self._has_served = False
         self._calls = 0  # the next one can start while the last one is cleaning up
         self._stalled: asyncio.TimerHandle | None = None
@@ -100,11 +103,11 @@ class Connection(HttpToolsProtocol):
         super().connection_lost(exc)
 
     def data_received(self, data: bytes) -> None:
-        """Parses the data in slices, so that oversized headers and pipelines stop early."""
+        """Parses the data in slices, so that oversized headers stop early."""
         for start in range(0, len(data), limits.MAX_HEADER_BYTES):
             piece = data[start : start + limits.MAX_HEADER_BYTES]
             self._header_bytes += len(piece)
-            super().data_received(piece)
+            self._parse(piece)
             if self._header_bytes >= limits.MAX_HEADER_BYTES and not self.transport.is_closing():
                 if not self._calls:
                     self.transport.write(_TOO_LARGE_RESPONSE)
@@ -112,32 +115,74 @@ class Connection(HttpToolsProtocol):
             if self.transport.is_closing():
                 return
 
+    def _parse(self, data: bytes) -> None:
+        super().data_received(b"")  # cancels uvicorn's keep-alive timer
+        try:
+            self.parser.feed_data(data)
+        except httptools.HttpParserUpgrade as upgrade:
+            # Java's client offers HTTP/2 in each request, and the parser then skips the body.
+            head, self._replay = self._replay, b""
+            self.parser = httptools.HttpRequestParser(self)
+            self._parse(head + data[upgrade.args[0] :])
+        except httptools.HttpParserError:
+            if not self.transport.is_closing():
+                self.send_400_response("Invalid HTTP request.")
+
+    def _refuse(self) -> NoReturn:
+        """Closes the connection, and stops the parser from within one of its callbacks."""
+        self.transport.abort()
+        raise ConnectionAbortedError
+
+    def on_header(self, name: bytes, value: bytes) -> None:
+        """Bounds the number of headers, each of which costs a callback."""
+        if len(self.headers) >= limits.MAX_HEADERS:
+            self._refuse()
+        super().on_header(name, value)
+
     def on_headers_complete(self) -> None:
-        """Closes the connection instead of queueing a request behind one that is running.
+        """Starts a request, unless one is running.
 
         While a pipelined request waits, uvicorn neither reads nor reports a disconnect to the
         running one. No client of these APIs pipelines.
         """
-        self._header_bytes = 0
+        self._header_bytes = self._body_bytes = self._body_chunks = 0
         if not getattr(self.cycle, "response_complete", True):
-            self.transport.abort()
-            raise ConnectionAbortedError
-        super().on_headers_complete()
+            self._refuse()
+        if not self.parser.should_upgrade():
+            super().on_headers_complete()
+            return
+        lines = [b"%s: %s\r\n" % each for each in self.headers if each[0] != b"upgrade"]
+        if len(lines) == len(self.headers):  # CONNECT
+            self._refuse()
+        self._replay = b"%s %s HTTP/1.1\r\n%s\r\n" % (
+            self.parser.get_method(),
+            self.url,
+            b"".join(lines),
+        )
 
     def on_body(self, body: bytes) -> None:
-        """Does not count a body as headers."""
+        """Refuses a body in tiny chunks, and one that goes on long after its response."""
         self._header_bytes = 0
+        self._body_bytes += len(body)
+        self._body_chunks += 1
+        is_endless = self.cycle.response_complete and self._body_bytes > limits.MAX_DISCARDED_BYTES
+        if (
+            is_endless
+            or self._body_chunks
+            > limits.MAX_SMALL_CHUNKS + self._body_bytes // limits.SMALL_CHUNK_BYTES
+        ):
+            self._refuse()
         super().on_body(body)
+
+    def on_message_complete(self) -> None:
+        """Ignores the end of a request that will be parsed again."""
+        if not self._replay:
+            super().on_message_complete()
 
     def on_response_complete(self) -> None:
         """Restarts the idle time."""
         super().on_response_complete()
         self._mark_idle()
-
-    def send_400_response(self, msg: str) -> None:
-        """Does not write to a connection that `on_headers_complete` has closed."""
-        if not self.transport.is_closing():
-            super().send_400_response(msg)
 
     def pause_writing(self) -> None:
         """Disconnects a client that stops reading for too long."""

@@ -89,7 +89,7 @@ class Relay:
 
     def abort(self, error: ApiError) -> None:
         """Ends the call now, as a failure of the upstream or the gateway."""
-        if self._deadline is not None or self._timer is None:
+        if self._deadline is not None or self._timer is None:  # else it has already ended
             self._error = self._error or error
             self._stop_reading(0)
 
@@ -177,6 +177,7 @@ class Relay:
                     chunks = tracker.chunks
                     if not call.is_within_hold and not await call.grow_hold():
                         self._is_cut, is_delivering = True, False
+                        reader.cut()
                         self._drain(is_useful=True)
                 if is_delivering:
                     ready.append(output)
