@@ -162,7 +162,7 @@ async def test_nothing_is_served_after_a_hold_that_its_customer_does_not_extend(
         ends_at = loop.time() + limits.HOLD_LIFE_S
         await until(lambda: loop.time() > ends_at)
         place.model.goes_on.set()
-        with pytest.raises(openai.APIError, match="broke off"):
+        with pytest.raises(openai.APIError, match="hold could not be renewed"):
             _ = [part async for part in stream]
 
 
