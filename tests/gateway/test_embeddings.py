@@ -34,7 +34,9 @@ async def test_a_published_card_prices_embeddings_too(place: Place) -> None:
     assert place.earned == COST
 
 
-@pytest.mark.parametrize("usage", [{"prompt_tokens": 10**9}, {"prompt_tokens": 0}, None])
+@pytest.mark.parametrize(
+    "usage", [{"prompt_tokens": 10**9}, {"prompt_tokens": 0, "total_tokens": 0}, None]
+)
 async def test_embeddings_without_a_true_count_are_not_free(
     place: Place, usage: dict[str, Any] | None
 ) -> None:
