@@ -186,8 +186,10 @@ async def test_two_proxies_never_spend_more_than_there_is(
             async with asyncio.timeout(60):
                 while await acme.holds.list_open("acme.usd"):  # noqa: ASYNC110
                     await asyncio.sleep(0.05)
-            left -= cost(20)
-            assert await acme.accounts.balance("acme.usd") == left
+            # The server never reported this prompt, so it is estimated: at most its true count.
+            charged = left - await acme.accounts.balance("acme.usd")
+            assert 20 * OUTPUT < charged <= cost(20)
+            left -= charged
             assert await b.call(40) == 200
             assert await acme.accounts.balance("acme.usd") == left - cost(40)
 
