@@ -190,6 +190,7 @@ async def test_two_proxies_never_spend_more_than_there_is(
             charged = left - await acme.accounts.balance("acme.usd")
             assert 20 * OUTPUT < charged <= cost(20)
             left -= charged
+            model.stops_at = None
             assert await b.call(40) == 200
             assert await acme.accounts.balance("acme.usd") == left - cost(40)
 
