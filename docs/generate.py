@@ -19,7 +19,7 @@ from tallystick_ledger.encoding.layout import Field, Layout
 from tallystick_ledger.state_rows.readers import READERS
 from tallystick_node.clients.access import RULES, Rule, Token
 
-PAGES: Final = tuple(sorted(Path(__file__).parent.glob("*.md")))
+PAGES: Final = tuple(sorted(Path(__file__).parent.rglob("*.md")))
 MARKED: Final = re.compile(
     r"(<!-- `make layouts` writes the table of ([a-z ]+)\. -->\n).*?(<!-- End of the table)",
     re.DOTALL,

@@ -73,7 +73,7 @@ def test_a_broken_link_is_found(tmp_path: Path) -> None:
 
 
 def test_each_decision_is_in_the_index(repository_root: Path) -> None:
-    directory = repository_root / "docs/adr"
+    directory = repository_root / "docs/internals/adr"
     index = (directory / "README.md").read_text(encoding="utf-8")
     listed = LINK.findall(CODE.sub("", index))
     files = sorted(path.name for path in directory.glob("*.md") if path.name != "README.md")
@@ -84,7 +84,7 @@ def test_each_decision_is_in_the_index(repository_root: Path) -> None:
 
 
 def test_each_decision_follows_the_template(repository_root: Path) -> None:
-    for path in (repository_root / "docs/adr").glob("[0-9]*.md"):
+    for path in (repository_root / "docs/internals/adr").glob("[0-9]*.md"):
         text = path.read_text(encoding="utf-8")
         assert text.startswith(f"# {path.name[:4]}: "), path.name
         assert re.search(r"^Status: (proposed|accepted|superseded by \d{4})$", text, re.MULTILINE)
@@ -96,7 +96,9 @@ def test_each_dependency_has_its_line(repository_root: Path) -> None:
     wanted = set(project["dependencies"])
     wanted = wanted.union(*project["optional-dependencies"].values())
     names = {re.split(r"[^\w-]", requirement, maxsplit=1)[0] for requirement in wanted}
-    record = (repository_root / "docs/adr/0005-dependencies.md").read_text(encoding="utf-8")
+    record = (repository_root / "docs/internals/adr/0005-dependencies.md").read_text(
+        encoding="utf-8"
+    )
     described = set(re.findall(r"^\| ([a-z][\w-]+) \|", record, re.MULTILINE)) - {"package"}
     assert described == names - {"tallystick"}
 

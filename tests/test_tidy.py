@@ -150,7 +150,7 @@ GOOD: tuple[tuple[Rule, str, str], ...] = (
     (rust_rules.rust_money_without_floats, KERNEL, "let x = a as u64; // never f64\n"),
     (rust_rules.rust_money_without_floats, "core/src/raft/mod.rs", "let x = 1f64;\n"),
     (size_rules.file_length, NODE, "x = 1\n" * 600),
-    (size_rules.file_length, "docs/format.md", "x\n" * 601),
+    (size_rules.file_length, "format.md", "x\n" * 601),
     (size_rules.function_length, NODE, LONG_PYTHON.removesuffix("    step()\n")),
     (size_rules.function_length, NODE, 'def f() -> None:\n    """A.\n' + "\n" * 99 + '    """\n'),
     (size_rules.function_length, KERNEL, LONG_RUST.replace("(a: [u8; 2]) {\n", "(a: [u8; 2]) {")),

@@ -4,7 +4,7 @@
 
 A payer reserves money for the agent and names a payee on another ledger. The agent pays there and
 captures here, or gives the money back. It is a client of both ledgers and stores nothing itself.
-docs/bridges.md is its manual, and `payment_worker.py` says why each payment is made once.
+docs/guides/cross-ledger.md is its manual, and `payment_worker.py` says why each payment is made once.
 
     around    commands, relayer, metrics,      the process and its ports
               http_server

@@ -1,6 +1,6 @@
 """Prometheus metrics of an agent: counts and times, no ids and no amounts.
 
-docs/bridges.md lists them, with what to alert on.
+docs/guides/cross-ledger.md lists them, with what to alert on.
 """
 
 from collections.abc import Callable

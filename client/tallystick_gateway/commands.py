@@ -244,7 +244,7 @@ def discount(
     if by_card:
         raise InvalidArgument(
             f"{by_card[0]} is sold at the prices of your card, which are the same for everybody.",
-            advice="Give its route `prices`: see docs/gateway.md.",
+            advice="Give its route `prices`: see docs/guides/gateway.md.",
         )
     steps = parse_amount(percent.replace("%", ""), {"%": 2}, unit="%").steps
     if steps >= FULL_PRICE:

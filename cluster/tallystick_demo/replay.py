@@ -81,7 +81,7 @@ def account_rows(state_rows: bytes) -> Iterator[AccountRow]:
     """Yields the accounts among the rows of a state.
 
     Args:
-        state_rows: All rows as the state digest is over them (docs/format.md section 10).
+        state_rows: All rows as the state digest is over them (format.md section 10).
     """
     for table, row in split_rows(state_rows):
         if table == Table.ACCOUNT:

@@ -10,7 +10,7 @@ records moved, and pass that with the block:
     Citations                  those of a block, checked to be exactly those that it needs
 
 `Postings` has those of a whole log, in memory, for programs that replay one: specification,
-auditors, tests. A node reads its store. Source: docs/format.md section 8, docs/semantics.md 1.
+auditors, tests. A node reads its store. Source: format.md section 8, semantics.md 1.
 """
 
 import struct

@@ -1,7 +1,7 @@
 """Result and refusal codes: number, meaning, and what the caller can do.
 
 Codes 1 to 63 refuse an attempt before ordering and never stand in the ledger; 0 and 64 up are
-results of ordered records. `make layouts` writes them to docs/format.md, section 11.
+results of ordered records. `make layouts` writes them to format.md, section 11.
 """
 
 from enum import IntEnum

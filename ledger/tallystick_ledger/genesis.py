@@ -1,7 +1,7 @@
 """The genesis: what a ledger is, before its first block. Its hash is the ledger's id.
 
 A genesis has one encoding, so that the id is a function of its content: `decode` accepts only
-what `encode` makes. Source: docs/format.md section 3.
+what `encode` makes. Source: format.md section 3.
 """
 
 import hashlib

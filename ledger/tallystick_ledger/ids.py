@@ -3,7 +3,7 @@
 An object's id is a hash over who signed, in which envelope, at which place: the client knows it
 before it sends anything, and nobody can pick somebody else's. Envelope ids are made by the client
 and carry their time of making, which bounds how long a ledger must remember them.
-Source: docs/format.md section 4.
+Source: format.md section 4.
 
 All ids are plain `bytes`; the `NewType`s keep the type checker from mixing them up. Random bits
 and the time come in as arguments, since nothing in this package reads a clock or draws numbers.

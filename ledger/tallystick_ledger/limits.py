@@ -1,7 +1,7 @@
 """Every size and bound of the format, each with its reason.
 
 Bounds that a genesis chooses (lifetimes, windows, caps) stand in `genesis.Genesis`; what stands
-here is the same for every ledger. Source: docs/format.md; section numbers in the comments.
+here is the same for every ledger. Source: format.md; section numbers in the comments.
 """
 
 from typing import Final

@@ -1,7 +1,7 @@
 """Net positions: what each member owes or is due after all debts are set off.
 
 Pure functions, shared by the rules, the operator's SETTLE and its verifiers.
-Source: docs/semantics.md, "What a window comes to".
+Source: semantics.md, "What a window comes to".
 """
 
 import hashlib

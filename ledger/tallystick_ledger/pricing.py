@@ -9,7 +9,7 @@ A line applies when its window covers the instant and its threshold lies below t
 (a threshold of 0 always does); of several the highest threshold wins, and it prices the whole. Two
 lines of one place and threshold never cover one minute, since PRICE refuses the second.
 
-Quantities times prices are summed exactly and rounded once, half up. Source: docs/semantics.md.
+Quantities times prices are summed exactly and rounded once, half up. Source: semantics.md.
 """
 
 from collections.abc import Iterable, Mapping

@@ -4,7 +4,7 @@
     state.rules.keys_end_for_good          a branch in a rule, named after what it changes
 
 A ledger begins with the version in its genesis. A block of the next version changes it over; it
-begins with an UPGRADE that the operators have approved (docs/semantics.md, "Rules versions").
+begins with an UPGRADE that the operators have approved (semantics.md, "Rules versions").
 Whatever a released version has decided stays: a version is never edited, only followed by another.
 """
 

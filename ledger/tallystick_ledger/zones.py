@@ -2,7 +2,7 @@
 
 The ledger knows no time-zone database. A zone is a table of offsets that operators publish: from
 some instant on an offset, then at each transition another, up to a horizon behind which nothing is
-known. What the table does not say is not guessed. Source: docs/semantics.md, "When a window ends".
+known. What the table does not say is not guessed. Source: semantics.md, "When a window ends".
 """
 
 import hashlib

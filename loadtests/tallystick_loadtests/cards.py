@@ -1,6 +1,6 @@
 """Rate cards for a load test: each payee publishes one that prices a model by tokens in and out.
 
-Follows docs/semantics.md: names, then each card with its two lines, published in the envelope that
+Follows semantics.md: names, then each card with its two lines, published in the envelope that
 drafts it. A card prices nothing before its notice is over, so metering has to wait until
 `Offers.priced_from_ns`.
 """

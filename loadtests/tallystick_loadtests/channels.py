@@ -1,6 +1,6 @@
 """Payment channels for a load test: each payer opens one to each payee, with a key of its own.
 
-Follows docs/semantics.md: the payer's owner key first adds a key of scope CHANNEL, then pins the
+Follows semantics.md: the payer's owner key first adds a key of scope CHANNEL, then pins the
 deposit. Any process that has the keys can then sign vouchers.
 """
 

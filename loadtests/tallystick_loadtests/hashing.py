@@ -2,7 +2,7 @@
 
     python -m tallystick_loadtests.hashing
 
-The figures in docs/adr/0003-formats.md are from here.
+The figures in docs/internals/adr/0003-formats.md are from here.
 """
 
 import hashlib

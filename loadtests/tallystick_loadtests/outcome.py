@@ -111,7 +111,7 @@ def refused_results(results: bytes) -> int:
 
 
 def headers(envelopes: bytes) -> Iterator[bytes]:
-    """The 192-byte header of each envelope, back to back, as `docs/format.md` section 5."""
+    """The 192-byte header of each envelope, back to back, as `format.md` section 5."""
     at = 0
     while at < len(envelopes):
         header = envelopes[at : at + ENVELOPE_HEADER_BYTES]

@@ -1,4 +1,4 @@
-"""docs/bridges.md: the day between two regions, with its commands as they are typed."""
+"""docs/guides/cross-ledger.md: the day between two regions, with its commands as they are typed."""
 
 import re
 import shlex
@@ -22,7 +22,7 @@ __all__ = ["cluster_directory", "run"]  # fixtures
 
 @pytest.fixture
 def page(repository_root) -> str:
-    return (repository_root / "docs/bridges.md").read_text(encoding="utf-8")
+    return (repository_root / "docs/guides/cross-ledger.md").read_text(encoding="utf-8")
 
 
 def test_the_page_names_every_setting_and_metric(page):

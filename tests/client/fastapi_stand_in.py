@@ -1,4 +1,4 @@
-"""What the example in docs/sdk.md needs of FastAPI, where that is not installed.
+"""What the example in docs/guides/sdk.md needs of FastAPI, where that is not installed.
 
 A request is served as Starlette serves it: one task streams, another waits for the client to hang
 up and then cancels the first again and again, until it has ended.

@@ -17,8 +17,8 @@ OURS = ("client", "cluster", "loadtests", "docs")
 ABOUT_THEM = (
     "client/tallystick/old_names.py",
     "client/tallystick/blocking_groups.py",
-    "docs/sdk.md",
-    "docs/adr/",
+    "docs/guides/sdk.md",
+    "docs/internals/adr/",
 )
 
 

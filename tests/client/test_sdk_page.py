@@ -1,4 +1,4 @@
-"""docs/sdk.md: its endpoint bills, also those who hang up, and its tables are those of the code."""
+"""docs/guides/sdk.md: its endpoint bills, also those who hang up, and its tables are those of the code."""
 
 import asyncio
 import importlib.util
@@ -28,7 +28,7 @@ from tallystick.texts.address_book import AccountEntry, UnitEntry, load_book
 
 @pytest.fixture(scope="module")
 def page(repository_root: Path) -> str:
-    return (repository_root / "docs/sdk.md").read_text(encoding="utf-8")
+    return (repository_root / "docs/guides/sdk.md").read_text(encoding="utf-8")
 
 
 @pytest.fixture(params=["fastapi", "stand-in"])

@@ -1,4 +1,4 @@
-"""The drill of docs/operations.md: two of three sites burn, the ledger goes on from a back-up."""
+"""The drill of docs/operations/deploy.md: two of three sites burn, the ledger goes on from a back-up."""
 
 import json
 import shutil

@@ -1,4 +1,4 @@
-"""docs/guides.md: its commands, in order, on one ledger that begins in an empty directory."""
+"""docs/guides/use-cases.md: its commands, in order, on one ledger that begins in an empty directory."""
 
 import json
 import re
@@ -96,7 +96,9 @@ def model() -> Iterator[fake_model.FakeModel]:
 def test_the_guides_lead_from_an_empty_directory_to_their_results(
     run: Run, model: fake_model.FakeModel, cluster_directory: Path, repository_root: Path
 ) -> None:
-    blocks = FENCE.findall((repository_root / "docs/guides.md").read_text(encoding="utf-8"))
+    blocks = FENCE.findall(
+        (repository_root / "docs/guides/use-cases.md").read_text(encoding="utf-8")
+    )
     (prices,) = (text for kind, text in blocks if kind == "csv")
     Path("prices.csv").write_text(prices)
     shell = "".join(text for kind, text in blocks if kind == "console").replace("\\\n", " ")

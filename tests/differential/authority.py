@@ -1,4 +1,4 @@
-"""Writes docs/authority.md from the table: `python -m tests.differential.authority`."""
+"""Writes authority.md from the table: `python -m tests.differential.authority`."""
 
 from pathlib import Path
 from typing import Final
@@ -9,7 +9,7 @@ from tests.differential.authority_world import PARTIES, SIGNERS
 from tallystick_ledger.codes import Code
 from tallystick_ledger.records import Scope
 
-PAGE: Final = Path(__file__).parents[2] / "docs" / "authority.md"
+PAGE: Final = Path(__file__).parents[2] / "docs/internals/authority.md"
 _COLUMNS: Final = (*PARTIES, "operator", "node")
 _HEAD: Final = """\
 # Who may sign what
@@ -37,7 +37,7 @@ key of these scopes. A private object of somebody else answers as if it did not 
 
 
 def page() -> str:
-    """The text of docs/authority.md."""
+    """The text of authority.md."""
     head = _HEAD.format(
         signers=len(SIGNERS),
         rows=len(ROWS),

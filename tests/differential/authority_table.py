@@ -1,10 +1,10 @@
 """Who may sign what: one row for each record kind and operation. This is the whole table.
 
 To add a record kind, add a `Row` to `ROWS` and run `python -m tests.differential.authority`, which
-writes docs/authority.md from it. `test_authority.py` then tries every signer there is on both
+writes authority.md from it. `test_authority.py` then tries every signer there is on both
 implementations, and fails for a kind without a row. A row says
 
-- `name`: of the kind and its operation, as docs/semantics.md calls it;
+- `name`: of the kind and its operation, as semantics.md calls it;
 - `kind`: its number;
 - `make`: makes a record that is right in everything but, perhaps, its signer. It gets the world
   (`w.payer`, `w.payee`, `w.issuer`, `w.signer`, `w.book`, with all that a `Book` can do); what the

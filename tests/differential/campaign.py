@@ -4,7 +4,7 @@
 
 One seed is one ledger with its genesis and its blocks, by one version of the rules. After each
 block the two must agree on results, effects, leaf hashes, tree root and state digest, and the
-invariants of docs/semantics.md section 4 must hold. Now and then the kernel goes on from its own
+invariants of semantics.md section 4 must hold. Now and then the kernel goes on from its own
 checkpoint.
 """
 

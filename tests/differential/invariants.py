@@ -1,4 +1,4 @@
-"""docs/semantics.md section 4, checked on the specification's state from the rows alone."""
+"""semantics.md section 4, checked on the specification's state from the rows alone."""
 
 from collections import Counter
 from dataclasses import dataclass, field

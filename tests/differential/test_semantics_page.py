@@ -1,4 +1,4 @@
-"""docs/semantics.md against the code: its examples are run, its codes are those of the rules."""
+"""semantics.md against the code: its examples are run, its codes are those of the rules."""
 
 import inspect
 import re
@@ -20,7 +20,9 @@ from tallystick_ledger.results import Effect
 from tallystick_ledger.state_rows import PairRow, Table
 from tallystick_ledger.zones import zone_id
 
-PAGE: Final = (Path(__file__).resolve().parents[2] / "docs" / "semantics.md").read_text("utf-8")
+PAGE: Final = (Path(__file__).resolve().parents[2] / "docs/internals/semantics.md").read_text(
+    "utf-8"
+)
 ROW: Final = re.compile(r"^\|(.*)\|$", re.MULTILINE)
 RECORD: Final = re.compile(
     r"(?P<kind>[A-Z_]+)(?: (?P<made>[HCMG]\d))?(?: #(?P<cited>\d+))?"

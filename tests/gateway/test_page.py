@@ -1,4 +1,4 @@
-"""docs/gateway.md names all settings, metrics and codes, and its program works."""
+"""docs/guides/gateway.md names all settings, metrics and codes, and its program works."""
 
 import asyncio
 import importlib.util
@@ -17,7 +17,7 @@ from tallystick_gateway.metrics import Metrics
 
 @pytest.fixture
 def quoted(repository_root: Path) -> set[str]:
-    page = (repository_root / "docs/gateway.md").read_text(encoding="utf-8")
+    page = (repository_root / "docs/guides/gateway.md").read_text(encoding="utf-8")
     return {word for code in re.findall(r"`([^`\n]+)`", page) for word in re.findall(r"\w+", code)}
 
 
@@ -29,7 +29,7 @@ def test_each_setting_is_on_the_page(quoted: set[str]) -> None:
 async def test_the_program_on_the_page_gets_an_answer_and_its_cost(
     place: Place, repository_root: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    page = (repository_root / "docs/gateway.md").read_text(encoding="utf-8")
+    page = (repository_root / "docs/guides/gateway.md").read_text(encoding="utf-8")
     program = re.findall(r"```python\n(.*?)```", page, re.DOTALL)[0]
     async with Gateway(place.settings()) as gateway:
         program = program.replace("http://127.0.0.1:8080/v1", gateway.url)

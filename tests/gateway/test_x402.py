@@ -112,7 +112,7 @@ async def test_an_agent_pays_for_a_stream(place: Place, agent: Agent, gateway: G
 async def test_the_program_on_the_page_works(
     agent: Agent, gateway: Gateway, repository_root: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    page = (repository_root / "docs/gateway.md").read_text(encoding="utf-8")
+    page = (repository_root / "docs/guides/gateway.md").read_text(encoding="utf-8")
     (program,) = re.findall(r"```python\n([^`]*X402Scheme[^`]*)```", page)
     program = program.replace("http://127.0.0.1:8080/v1", gateway.url).replace("me.usd", ACCOUNT)
     home = agent.place.directory.parent

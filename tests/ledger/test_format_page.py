@@ -1,4 +1,4 @@
-"""What is written by hand in docs/format.md, against the code: sizes, offsets, the example."""
+"""What is written by hand in format.md, against the code: sizes, offsets, the example."""
 
 import re
 from pathlib import Path
@@ -17,7 +17,7 @@ from tallystick_ledger.records.kinds import Overrun
 from tallystick_ledger.signing import keys, read_token, vouchers
 from tallystick_ledger.spec import proposals
 
-PAGE: Final = (Path(__file__).resolve().parents[2] / "docs" / "format.md").read_text("utf-8")
+PAGE: Final = (Path(__file__).resolve().parents[2] / "docs/internals/format.md").read_text("utf-8")
 
 
 def section(number: int) -> str:

@@ -31,7 +31,7 @@ def test_bytes_and_file_say_the_same() -> None:
 
 
 def test_the_bytes_are_those_of_the_format() -> None:
-    """docs/format.md section 6."""
+    """format.md section 6."""
     assert RECOVERY.encode() == (
         b"L" * 32
         + (7).to_bytes(8, "little")

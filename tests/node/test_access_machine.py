@@ -1,7 +1,7 @@
 """Who may read what, under Hypothesis: keys come, are rotated, revoked, run out; tokens are spoilt.
 
 The services, the authenticator and the kernel are the real ones; the network and the log on disk
-are not there. `expected` is docs/security.md in some forty lines, and each answer must be what it
+are not there. `expected` is docs/operations/security.md in some forty lines, and each answer must be what it
 says: the status of the call, or for each object whether it is shown. What is not shown must answer
 byte for byte as an object that does not exist.
 """
@@ -387,7 +387,7 @@ class AccessMachine(RuleBasedStateMachine):
     # -- what must come of it ----------------------------------------------------------------------
 
     def expected(self, key: ModelKey, wanted: Wanted) -> Answer:
-        """docs/security.md: a status, or for each object whether it is shown."""
+        """docs/operations/security.md: a status, or for each object whether it is shown."""
         if not key.is_good(self.now_ns):
             return UNAUTHENTICATED
         sees = SEES_ENVELOPES if wanted.method == "GetEnvelope" else SEES_ACCOUNTS

@@ -154,7 +154,7 @@ async def test_two_proxies_never_spend_more_than_there_is(
     tmp_path: Path, programs: Path, repository_root: Path
 ) -> None:
     """LiteLLM alone lets ten of the sixteen through, for 0.0054 USD. Here five cost 0.002035."""
-    home, manual = tmp_path / "ledger", repository_root / "docs/gateway.md"
+    home, manual = tmp_path / "ledger", repository_root / "docs/guides/gateway.md"
     async with selling(home, manual.read_text(encoding="utf-8")) as (model, acme, key):
         with ExitStack() as stack:
             a = stack.enter_context(Proxy(programs, home, "a", key))

@@ -11,7 +11,7 @@ from tallystick import AsyncClient, Signer, SigningKey
 from tallystick.cli.command_table import entries, load
 from tallystick_cluster.commands.cluster import FIRST_PAYMENT
 
-PAGES = ("README.md", "CHANGELOG.md", "docs/*.md")
+PAGES = ("README.md", "CHANGELOG.md", "docs/*.md", "docs/[gor]*/*.md", "docs/internals/*.md")
 FENCE = re.compile(r"^```\w*\n(.*?)^```", re.MULTILINE | re.DOTALL)
 SPAN = re.compile(r"`([^`\n]+)`")
 FILE = re.compile(r"`([\w./*-]+\.(?:py|rs))`")

@@ -78,12 +78,12 @@ def test_each_metric_and_alarm_is_on_the_page(repository_root: Path) -> None:
         name = family.name.removeprefix("tallystick_").removesuffix("_seconds")
         names.add(f"{name}_total" if family.type == "counter" else name)
     assert {"sync", "applied_index", "alarms_total"} <= names
-    assert _missing(sorted(names), repository_root / "docs/operations.md") == []
-    assert _missing(AlarmKind, repository_root / "docs/troubleshooting.md") == []
+    assert _missing(sorted(names), repository_root / "docs/operations/deploy.md") == []
+    assert _missing(AlarmKind, repository_root / "docs/operations/troubleshooting.md") == []
 
 
 def test_each_exit_code_is_on_the_page(repository_root: Path) -> None:
-    text = (repository_root / "docs/troubleshooting.md").read_text(encoding="utf-8")
+    text = (repository_root / "docs/operations/troubleshooting.md").read_text(encoding="utf-8")
     listed = {int(code) for code in re.findall(r"^\| (\d+) \|", text, re.MULTILINE)}
     assert set(ExitCode) <= listed
 

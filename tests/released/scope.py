@@ -1,4 +1,4 @@
-"""Which modules are public. docs/public-api.md says the same in prose.
+"""Which modules are public. docs/reference/public-api.md says the same in prose.
 
 The patterns use the paths that releases had, so they stay when a module moves. Add the new path.
 """

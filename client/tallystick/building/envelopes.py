@@ -17,7 +17,7 @@ from tallystick_ledger.errors import FieldError, RefusedError
 from tallystick_ledger.ids import NO_ID, EnvelopeId, LedgerId, PrincipalId, PublicKey, TimestampNs
 
 _MAGIC: Final = b"TSE1\x01\x00"
-# Offsets of docs/format.md section 5.
+# Offsets of format.md section 5.
 _RECORD_COUNT: Final = HEADER.slice_of("record_count")
 _SIGNER: Final = HEADER.slice_of("signer")
 _ENVELOPE_ID: Final = HEADER.slice_of("envelope_id")

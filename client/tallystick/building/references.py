@@ -1,6 +1,6 @@
 """Maps a payment reference, a number or a text, to the 128-bit number that the ledger stores.
 
-The mapping is stable across releases: idempotency depends on it. See docs/payments.md.
+The mapping is stable across releases: idempotency depends on it. See docs/guides/payments.md.
 """
 
 import hashlib

@@ -5,7 +5,7 @@ from typing import ClassVar, Final
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import EnvelopeId, PrincipalId, TimestampNs
 
-# The class for each code of docs/format.md section 11.
+# The class for each code of format.md section 11.
 BY_CODE: Final[dict[Code, type["TallystickError"]]] = {}
 
 
@@ -18,7 +18,7 @@ class TallystickError(Exception):
         details: The same for operators of the program, with ids, addresses and amounts.
         advice: What to do next, in a sentence.
         retryable: Whether the same call may succeed later.
-        codes: The codes of docs/format.md section 11 that raise this class.
+        codes: The codes of format.md section 11 that raise this class.
     """
 
     codes: ClassVar[tuple[Code, ...]] = ()

@@ -15,7 +15,7 @@ from tallystick_ledger import limits
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import EnvelopeId, SequenceNumber, TimestampNs
 
-# code, flags, detail, reserved: docs/format.md section 7.
+# code, flags, detail, reserved: format.md section 7.
 _RESULT: Final = struct.Struct("<HHIQ")
 
 
@@ -25,7 +25,7 @@ class RecordResult:
 
     Attributes:
         code: OK, or why the record was refused.
-        detail: Zero, unless docs/semantics.md says otherwise. With OK, how many more operators must
+        detail: Zero, unless semantics.md says otherwise. With OK, how many more operators must
             sign.
         sequence: The record's sequence number in the ledger.
         timestamp_ns: The record's timestamp, nanoseconds since 1970.
@@ -51,7 +51,7 @@ class Receipt:
         sequence: Sequence number of its first record; record i has `sequence + i`.
         timestamp_ns: Timestamp of its first record; record i has `timestamp_ns + i`.
         record_count: Records in it, CONTs included.
-        result_bytes: 16 bytes for each record, see docs/format.md; empty if all are OK.
+        result_bytes: 16 bytes for each record, see format.md; empty if all are OK.
         duplicate: Whether the same envelope was ordered before, and this is the first answer.
     """
 
@@ -141,7 +141,7 @@ class RecordRefused(TallystickError):  # noqa: N818 - says what happened
     """A record was ordered and refused: it is in the ledger with its code, but had no effect.
 
     Attributes:
-        refusal: The code of docs/format.md section 11.
+        refusal: The code of format.md section 11.
         index: Index of the record in its envelope.
         detail: The result's `detail`: with ATOMIC_ABORTED the index of the record at fault, with
             LIMIT_EXCEEDED which limit (`LimitExceeded` has it in parts).
@@ -178,7 +178,7 @@ class Refused(TallystickError):  # noqa: N818 - says what happened
     """The envelope was not executed: it was refused before or after ordering.
 
     Attributes:
-        refusal: The code of docs/format.md section 11.
+        refusal: The code of format.md section 11.
         envelope_id: 16 bytes; empty if the bytes were not readable as an envelope.
     """
 

@@ -10,7 +10,7 @@
     client.payments.exchange(mine, wallet, 30, quote=quote)
 
 One record makes both payments, so both happen or neither. A quote can be used many times, up to its
-cap. To withdraw it, revoke the key that signed it. It has 256 bytes, see docs/format.md section 15.
+cap. To withdraw it, revoke the key that signed it. It has 256 bytes, see format.md section 15.
 """
 
 from dataclasses import dataclass

@@ -9,7 +9,7 @@
     client.payments.meter(mine, theirs, price, model=model, usage=usage, quote=quote)
 
 A quote guarantees its prices until its end and up to its cap, even if the provider's cards change.
-It has 208 bytes and 80 for each line, see docs/format.md section 14.
+It has 208 bytes and 80 for each line, see format.md section 14.
 """
 
 from collections.abc import Iterable

@@ -6,7 +6,7 @@
     voucher.verify(channel_key)                 # before it serves more
 
 A voucher names the total so far, so the payee needs to keep and redeem only the latest one. It has
-160 bytes, see docs/format.md section 13.
+160 bytes, see format.md section 13.
 """
 
 import struct

@@ -101,7 +101,7 @@ class HistoryRecord:
         envelope_sequence: Sequence number of its envelope's first record.
         signer: The key that signed it.
         code: OK, or why it was refused.
-        detail: Zero, unless docs/semantics.md says otherwise.
+        detail: Zero, unless semantics.md says otherwise.
         data: The record's 128 bytes; empty for None.
         effects: Its computed effects on this account: captures, releases, expiries.
         conts: The record's CONTs, 128 bytes each; empty if they were not requested.

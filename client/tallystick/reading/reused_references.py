@@ -2,7 +2,7 @@
 
 The ledger refuses a repeated UNIQUE reference only as long as it remembers the first use. Later
 repetitions are in the histories. References count for each signer and group of kinds, such as
-payments, see docs/semantics.md.
+payments, see semantics.md.
 """
 
 from collections.abc import Collection, Iterable

@@ -2,10 +2,10 @@
 
 A RECOVERY key is added beforehand and kept apart from daily use. It announces a new OWNER key,
 which takes the place of all others once a delay has passed. Until then an OWNER key that is not
-lost after all can veto, which revokes the RECOVERY key. See docs/keys.md.
+lost after all can veto, which revokes the RECOVERY key. See docs/guides/keys.md.
 
 Agents get SPEND keys of their own under one another: what a key spends counts for it and for all
-above. See docs/limits.md.
+above. See docs/guides/limits.md.
 """
 
 from dataclasses import replace

@@ -3,7 +3,7 @@
 await client.limits.set(LimitOf.key(agent), "usd", 5_000)             # a day
 
 A limit is of a key, an account, a principal, or of what one payee keeps on hold; it counts over a
-day or a month, in UTC or in a zone of the ledger's, or for good. See docs/limits.md.
+day or a month, in UTC or in a zone of the ledger's, or for good. See docs/guides/limits.md.
 """
 
 from collections.abc import Callable

@@ -4,7 +4,7 @@ for order in await client.orders():
     await client.orders.sign(order)
 
 Among these are new operators, AUDIT, REGISTER and OPERATE keys, and time zones. They take effect
-once a quorum of the operators has signed the same bytes. See docs/operations.md.
+once a quorum of the operators has signed the same bytes. See docs/operations/deploy.md.
 
 An operator must sign what was shown, but a node could show another record under the same number. So
 this client asks several nodes for the list, and refuses to sign an order that differs from it.

@@ -4,7 +4,7 @@
     async for account in client.rows(AccountRow, unit=usd): ...  # of a unit, for its issuer
     models, regions = await client.rows.get(ListRow, [grant.models, grant.regions])
 
-`tallystick_ledger.state_rows` has all kinds of rows, and docs/security.md says who may read which.
+`tallystick_ledger.state_rows` has all kinds of rows, and docs/operations/security.md says who may read which.
 Rows that a key may not read look as if they did not exist. Nodes of earlier releases cannot answer
 these questions: `ProtocolError`.
 """

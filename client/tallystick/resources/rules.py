@@ -4,7 +4,7 @@ approval = await client.rules.approve(3, signer=operator)  # off the ledger; eac
 state = await client.rules.upgrade(3, [approval, *others])
 
 An approval names the ledger and the version, and does not expire. An upgrade waits for all nodes,
-except for lost ones that the operators name (`Lost`). See docs/operations.md.
+except for lost ones that the operators name (`Lost`). See docs/operations/deploy.md.
 """
 
 import asyncio

@@ -12,7 +12,7 @@ EXTEND, TOP_UP and captures name a hold or channel, but no account, and captures
 not name the model. Both are known from the earlier RESERVE or CHANNEL (`Step.learned`), which has
 the id of the hold or channel; the model is in its CONTs, if these were read.
 
-Source: docs/semantics.md section 3, docs/format.md sections 6 and 7.
+Source: semantics.md section 3, format.md sections 6 and 7.
 """
 
 from collections.abc import Iterator, Mapping

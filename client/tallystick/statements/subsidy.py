@@ -10,7 +10,7 @@ judge: it sets all that went from providers to the grantee since the grant began
 grant paid to them. That stands in the providers' accounts, which are not the sponsor's to read: an
 AUDIT key reads them, and what the key at hand cannot read is named as unread.
 
-Source: docs/statements.md. All but `gather` is pure.
+Source: docs/guides/statements.md. All but `gather` is pure.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence

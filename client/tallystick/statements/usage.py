@@ -8,7 +8,7 @@ something; what merely repeats the last one changes nothing, and nobody has look
 These are quantities. What one meter alone costs is not defined: a charge is priced as a whole, and
 rounded once. A refund gives money back and takes no usage back.
 
-Source: docs/semantics.md section 3, docs/format.md section 6.
+Source: semantics.md section 3, format.md section 6.
 """
 
 from collections.abc import Mapping, Sequence

@@ -17,7 +17,7 @@ its capture.
 - An agent's transfer whose reference is no hold here cannot be judged. It is other business if
   this log has the capture of a later transfer of that agent.
 
-Source: docs/proofs.md.
+Source: docs/guides/proofs.md.
 """
 
 from collections import Counter, defaultdict

@@ -1,7 +1,7 @@
 """The deterministic kernel: blocks in, results out.
 
-`Kernel` holds a ledger's state and the right edge of its log tree. `docs/semantics.md` says what a
-block does to it, `docs/format.md` how everything it gives out is laid out. It reads no clock and
+`Kernel` holds a ledger's state and the right edge of its log tree. `semantics.md` says what a
+block does to it, `format.md` how everything it gives out is laid out. It reads no clock and
 draws no random number: the same blocks always give the same results, effects, leaves and digests.
 
 Every method may be called from any thread; what takes long runs without the GIL. One thread
@@ -82,7 +82,7 @@ class Kernel:
             block: The bytes.
             threads: How many verify vouchers.
             citations: 208 bytes for each of `cited_sequences(block)`: what these records moved
-                (docs/format.md section 8). Citations that are missing, or not those of the block,
+                (format.md section 8). Citations that are missing, or not those of the block,
                 are a panic.
 
         Raises:

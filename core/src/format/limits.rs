@@ -1,4 +1,4 @@
-//! Sizes and bounds of the format (`docs/format.md`), all in one place.
+//! Sizes and bounds of the format (`format.md`), all in one place.
 //!
 //! Numbers come from `limits.py` of the specification, which has their reasons.
 

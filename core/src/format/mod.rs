@@ -3,7 +3,7 @@
 //! Everything here is a *view*: a parser checks the shape of borrowed bytes once and hands out
 //! typed getters over them; nothing is copied, and nothing is allocated per record. A view that
 //! exists has the right length, so its getters cannot fail. Offsets are those of
-//! `docs/format.md`, whose sections the comments cite.
+//! `format.md`, whose sections the comments cite.
 //!
 //! A parser refuses with [`Refusal`]: a [`Code`] below 64 and a sentence for people. Whether the
 //! *content* of a record makes sense (kind, flags, fields) is the kernel's business, not ours.
@@ -45,7 +45,7 @@ pub use voucher::{Voucher, VOUCHER_PREFIX};
 
 use std::borrow::Cow;
 
-/// Why bytes were refused: a code of `docs/format.md` section 11 below 64, and what exactly.
+/// Why bytes were refused: a code of `format.md` section 11 below 64, and what exactly.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{code:?}: {detail}")]
 pub struct Refusal {

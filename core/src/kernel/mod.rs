@@ -1,7 +1,7 @@
 //! The deterministic kernel: `(state, block) -> (state, results, effects, leaves)`.
 //!
-//! The rules are those of `docs/semantics.md`, in its order; the bytes are those of
-//! `docs/format.md`. The executable specification in `ledger/tallystick_ledger/spec` is the same
+//! The rules are those of `semantics.md`, in its order; the bytes are those of
+//! `format.md`. The executable specification in `ledger/tallystick_ledger/spec` is the same
 //! in plain Python, and tests bind the two. Nothing here knows a clock, chance, a thread or I/O.
 //!
 //! Each folder imports only from those above it, and no files import each other in a circle

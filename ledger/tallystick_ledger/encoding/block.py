@@ -1,7 +1,7 @@
 """The block: envelopes in order, with the sequence number and the time of the first record.
 
 Record r of a block, counted through its envelopes, has sequence number `first_sequence + r` and
-timestamp `timestamp_ns + r`. Source: docs/format.md section 8.
+timestamp `timestamp_ns + r`. Source: format.md section 8.
 """
 
 import struct

@@ -6,7 +6,7 @@ assignments to strided slices of a `memoryview`. 8,190 transfers take well under
 
 Ids come and go as bytes, 16 for each record; amounts as any sequence of whole numbers, of which
 `array("Q")` is the fastest. Each function checks what the record's own class would check, and
-raises the same errors. Source: docs/format.md section 6.
+raises the same errors. Source: format.md section 6.
 """
 
 import struct

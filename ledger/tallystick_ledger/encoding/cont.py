@@ -1,7 +1,7 @@
 """CONT records: room for heads whose content does not fit in 128 bytes.
 
 A head names how many CONTs follow it and holds a hash over them, so that a head alone commits to
-all of its content. Source: docs/format.md section 6.
+all of its content. Source: format.md section 6.
 """
 
 import hashlib

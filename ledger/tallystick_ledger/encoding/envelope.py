@@ -3,7 +3,7 @@
 `seal` makes one, `seal_all` many. `Envelope.parse` and `split_envelopes` look at bytes without
 copying them and check their shape; `heads` walks the grid of heads and CONTs;
 `checks.check_envelope` does all that a node does before ordering. "The same envelope" means the
-same header: one signer can make many valid signatures of it. Source: docs/format.md sections 5, 6.
+same header: one signer can make many valid signatures of it. Source: format.md sections 5, 6.
 """
 
 import hashlib

@@ -5,7 +5,7 @@ A record kind or a state row names its fields with their types and offsets:
     LAYOUT = Layout(56, account=id_at(0), maximum=u128_at(16), status=u16_at(32, MemberStatus))
 
 Python reads and writes by these. `make layouts` turns them into what the kernel needs and into the
-tables of docs/format.md. Bytes of no field are reserved: zero when written. Numbers are
+tables of format.md. Bytes of no field are reserved: zero when written. Numbers are
 little-endian.
 """
 

@@ -15,7 +15,7 @@ costly is done before a signature has been verified:
 `check_block` adds a block's own shape, its place behind the block before it, and ID_IN_FUTURE.
 What needs the state (is the signer known, is the id used) is not decided here. The native core
 does the same much faster; this is the readable half of the comparison.
-Source: docs/format.md sections 2, 4, 5, 6 and 8.
+Source: format.md sections 2, 4, 5, 6 and 8.
 """
 
 from collections.abc import Sequence

@@ -14,7 +14,7 @@ keys of enough former nodes can make another past for readers who have only the 
 nodes should destroy their keys.
 
 The idea is that of The Update Framework: a new set of keys is signed by the old one.
-Source: docs/format.md section 19.
+Source: format.md section 19.
 """
 
 import base64

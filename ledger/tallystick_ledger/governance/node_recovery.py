@@ -18,7 +18,7 @@ The file that goes from operator to operator has a line for the recovery, and on
     recovery 3f0c…
     operator 8a1b… signature 77d0…
 
-Nothing in it is secret. Bytes: docs/format.md section 6.
+Nothing in it is secret. Bytes: format.md section 6.
 """
 
 import hashlib

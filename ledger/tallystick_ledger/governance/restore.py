@@ -17,7 +17,7 @@ came after. No single operator and no single node can decide it.
 
 The texts of all restorations give the ledger's *lineage*. Nodes talk only to those of their own, so
 a node from before a restoration can neither vote nor copy its log into the ledger that goes on.
-Source: docs/format.md section 18.
+Source: format.md section 18.
 """
 
 import base64

@@ -11,7 +11,7 @@ Every node computes the tree from its own log. The holder of a checkpoint that a
 knows that no node can show anybody another past, unless every one of them lies. Which cosignatures
 are enough is for each reader to say: see `Endorsement.require`.
 
-Sources: C2SP tlog-checkpoint and tlog-cosignature; docs/format.md section 16.
+Sources: C2SP tlog-checkpoint and tlog-cosignature; format.md section 16.
 """
 
 import base64

@@ -14,7 +14,7 @@ The pair does not prove that nobody paid the payee again, that nothing was refun
 owns the accounts: that takes both logs. A destination has only four bytes of a ledger's id, and
 anybody can make a ledger that shares them: the reader must trust both geneses.
 
-Source: docs/proofs.md.
+Source: docs/guides/proofs.md.
 """
 
 from collections.abc import Iterable

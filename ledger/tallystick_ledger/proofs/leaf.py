@@ -1,6 +1,6 @@
 """A leaf of the log tree: one envelope's header, signature and outcome.
 
-Source: docs/format.md section 9.
+Source: format.md section 9.
 """
 
 import struct

@@ -13,7 +13,7 @@ signatures of many keys, and a reader looks at those that it knows. Two types ar
 | `COSIGNATURE` | u64 seconds since 1970 (big-endian), 64 bytes | a line, the time, the text |
 
 Nothing of a note may be believed before `signers` has said who signed it. Sources:
-https://c2sp.org/signed-note, https://c2sp.org/tlog-cosignature; docs/format.md section 16.
+https://c2sp.org/signed-note, https://c2sp.org/tlog-cosignature; format.md section 16.
 """
 
 import base64

@@ -12,7 +12,7 @@ time and with this outcome. It does not prove whose the key is: that is state, a
 whole log says it. Nor does it prove that a record had no effects beside those that are shown,
 unless they are all of its envelope.
 
-Sources: https://c2sp.org/tlog-proof; docs/format.md section 17.
+Sources: https://c2sp.org/tlog-proof; format.md section 17.
 """
 
 import base64

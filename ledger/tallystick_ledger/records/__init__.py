@@ -1,6 +1,6 @@
 """Records: one frozen dataclass per kind, and `decode`, which picks the right one.
 
-Source: docs/format.md section 6. `base` explains what is checked where.
+Source: format.md section 6. `base` explains what is checked where.
 """
 
 from dataclasses import dataclass

@@ -2,7 +2,7 @@
 
 A channel pays for a stream of usage with signatures instead of records: the payer hands the payee
 a voucher for the sum so far whenever it has grown, and the payee redeems the last one alone. Making
-and checking vouchers is in `tallystick_ledger.signing.vouchers`. Source: docs/format.md section 6.
+and checking vouchers is in `tallystick_ledger.signing.vouchers`. Source: format.md section 6.
 """
 
 from dataclasses import dataclass

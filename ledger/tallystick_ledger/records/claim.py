@@ -1,6 +1,6 @@
 """PAY_CLAIM: the payer pays what a hold left owing, or the payee waives it.
 
-Source: docs/format.md section 6.
+Source: format.md section 6.
 """
 
 from dataclasses import dataclass

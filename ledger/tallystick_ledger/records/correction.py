@@ -3,7 +3,7 @@
 REPRICE gives back what a record cost above its new price.
 
 All of them cite a record by its sequence number; nothing that stands in the ledger is rewritten.
-Source: docs/format.md section 6.
+Source: format.md section 6.
 """
 
 from dataclasses import dataclass

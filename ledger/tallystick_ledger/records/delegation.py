@@ -1,6 +1,6 @@
 """DELEGATE puts a key under another, KILL revokes a key with all that is under it.
 
-Source: docs/format.md section 6.
+Source: format.md section 6.
 """
 
 from dataclasses import dataclass

@@ -3,7 +3,7 @@
 A ledger knows no other ledger. It keeps the destination with the hold, and lets a CAPTURE name no
 other one. So the receipt of that CAPTURE proves whom the payer wanted to pay.
 
-Source: docs/format.md section 6.
+Source: format.md section 6.
 """
 
 from dataclasses import dataclass, replace

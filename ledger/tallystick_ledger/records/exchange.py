@@ -2,7 +2,7 @@
 
 A TRANSFER that takes one brings it along in its CONTs, whole, each time: it pays the maker in one
 unit, and the ledger pays the taker in the other. What is handed over before is the same with the
-ledger's id: docs/format.md section 15.
+ledger's id: format.md section 15.
 """
 
 import hashlib

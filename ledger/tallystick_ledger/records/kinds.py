@@ -1,6 +1,6 @@
 """The numbers that stand in records: kinds, flags, groups, scopes and the fields' enumerations.
 
-Source: docs/format.md section 6.
+Source: format.md section 6.
 """
 
 from collections.abc import Mapping

@@ -1,6 +1,6 @@
 """LIMIT: what a key, an account, a principal may spend, or a payee keep on hold.
 
-Source: docs/format.md section 6.
+Source: format.md section 6.
 """
 
 from dataclasses import dataclass

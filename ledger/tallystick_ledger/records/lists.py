@@ -1,7 +1,7 @@
 """LIST registers an immutable set of ids, so that another record can name all of them by one id.
 
 Which ids they are is not asked: a GRANT compares those of a list with principals or with names,
-and one that names nothing matches nothing. Source: docs/format.md section 6.
+and one that names nothing matches nothing. Source: format.md section 6.
 """
 
 from dataclasses import dataclass

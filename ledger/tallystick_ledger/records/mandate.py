@@ -1,6 +1,6 @@
 """MANDATE lets a payee meter against an account of the payer, up to caps; MANDATE_END ends that.
 
-Source: docs/format.md section 6.
+Source: format.md section 6.
 """
 
 from dataclasses import dataclass

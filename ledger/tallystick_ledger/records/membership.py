@@ -2,7 +2,7 @@
 
 Operators say which nodes there are to be, and the leader takes the ledger there step by step.
 
-Sources: docs/format.md section 6; docs/semantics.md, "Nodes".
+Sources: format.md section 6; semantics.md, "Nodes".
 """
 
 import re

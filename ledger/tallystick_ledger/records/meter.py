@@ -1,6 +1,6 @@
 """METER prices a usage by a published card and pays for it, in one step and without a hold.
 
-Source: docs/format.md section 6.
+Source: format.md section 6.
 """
 
 from dataclasses import dataclass

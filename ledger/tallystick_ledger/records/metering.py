@@ -3,7 +3,7 @@
 A hold is FLAT, or priced by a card: its RESERVE then has `terms` in CONTs, its CAPTUREs `usage`.
 A FLAT hold can have a `destination`, which stands where the others have the hash over their CONTs.
 
-Source: docs/format.md section 6.
+Source: format.md section 6.
 """
 
 from dataclasses import dataclass

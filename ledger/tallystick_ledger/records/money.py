@@ -1,7 +1,7 @@
 """Records that move money at once: ISSUE, BURN (from and to a unit's issuance account), TRANSFER.
 
 All have one layout: two 16-byte ids, amount, reference. A TRANSFER with CONTs is an exchange.
-Source: docs/format.md section 6.
+Source: format.md section 6.
 """
 
 from dataclasses import dataclass

@@ -1,7 +1,7 @@
 """NAME: text that others refer to by its id, such as a model's or a region's.
 
 Up to 64 bytes of UTF-8 stand in the head, the rest in CONT records.
-Source: docs/format.md section 6; the order of checks is that of semantics.md, NAME.
+Source: format.md section 6; the order of checks is that of semantics.md, NAME.
 """
 
 from dataclasses import dataclass

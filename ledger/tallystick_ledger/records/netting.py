@@ -1,6 +1,6 @@
 """Records of netting: JOIN says how far a member may owe; the operator closes, settles or fails.
 
-Source: docs/format.md section 6.
+Source: format.md section 6.
 """
 
 from dataclasses import dataclass

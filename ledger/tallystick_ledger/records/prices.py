@@ -1,7 +1,7 @@
 """Records of prices: CARD drafts a card, PRICE adds its lines, CARD_PUBLISH makes it binding.
 
 A card is published whole or not at all: CARD commits to how many lines it has and to their tree
-hash, and names the meters whose sum is a request's *length*. Source: docs/format.md section 6.
+hash, and names the meters whose sum is a request's *length*. Source: format.md section 6.
 """
 
 import struct

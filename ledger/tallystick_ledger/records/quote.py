@@ -1,7 +1,7 @@
 """Quotes: prices that a provider signs, off the ledger, for one principal.
 
 The record that redeems a quote first brings it along in CONTs, whole; its id names it from then on.
-What is handed over before is the same with the ledger's id: docs/format.md section 14.
+What is handed over before is the same with the ledger's id: format.md section 14.
 """
 
 import hashlib

@@ -1,7 +1,7 @@
 """RECOVER announces a new OWNER key in place of all others, VETO takes that back.
 
 RECOVER holds a proof that the new key is possessed, as KEY does; it fills the place of the nonce.
-Source: docs/format.md section 6.
+Source: format.md section 6.
 """
 
 from dataclasses import dataclass

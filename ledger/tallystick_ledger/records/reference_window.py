@@ -1,6 +1,6 @@
 """REFERENCE_WINDOW: operators change for how long references are remembered.
 
-Source: docs/semantics.md.
+Source: semantics.md.
 """
 
 from dataclasses import dataclass

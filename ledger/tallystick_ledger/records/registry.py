@@ -1,7 +1,7 @@
 """Records of the registry: PRINCIPAL, KEY and ACCOUNT. NAME has a file of its own.
 
 PRINCIPAL and KEY hold a proof that the new key is possessed, made with `keys.prove_possession`;
-it fills the place of the nonce. Source: docs/format.md section 6.
+it fills the place of the nonce. Source: format.md section 6.
 """
 
 from dataclasses import dataclass

@@ -1,7 +1,7 @@
 """Records of subsidies: GRANT funds one, CLAW_BACK ends it, RELATION says who is related to whom.
 
 A grant is a sponsor's money set aside for one principal. Nobody spends it by name: it pays a share
-of what that principal reserves wherever its earmarks fit. Source: docs/format.md section 6.
+of what that principal reserves wherever its earmarks fit. Source: format.md section 6.
 """
 
 from dataclasses import dataclass

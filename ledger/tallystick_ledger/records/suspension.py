@@ -1,4 +1,4 @@
-"""SUSPEND: operators stop somebody's account by order, and let it go on. See docs/semantics.md."""
+"""SUSPEND: operators stop somebody's account by order, and let it go on. See semantics.md."""
 
 from dataclasses import dataclass
 from typing import ClassVar, Final

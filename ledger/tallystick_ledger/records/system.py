@@ -1,6 +1,6 @@
 """TICK, by which a node lets log time pass while nobody writes.
 
-Source: docs/format.md section 6.
+Source: format.md section 6.
 """
 
 from dataclasses import dataclass

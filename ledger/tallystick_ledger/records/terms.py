@@ -2,7 +2,7 @@
 
 RESERVE of mode CARD pins which card and model apply and which tiers and regions may be served;
 CAPTURE of such a hold, and METER, say what was served and how much of each meter was used. All have
-a fixed layout inside the payloads of the CONTs. Source: docs/format.md section 6.
+a fixed layout inside the payloads of the CONTs. Source: format.md section 6.
 """
 
 import struct

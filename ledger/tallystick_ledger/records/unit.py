@@ -1,6 +1,6 @@
 """UNIT: what amounts are counted in; CREDIT_LIMIT: who may owe it.
 
-Source: docs/format.md section 6.
+Source: format.md section 6.
 """
 
 from dataclasses import dataclass

@@ -1,7 +1,7 @@
 """UPGRADE changes a ledger over to the next version of the rules, with the operators' approvals.
 
 An operator approves by a signature off the ledger, which names ledger and version and does not end.
-Anybody who has enough approvals can send them in one record. Source: docs/format.md section 6.
+Anybody who has enough approvals can send them in one record. Source: format.md section 6.
 """
 
 from collections.abc import Iterable

@@ -1,4 +1,4 @@
-"""ZONE: a table of a time zone's offsets, up to a horizon. Source: docs/format.md section 6."""
+"""ZONE: a table of a time zone's offsets, up to a horizon. Source: format.md section 6."""
 
 import re
 import struct

@@ -6,7 +6,7 @@
 where A and R may be any 32 bytes that decompress, non-canonical ones included, and k is taken over
 the bytes as they came. Multiplying by the cofactor 8 is what makes one verification and a batch of
 them agree on every input. Sources: ZIP-215 (zips.z.cash/zip-0215), RFC 8032 section 5.1,
-docs/format.md section 2; the latter adds what admission asks for on top: `is_canonical_signature`
+format.md section 2; the latter adds what admission asks for on top: `is_canonical_signature`
 and `is_acceptable_key`.
 
 Points are in extended coordinates (X, Y, Z, T), x = X/Z, y = Y/Z, x*y = T/Z, on

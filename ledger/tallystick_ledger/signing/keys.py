@@ -2,7 +2,7 @@
 
 Key material comes in as 32 bytes and leaves as 32 bytes: reading files and drawing random numbers
 is the caller's part. The native core signs where it is installed, else libsodium (PyNaCl): both
-make the same signatures, and the core is quicker. Source: docs/format.md sections 2 and 6.
+make the same signatures, and the core is quicker. Source: format.md sections 2 and 6.
 """
 
 from functools import lru_cache

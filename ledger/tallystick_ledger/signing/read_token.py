@@ -1,4 +1,4 @@
-"""The read token: it proves who sends a request (docs/format.md section 12).
+"""The read token: it proves who sends a request (format.md section 12).
 
 A read changes nothing, so nothing about it is ordered and no id keeps it from being repeated. What
 it needs is proof of who asks. The token is that proof: it goes into the call's metadata, beside the
@@ -10,7 +10,7 @@ request, and is good for this method, these request bytes, this ledger and a min
 
 Somebody who records a call can repeat that very call until it expires, and learns nothing that the
 recording did not tell; TLS keeps him from recording. What the key behind a token may see is not
-decided here but by each node, from its state and its rules (docs/security.md).
+decided here but by each node, from its state and its rules (docs/operations/security.md).
 
 Times are arguments. `verify` is the whole check in plain Python, for programs without the core.
 """

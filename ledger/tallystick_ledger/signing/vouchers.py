@@ -3,7 +3,7 @@
 A voucher names a cumulative amount, so the payee needs to keep the last one only, and a lost or
 repeated one does no harm. The payee should check each when it arrives, since nobody can redeem
 what does not verify: `is_valid_voucher` is the very rule of the ledger.
-Source: docs/format.md section 6.
+Source: format.md section 6.
 """
 
 import hashlib
@@ -16,7 +16,7 @@ from tallystick_ledger.signing import keys
 from tallystick_ledger.signing.keys import SigningKey
 
 VOUCHER_DOMAIN: Final = b"tallystick/voucher/v1\0"
-# Of a voucher that is handed over (docs/format.md section 13).
+# Of a voucher that is handed over (format.md section 13).
 MAGIC: Final = b"TSV1"
 FORMAT_VERSION: Final = 1
 

@@ -1,4 +1,4 @@
-"""The executable specification: docs/semantics.md as plain Python, written to be read.
+"""The executable specification: semantics.md as plain Python, written to be read.
 
     State.from_genesis(genesis)             the state before the first block
     apply_block(state, block, citations) -> AppliedBlock    results, effects and leaves of a block

@@ -1,6 +1,6 @@
 """Checks of accounts, and how money is pinned, freed and moved.
 
-Source: docs/semantics.md section 3.
+Source: semantics.md section 3.
 """
 
 from dataclasses import replace

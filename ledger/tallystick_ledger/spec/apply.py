@@ -6,7 +6,7 @@
 
 Nothing here verifies signatures, roots or proofs of possession: that is decided from a block's
 bytes alone, before the block enters the log. What the block cites of the log
-before it is an argument (`citations`). Source: docs/semantics.md section 1.
+before it is an argument (`citations`). Source: semantics.md section 1.
 """
 
 from dataclasses import dataclass

@@ -1,7 +1,7 @@
 """What a card prices: RESERVE of mode CARD, what their CAPTUREs cost, and what a METER costs.
 
 The payer agrees to a card, a model, tiers and regions; the payee says what was served and used; the
-kernel multiplies. Nobody else's arithmetic reaches the ledger. Source: docs/semantics.md section 3.
+kernel multiplies. Nobody else's arithmetic reaches the ledger. Source: semantics.md section 3.
 """
 
 from tallystick_ledger import pricing

@@ -1,7 +1,7 @@
 """CARD drafts a card, PRICE adds its lines, CARD_PUBLISH makes it binding; then it never changes.
 
 A draft that is not published within a day is forgotten. A published card is in force until another
-supersedes it, and is remembered until no hold can need it any more. Source: docs/semantics.md 3.
+supersedes it, and is remembered until no hold can need it any more. Source: semantics.md 3.
 """
 
 from dataclasses import replace

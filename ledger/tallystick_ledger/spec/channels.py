@@ -3,7 +3,7 @@
 A channel is open until its one end. The payee closes at once. The payer can only announce it: for
 the challenge period the channel is closing and still pays, then the next sweep closes it. Until
 then its rest (deposit - paid) stands in debits_pending of the payer's account and in
-credits_pending of the payee's. Source: docs/semantics.md sections 1 and 3.
+credits_pending of the payee's. Source: semantics.md sections 1 and 3.
 """
 
 from dataclasses import replace

@@ -5,7 +5,7 @@ REPRICE gives back what a usage cost above its new price.
 They cite a record that paid: a TRANSFER, CAPTURE, METER or VOUCHER of an earlier block. What it
 moved comes in from the log (`citations`). The state keeps what was given back of it so far, and all
 of them together never give back more than it moved. What grants paid of it goes back to them.
-Source: docs/semantics.md section 3.
+Source: semantics.md section 3.
 """
 
 from dataclasses import dataclass, replace

@@ -3,7 +3,7 @@
 The payer of a hold with overrun DEBT signs a debt limit. A CAPTURE above the maximum takes what the
 payer's account has available, and the rest becomes a claim: a row that says who owes whom, no
 balance. The same is tried of a last CAPTURE that comes shortly after the hold has expired, when
-nothing is pinned any more. Source: docs/semantics.md section 3.
+nothing is pinned any more. Source: semantics.md section 3.
 """
 
 from dataclasses import dataclass, replace

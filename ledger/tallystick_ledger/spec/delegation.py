@@ -1,6 +1,6 @@
 """DELEGATE puts a SPEND key under another, KILL revokes one with all that is under it.
 
-Source: docs/semantics.md section 3.
+Source: semantics.md section 3.
 """
 
 from tallystick_ledger.codes import Code

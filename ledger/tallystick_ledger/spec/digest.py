@@ -1,4 +1,4 @@
-"""The state as rows, and the digest over them. Source: docs/format.md section 10."""
+"""The state as rows, and the digest over them. Source: format.md section 10."""
 
 from collections.abc import Iterator
 

@@ -1,4 +1,4 @@
-"""Executes one head: its shape, then the rules of its kind. Source: docs/semantics.md section 3.
+"""Executes one head: its shape, then the rules of its kind. Source: semantics.md section 3.
 
 Stage 1 ("shape") is how a record is read: `tallystick_ledger.records.decode` answers with the
 codes of that stage, in its order. Everything after it is the function named like the kind, in one

@@ -1,6 +1,6 @@
 """Applies one envelope: is its key known, its id new, its time not over; then its heads in turn.
 
-Source: docs/semantics.md section 2.
+Source: semantics.md section 2.
 """
 
 from dataclasses import dataclass, field

@@ -1,7 +1,7 @@
 """A TRANSFER that takes an exchange quote: the taker pays in one unit, the maker in another.
 
 The maker has signed the quote off the ledger. Its row holds how much was given under it, and stands
-for its signature, too. Source: docs/semantics.md section 3.
+for its signature, too. Source: semantics.md section 3.
 """
 
 from dataclasses import replace

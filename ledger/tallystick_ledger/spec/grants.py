@@ -2,7 +2,7 @@
 
 A grant's money stands in an account of the sponsor with the grant's id, which no other record can
 name. It leaves it in two ways: holds of the grantee pin and pay it (`shares`), and what is left
-goes back to the pool when the grant ends. Source: docs/semantics.md sections 1 and 3.
+goes back to the pool when the grant ends. Source: semantics.md sections 1 and 3.
 """
 
 from dataclasses import replace

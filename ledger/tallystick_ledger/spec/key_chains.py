@@ -2,7 +2,7 @@
 
 Limits and delegation are about lines and not about keys, so that neither a rotation nor an overlap
 of two keys gives anybody a second budget. A key that is revoked takes along what grew from it.
-Source: docs/semantics.md, "Lines of keys".
+Source: semantics.md, "Lines of keys".
 """
 
 from dataclasses import replace

@@ -3,7 +3,7 @@
 The cap bounds keys that can sign. Ended ones are remembered while there is room, so that a REVOKE
 of a stolen key finds what replaced it. Since version 3 they then go, and leave only what keeps them
 from being registered again. What a thief with an OWNER key adds takes room only until the owner has
-revoked it. Source: docs/semantics.md section 3, KEY.
+revoked it. Source: semantics.md section 3, KEY.
 """
 
 from tallystick_ledger.codes import Code

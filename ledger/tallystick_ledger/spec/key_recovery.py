@@ -2,7 +2,7 @@
 
 A RECOVERY key is kept apart from daily use, for the day on which the OWNER key is lost. It can do
 nothing at once: what it announces takes effect after a delay, in which an OWNER key that is not
-lost after all can veto it. Source: docs/semantics.md section 3.
+lost after all can veto it. Source: semantics.md section 3.
 """
 
 from tallystick_ledger.codes import Code

@@ -1,6 +1,6 @@
 """LIMIT bounds what is spent, ZONE says when days and months end.
 
-Source: docs/semantics.md section 3.
+Source: semantics.md section 3.
 """
 
 from dataclasses import replace

@@ -1,7 +1,7 @@
 """MANDATE permits a payee to charge an account; MANDATE_END ends that; METER and RESERVE use it.
 
 It pins nothing by itself: what the account does not have is refused when it is metered or reserved.
-It counts what was metered under it, and of each hold what may be charged. Source: docs/semantics.md
+It counts what was metered under it, and of each hold what may be charged. Source: semantics.md
 section 3.
 """
 

@@ -2,7 +2,7 @@
 
 Operators order what the nodes are to be. The leader takes the ledger there, from one configuration
 to the next, each of which differs from the one before by one node. So a majority of one always
-has a node in common with a majority of the next. Source: docs/semantics.md, "Nodes".
+has a node in common with a majority of the next. Source: semantics.md, "Nodes".
 """
 
 from dataclasses import replace

@@ -4,7 +4,7 @@ A hold is open from its RESERVE (`reserving`) until its one end: captured (CAPTU
 released or expired. While it is open, its rest (maximum - captured) stands in credits_pending of
 the payee's account, and in debits_pending of the payer's and of the grants that pay shares
 (`shares`). Captures are cumulative.
-Source: docs/semantics.md 1 and 3.
+Source: semantics.md 1 and 3.
 """
 
 from dataclasses import replace

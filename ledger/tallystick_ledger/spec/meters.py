@@ -2,7 +2,7 @@
 
 The payer signs it, or the payee under a mandate. There is no hold: the funds have to be there when
 it is applied. The instant that decides about the card's windows is the record's own. Source:
-docs/semantics.md section 3.
+semantics.md section 3.
 """
 
 from dataclasses import replace

@@ -1,4 +1,4 @@
-"""TRANSFER moves money between two accounts. Source: docs/semantics.md section 3."""
+"""TRANSFER moves money between two accounts. Source: semantics.md section 3."""
 
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import Amount

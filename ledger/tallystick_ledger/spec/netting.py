@@ -4,7 +4,7 @@ Whatever is posted in a deferred unit is owed: its window keeps how much each ac
 other (`State.pairs`). At the cut-off the net positions are pinned, what is due as debits and what
 is owed as credits, so that nobody spends twice what is about to be paid. SETTLE pays them in the
 settlement unit and posts the pins, which brings the obligations to zero.
-Source: docs/semantics.md section 3.
+Source: semantics.md section 3.
 """
 
 from collections import defaultdict

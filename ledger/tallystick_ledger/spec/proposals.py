@@ -2,7 +2,7 @@
 
 An order is a record about the ledger itself, such as a KEY that adds an AUDIT key. It passes all
 its checks each time that an operator signs it, and does what it says at the signature that
-completes the quorum. Source: docs/semantics.md, "Orders" and "Rules versions".
+completes the quorum. Source: semantics.md, "Orders" and "Rules versions".
 """
 
 import hashlib

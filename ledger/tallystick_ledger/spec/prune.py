@@ -1,4 +1,4 @@
-"""What a ledger forgets, by log time only. Source: docs/semantics.md section 1, step 1.
+"""What a ledger forgets, by log time only. Source: semantics.md section 1, step 1.
 
 The rows of each table are looked at oldest first, up to the first that is not due yet. Live ids and
 references are in ascending order of their sequence numbers, which is also that of their times.

@@ -2,7 +2,7 @@
 
 The first record that redeems a quote brings it along, and its signature is checked; its row stands
 for it from then on. The row holds how much was agreed. Since version 3 its key has to be good each
-time. Source: docs/semantics.md section 3.
+time. Source: semantics.md section 3.
 """
 
 from dataclasses import replace

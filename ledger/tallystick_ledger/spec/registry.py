@@ -1,6 +1,6 @@
 """PRINCIPAL, KEY, NAME and ACCOUNT: principals, their keys, names and accounts.
 
-Source: docs/semantics.md section 3.
+Source: semantics.md section 3.
 """
 
 import hashlib

@@ -14,7 +14,7 @@ either refuses the record or hands on what it found; only the last one changes t
 | `find_money` | do the limits permit the worst case, and who pays which part of it? |
 | `open_hold` | pins the money and writes the rows |
 
-Source: docs/semantics.md section 3, RESERVE.
+Source: semantics.md section 3, RESERVE.
 """
 
 from dataclasses import dataclass

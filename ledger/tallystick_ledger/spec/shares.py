@@ -3,7 +3,7 @@
 A hold's maximum at its RESERVE is the *whole*; of it each share pins a part, its payer the rest.
 What is captured so far, and what is given back of a charge so far, is split in the proportion of
 these parts by `split`, always the whole cumulative amount anew: so no rounding adds up, no part
-ever goes down, and none ever exceeds what it is a part of. Source: docs/semantics.md section 3.
+ever goes down, and none ever exceeds what it is a part of. Source: semantics.md section 3.
 """
 
 from collections.abc import Sequence

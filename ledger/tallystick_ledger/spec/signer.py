@@ -1,6 +1,6 @@
 """Stages 2 and 3 of every record: may the signing key do this now, and is its reference new?
 
-Source: docs/semantics.md section 3.
+Source: semantics.md section 3.
 """
 
 from dataclasses import dataclass

@@ -2,7 +2,7 @@
 
 A limit keeps the count of one window, the last in which something was counted. It is begun anew by
 the first record after its end that counts. A hold or channel has a mark for each limit that counts
-it: what ends unspent is given back if the window is still the same. Source: docs/semantics.md,
+it: what ends unspent is given back if the window is still the same. Source: semantics.md,
 "What limits count".
 """
 

@@ -1,6 +1,6 @@
 """The state of a ledger: what of its log so far decides the results of the records to come.
 
-One `Table` of frozen rows for each table of docs/format.md section 10, under the same name, and
+One `Table` of frozen rows for each table of format.md section 10, under the same name, and
 the two numbers that the next block has to continue. All of it is derived from the log.
 
 What is looked up otherwise than by key follows from the rows and is kept by the tables:

@@ -1,4 +1,4 @@
-"""TICK, by which log time passes while nobody writes. Source: docs/semantics.md section 3."""
+"""TICK, by which log time passes while nobody writes. Source: semantics.md section 3."""
 
 from tallystick_ledger.records import Tick
 from tallystick_ledger.results import Effect

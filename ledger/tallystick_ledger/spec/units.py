@@ -1,6 +1,6 @@
 """UNIT registers a unit; ISSUE and BURN create and destroy money, CREDIT_LIMIT lends it.
 
-Source: docs/semantics.md section 3.
+Source: semantics.md section 3.
 """
 
 from dataclasses import replace

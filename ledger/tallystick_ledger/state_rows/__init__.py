@@ -2,7 +2,7 @@
 
 Each table has a frozen dataclass with its content's bytes (`encode`, `decode`), its table number
 and its key as bytes. `digest` is over rows ordered by table, then key; integer keys compare as
-numbers, so `key_bytes` gives those big-endian. Source: docs/format.md section 10.
+numbers, so `key_bytes` gives those big-endian. Source: format.md section 10.
 """
 
 import hashlib

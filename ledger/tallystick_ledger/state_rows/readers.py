@@ -8,7 +8,7 @@ Rows that every active key may read are found by their ids only: a key can list 
 own principal, and nothing else.
 
 `make layouts` passes this on to the kernel, which leaves out what a reader may not see, and writes
-the table in docs/security.md.
+the table in docs/operations/security.md.
 """
 
 from dataclasses import dataclass

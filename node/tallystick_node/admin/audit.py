@@ -301,7 +301,7 @@ class Seekable(Protocol):
 
 
 class FileBlocks:
-    """A log file: all blocks, back to back (docs/format.md section 8)."""
+    """A log file: all blocks, back to back (format.md section 8)."""
 
     def __init__(self, file: Seekable) -> None:
         """Reads nothing yet.

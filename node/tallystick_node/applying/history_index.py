@@ -56,7 +56,7 @@ from tallystick_node.storage.disk_space import Fill
 from tallystick_node.storage.history import Catalogue, Page, Run, search_run
 
 _log = structlog.get_logger(__name__)
-_FIRST_SEQUENCE: Final = 1  # docs/format.md section 8
+_FIRST_SEQUENCE: Final = 1  # format.md section 8
 
 
 def usable_catalogue(store: Store, chunk_records: int = HISTORY_CHUNK_RECORDS) -> Catalogue | None:

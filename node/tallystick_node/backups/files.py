@@ -3,7 +3,7 @@
 | in the directory | what |
 |---|---|
 | genesis.bin | the ledger's genesis |
-| log/NUMBER.log | blocks back to back (docs/format.md section 8), from this sequence number on |
+| log/NUMBER.log | blocks back to back (format.md section 8), from this sequence number on |
 | backup.json | the files' lengths and SHA-256, the log tree at their end, and who has signed that |
 | RESTORED | the ledger's restorations, if there were any (governance/restore.py) |
 

@@ -3,7 +3,7 @@
 Theory of operation
 -------------------
 Writes need no permission to be asked: an envelope's signature decides what it may do. Reads do. A
-caller proves with a read token (docs/format.md section 12) which key it holds; the node looks that
+caller proves with a read token (format.md section 12) which key it holds; the node looks that
 key up in the state it has applied, at the moment it reads, and gets a `Reader`: a principal and a
 scope. Everything here follows from those and from state rows.
 
@@ -36,7 +36,7 @@ other answers about an absent id are NOT_YET and NEVER, and NEVER means "pay aga
 not see the envelope may be told that.
 
 To add an RPC: a line in `RULES`, its handler through `authentication.Authenticator`, and
-the table of docs/security.md by `make layouts`. Without a line its handler cannot be built.
+the table of docs/operations/security.md by `make layouts`. Without a line its handler cannot be built.
 """
 
 from dataclasses import dataclass
@@ -70,7 +70,7 @@ class Rule:
     """What is said of one RPC.
 
     Attributes:
-        who: Who may call it, as docs/security.md says it.
+        who: Who may call it, as docs/operations/security.md says it.
         token: Whether a read token proves it.
     """
 

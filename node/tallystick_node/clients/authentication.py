@@ -41,7 +41,7 @@ from tallystick_node.limits import MAX_READ_REQUEST_BYTES
 from tallystick_node.writing.verify import signature_holds
 
 _HINT: Final = (
-    f"sign this call with a registered key: metadata {METADATA_KEY}, docs/format.md section 12"
+    f"sign this call with a registered key: metadata {METADATA_KEY}, format.md section 12"
 )
 
 _STATUS: Final[dict[type[Exception], grpc.StatusCode]] = {

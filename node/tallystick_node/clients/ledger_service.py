@@ -38,7 +38,7 @@ from tallystick_proto.transport import wire
 from tallystick_proto.transport.wire import LINKS_KEY, WireError
 from tallystick_proto.v1 import ledger_pb2 as pb
 
-# Where a header names its signer, and a key's row its principal (docs/format.md 5 and 10).
+# Where a header names its signer, and a key's row its principal (format.md 5 and 10).
 _SIGNER: Final = HEADER.slice_of("signer")
 
 # Subscripted only in the type checker's eyes.

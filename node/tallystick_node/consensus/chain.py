@@ -1,7 +1,7 @@
 """How blocks continue each other, and where the log's end stands.
 
 Each block names its first sequence number and its timestamp, and takes one of each per record; the
-next block starts behind both (docs/format.md section 8). `ChainTip` is that place. `Chain` knows it
+next block starts behind both (format.md section 8). `ChainTip` is that place. `Chain` knows it
 for every entry that may still be replaced: from the applied one to the last. Raft's own entries are
 empty and leave the tip where it is. `Chain` also knows which of these blocks may change who belongs
 to the ledger (membership.py).

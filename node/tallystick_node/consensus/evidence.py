@@ -1,7 +1,7 @@
 """Evidence against a leader: the block that failed its check, and what was wrong with it.
 
 Two files per case in `evidence/` of the node's directory: the block's bytes as they came, and a
-JSON description. Anyone can run the check of docs/format.md section 8 on them again.
+JSON description. Anyone can run the check of format.md section 8 on them again.
 """
 
 import json

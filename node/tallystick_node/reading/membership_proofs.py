@@ -3,7 +3,7 @@
 Theory of operation
 -------------------
 Each MEMBERS and AUTHORITY gets a receipt whose checkpoint a majority of the voters *before* it has
-cosigned (docs/format.md section 19). All nodes do the same work, each for itself:
+cosigned (format.md section 19). All nodes do the same work, each for itself:
 
 1. The receipt comes from the own log, with the log tree as it was behind the record's block.
 2. The others are asked for their signature of this very tree. Who has the whole proof answers with

@@ -60,7 +60,7 @@ class LogEntry:
     Attributes:
         index: its position, from 1.
         term: the term of the leader that made it.
-        payload: a block (docs/format.md section 8), or nothing for Raft's own entries.
+        payload: a block (format.md section 8), or nothing for Raft's own entries.
     """
 
     index: int

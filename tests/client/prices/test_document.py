@@ -1,4 +1,4 @@
-"""What docs/selling.md says of prices: its example runs, its figures are those of the code."""
+"""What docs/guides/selling.md says of prices: its example runs, its figures are those of the code."""
 
 import re
 import shlex
@@ -18,7 +18,7 @@ from tallystick.prices.meters import BY_LABEL
 
 @pytest.fixture(scope="module")
 def document(repository_root: Path) -> str:
-    text = (repository_root / "docs/selling.md").read_text(encoding="utf-8")
+    text = (repository_root / "docs/guides/selling.md").read_text(encoding="utf-8")
     return text.split("\n## Prices\n")[1].split("\n## ")[0]
 
 

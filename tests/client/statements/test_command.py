@@ -1,4 +1,4 @@
-"""`tallystick statement` and `export` against a node: the examples of docs/statements.md."""
+"""`tallystick statement` and `export` against a node: the examples of docs/guides/statements.md."""
 
 import io
 import json
@@ -24,7 +24,7 @@ from tallystick_cluster.manage import start_node, stop_nodes, wait_ready
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
-PAGE = "docs/statements.md"
+PAGE = "docs/guides/statements.md"
 OUTPUT = re.compile(r"```console\n(.*?)```", re.DOTALL)
 
 

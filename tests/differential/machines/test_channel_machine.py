@@ -2,7 +2,7 @@
 
 The model knows of each channel what was deposited, paid, and asked for at most, and when it ends;
 of each account what it was given and has paid. After each step rows and columns must be what the
-model says (docs/semantics.md, 3 and 4), and the digests of the two engines must agree.
+model says (semantics.md, 3 and 4), and the digests of the two engines must agree.
 """
 
 from collections.abc import Callable

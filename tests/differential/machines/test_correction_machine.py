@@ -2,7 +2,7 @@
 
 The model knows of each record only what it paid, whether a card priced it, what was given back of
 it, and what is disputed. After each step nobody has more or less than that says, and after a new
-price a record has cost just that (docs/semantics.md section 3).
+price a record has cost just that (semantics.md section 3).
 """
 
 from collections.abc import Callable

@@ -3,7 +3,7 @@
 Alice reserves for Bob, whose card prices a meter at 1, and signs a debt limit each time. The model
 knows what she has, what each hold has captured and charged beyond, and what is left of each claim.
 After each step accounts, holds, claims, and the two limits that count them must be what the model
-says (docs/semantics.md, 3).
+says (semantics.md, 3).
 """
 
 from dataclasses import dataclass

@@ -2,7 +2,7 @@
 
 The model knows of each grant what went in and out of it, of each hold its parts and what they have
 paid, of each charge what was given back of it. After each step the columns of all accounts, the
-parts of all holds and the state of all grants must be what the model says (docs/semantics.md
+parts of all holds and the state of all grants must be what the model says (semantics.md
 section 4), and the digests of the two engines must agree.
 """
 

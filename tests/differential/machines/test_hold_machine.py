@@ -2,7 +2,7 @@
 
 The model knows of each hold only its maximum, what was captured, its expiry and how it ended, and
 of each account what it was given and has paid. After each step the columns of all accounts must be
-what the model says (docs/semantics.md section 4), and the digests of the two engines must agree.
+what the model says (semantics.md section 4), and the digests of the two engines must agree.
 """
 
 from collections.abc import Callable

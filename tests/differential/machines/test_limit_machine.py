@@ -2,7 +2,7 @@
 
 The model knows no counters. It keeps a list of what was counted, by which limit, when and for which
 hold, takes the newest parts back when a hold ends, and adds up those of the day. After each step
-each limit must have counted just that, and never more than it allows (docs/semantics.md, "What
+each limit must have counted just that, and never more than it allows (semantics.md, "What
 limits count"); and the digests of the two engines must agree.
 """
 

@@ -2,7 +2,7 @@
 
 The model knows who paid whom how much in the open and in the closed window, how much money each
 member has, how far it may owe and whether it failed. After each step positions and money must be
-what the model says (docs/semantics.md section 4), and the digests of the two engines must agree.
+what the model says (semantics.md section 4), and the digests of the two engines must agree.
 """
 
 from collections import Counter

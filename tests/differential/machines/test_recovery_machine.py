@@ -2,7 +2,7 @@
 
 The model keeps the active keys of one principal by scope and what is pending; it lets a recovery
 take effect when its time is over. After each step just these keys are active on both engines, and
-the digests of the two agree (docs/semantics.md, RECOVER and VETO).
+the digests of the two agree (semantics.md, RECOVER and VETO).
 """
 
 from dataclasses import dataclass

@@ -1,4 +1,4 @@
-"""ATOMIC: all records or none, whatever the kind. docs/semantics.md section 2."""
+"""ATOMIC: all records or none, whatever the kind. semantics.md section 2."""
 
 from collections.abc import Callable
 

@@ -26,7 +26,7 @@ def debts_of(pairs: Pairs) -> Counter[bytes]:
 
 
 def staying(pairs: Pairs, maxima: dict[bytes, int], failed: bytes) -> tuple[Pairs, int]:
-    """The pairs that stay by the words of docs/semantics.md, and how many members left."""
+    """The pairs that stay by the words of semantics.md, and how many members left."""
     before, gone = debts_of(pairs), {failed}
     while True:
         left = {pair: amount for pair, amount in pairs.items() if gone.isdisjoint(pair)}

@@ -1,4 +1,4 @@
-"""Limits, zones and lines of keys: each promise of docs/semantics.md on both engines."""
+"""Limits, zones and lines of keys: each promise of semantics.md on both engines."""
 
 from dataclasses import replace
 
