@@ -27,7 +27,6 @@ use sha2::{Digest, Sha512};
 
 use super::key::point_is_canonical;
 use super::keycache::decompress_cached;
-use super::multiples::{OF_BASE, REGULARS};
 use crate::threads::run_tasks;
 
 /// Signatures of one batch at most. A larger one saves little per signature; this one covers a
@@ -131,9 +130,6 @@ fn verify_chunk(items: &[Item<'_>], random: &mut ChaCha20Rng, lane: Lane) -> Vec
         .enumerate()
         .filter_map(|(index, item)| prepare(index, item, &mut keys, random_z(random)))
         .collect();
-    if let ([item], [prepared], true) = (items, &prepared[..], keys.cached) {
-        return vec![lone_holds(item.key, prepared, &keys)];
-    }
     let mut good = vec![false; items.len()];
     let mut search = Search {
         keys: &keys,
@@ -275,19 +271,6 @@ fn single_holds(prepared: &Prepared, keys: &KeyTable) -> bool {
     (prepared.r - expected).mul_by_cofactor().is_identity()
 }
 
-/// The same equation, by tables for a key whose signatures often come alone.
-fn lone_holds(key: &[u8; 32], prepared: &Prepared, keys: &KeyTable) -> bool {
-    let Some(table) = REGULARS.lock().table(key) else {
-        let holds = single_holds(prepared, keys);
-        if holds {
-            REGULARS.lock().count(key, keys.points[prepared.key]);
-        }
-        return holds;
-    };
-    let sum = prepared.r + table.times(&prepared.k) - OF_BASE.times(&prepared.s);
-    sum.mul_by_cofactor().is_identity()
-}
-
 #[cfg(test)]
 mod tests {
     use curve25519_dalek::constants::{ED25519_BASEPOINT_POINT, EIGHT_TORSION};
@@ -315,42 +298,6 @@ mod tests {
             })
             .collect();
         (prepared, keys)
-    }
-
-    #[test]
-    fn tables_change_no_answer_and_bad_signatures_earn_none() {
-        let (mut prepared, keys) = signed(8);
-        for one in &mut prepared {
-            let key = keys.points[one.key].compress().0;
-            for (is_good, step) in [(false, 1_u8), (true, 0), (false, 1)] {
-                let had_table = REGULARS.lock().table(&key).is_some();
-                one.s += Scalar::from(step);
-                assert!((0..40).all(|_| lone_holds(&key, one, &keys) == is_good));
-                one.s -= Scalar::from(step);
-                assert_eq!(REGULARS.lock().table(&key).is_some(), is_good || had_table);
-            }
-        }
-    }
-
-    #[test]
-    fn a_batch_of_one_uses_the_table_of_its_own_key() {
-        let secrets = [[41; 32], [42; 32]].map(ed25519_zebra::SigningKey::from);
-        let keys = secrets.map(|it| ed25519_zebra::VerificationKeyBytes::from(&it).into());
-        let holds = |key, secret: &ed25519_zebra::SigningKey| {
-            let item = Item {
-                key,
-                signature: &secret.sign(b"ab").into(),
-                prefix: b"a",
-                body: b"b",
-            };
-            let (secret, lane) = (&[7; 32], Lane::Headers);
-            verify_batch(&[item], Seed { secret, lane }, 1) == [true]
-        };
-        for (own, key) in keys.iter().enumerate() {
-            assert!((0..20).all(|_| holds(key, &secrets[own])));
-            assert!(REGULARS.lock().table(key).is_some());
-            assert!(!holds(key, &secrets[1 - own]));
-        }
     }
 
     /// `verify_batch` would hide a batch equation that never holds: it only gets slower.

@@ -10,7 +10,6 @@ mod block;
 mod envelopes;
 mod key;
 mod keycache;
-mod multiples;
 mod order;
 #[cfg(feature = "python")]
 mod python;
