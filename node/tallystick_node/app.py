@@ -333,7 +333,6 @@ class Node:
             machine=self._machine,
             charge=self.budget.charge,
             on_new_nodes=self._on_new_nodes,
-            answer=self.pipeline.applied,
             is_awaited=lambda: self.reads.is_waiting or self.replica.role is not Role.FOLLOWER,
             is_next=lambda: self.replica.may_propose and not self.replica.uncommitted_entries,
         )

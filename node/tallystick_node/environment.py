@@ -73,11 +73,6 @@ class Worker:
         if not self._is_on_loop:
             self._loop.call_soon_threadsafe(self._hear)
 
-    @property
-    def may_speak(self) -> bool:
-        """Whether the work that asks runs on the event loop, and that has heard all it was told."""
-        return self._is_on_loop and not (self._told or self._is_heard)
-
     async def stop(self) -> None:
         """Returns once all that was put is done. What is put later is not."""
         self._queue.put(None)

@@ -234,24 +234,6 @@ async def test_a_small_block_waits_a_turn_unless_nothing_has_to_leave_first(
     assert applying.on_loop == [True, True, False]
 
 
-async def test_an_answer_leaves_before_its_rows_only_if_the_loop_writes_them_next(
-    store: Store, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    applying, early = Applying(store, monkeypatch, 4), list[tuple[int, int]]()
-    applier = applying.applier
-    applier.is_next = lambda: True
-    applier.answer = lambda index, *_: early.append((index, len(applying.on_loop)))
-    applying.heavy = {applying.entries[1].payload}
-    for committed in applying.entries:  # the loop has not heard of the second at the third
-        applier.put([committed])
-        let_finish(applier._worker)
-        assert len(applying.on_loop) == committed.index
-    assert applying.on_loop == [True, False, True, True]
-    assert early == [(1, 0), (4, 3)]
-    await applying.hear(1, 4)
-    await applier.stop()
-
-
 async def test_many_small_blocks_at_once_are_left_to_the_worker(
     store: Store, monkeypatch: pytest.MonkeyPatch
 ) -> None:

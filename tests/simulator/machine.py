@@ -132,10 +132,6 @@ class SimWorker:
         self._unheard_count += 1
         self._loop.call_later(self._machine.spent(), self._hear, hear, what)
 
-    @property
-    def may_speak(self) -> bool:
-        return self._told == []
-
     def _hear(self, hear: Callable[..., object], what: tuple[Any, ...]) -> None:
         self._do(hear, what)
         self._unheard_count -= 1

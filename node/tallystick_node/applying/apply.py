@@ -13,9 +13,8 @@ Invariants:
 
 1. Entries are applied once each, in order, without gaps; a gap ends the process.
 2. What a block cites is read from the log before it is applied (citations.py).
-3. Whoever has an answer can read the block's derived rows. The worker writes them before the loop
-   hears of the block. On the loop the answer leaves first, and they are written before the loop
-   can take a question.
+3. Whoever has an answer can read the block's derived rows. They are written before the loop
+   hears of the block.
 4. The history index is kept up behind the answers (history_index.py), and so are checkpoints
    (snapshot_writer.py) and segments of old log (sealer.py).
 5. Any failure ends the process: a node that cannot apply what is committed has nothing to say.
@@ -26,7 +25,6 @@ import time
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from functools import partial
 from operator import attrgetter
 from typing import Final
 
@@ -52,13 +50,7 @@ _PAYLOAD: Final = attrgetter("payload")
 
 
 def apply_entry(
-    kernel: Kernel,
-    store: Store,
-    index: int,
-    payload: bytes,
-    *,
-    threads: int = 1,
-    before_rows: Callable[[Applied], None] | None = None,
+    kernel: Kernel, store: Store, index: int, payload: bytes, *, threads: int = 1
 ) -> Applied | None:
     """Applies one committed entry and writes its derived rows.
 
@@ -68,7 +60,6 @@ def apply_entry(
         index: Raft index.
         payload: A block, or nothing for Raft's own entries.
         threads: How many verify the signatures of its vouchers.
-        before_rows: Told what the kernel said, before the rows are written.
 
     Returns:
         What the kernel said; None for an entry without a block.
@@ -79,8 +70,6 @@ def apply_entry(
     if not payload:
         return None
     applied = kernel.apply(payload, threads, citations_of(store, payload))
-    if before_rows is not None:
-        before_rows(applied)
     store.operators_are(kernel.operators())
     rows = encode_applied(applied)
     store.write_applied(
@@ -113,8 +102,6 @@ class Applier:
         charge: Told of each block of the last day that was applied.
         on_new_nodes: Called on the event loop with the state's table of nodes when a block has
             changed that, before `on_applied`.
-        answer: Called like `on_applied`, and before it, for a block that is applied on the loop.
-            Its rows are not written yet, so it may only send.
         is_awaited: Whether somebody waits for what is committed. Who begins to wait calls `hurry`.
         is_next: Whether nothing has to leave or be written first: the node leads, and all its log
             is committed.
@@ -131,7 +118,6 @@ class Applier:
     machine: Environment
     charge: Callable[[bytes], None] = lambda _: None
     on_new_nodes: Callable[[bytes], None] = lambda _: None
-    answer: OnApplied = lambda *_: None
     is_awaited: Callable[[], bool] = lambda: True
     is_next: Callable[[], bool] = lambda: False
 
@@ -204,10 +190,7 @@ class Applier:
         if index != self.applied_index + 1:
             raise RuntimeError(f"entry {index} follows {self.applied_index}: the log has a gap")
         started_s = time.perf_counter()
-        answer = partial(self.answer, index, term) if self._worker.may_speak else None
-        applied = apply_entry(
-            self.kernel, self.store, index, payload, threads=self.threads, before_rows=answer
-        )
+        applied = apply_entry(self.kernel, self.store, index, payload, threads=self.threads)
         self.applied_index = index
         self.metrics.apply.observe(time.perf_counter() - started_s)
         if applied is not None:  # before anybody hears of it, so that no reader misses the block
