@@ -16,7 +16,7 @@ Invariants:
 
 - A call is identified by a random name in the request's metadata, never by LiteLLM's call id, which
   clients can choose.
-- LiteLLM forwards the rebuilt request, without a client's headers, keys, retries or timeouts.
+- LiteLLM forwards the rebuilt request, without a client's headers, keys or retries.
 - No response is sent without a hold.
 - LiteLLM may retry with other deployments or models. The call is charged once, at the price of the
   requested model. If LiteLLM restarts a request before calling any, the first hold is released.
@@ -65,6 +65,9 @@ _NAME: Final = "tallystick"
 _NAME_BYTES: Final = 16
 # A stream can begin after its request's task has ended, but then it does so at once.
 _BEGINS_WITHIN_S: Final = 60.0
+# The range of a client's `stream_timeout`. A call that times out is free, so a shorter one would
+# let a client have prompts processed without paying.
+_STREAM_TIMEOUTS_S: Final = (15, 600)
 # Fields that LiteLLM itself reads, or adds from headers. They do not change what the model does.
 _LITELLM_FIELDS: Final = frozenset(
     """
@@ -300,12 +303,15 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
         given = {name: data[name] for name in sent if name in data}
         if given.get("extra_body"):
             raise schema.unsupported("extra_body", "Send its fields at the top level.")
-        if data["proxy_server_request"]["body"].get("num_retries"):
-            raise schema.unsupported("num_retries", "Retry in the client.")
         request = CHAT.parse(given, service.settings.routes)
         paid = await service.open(request, Caller(found[0], found[1].principal, found[1]))
         for name in (*(given.keys() - _LITELLM_FIELDS), *_FORBIDDEN_FIELDS):
             data.pop(name, None)
+        timeout_s = given.get("stream_timeout")
+        if given.get("stream") is True and isinstance(timeout_s, int | float) and timeout_s > 0:
+            data["stream_timeout"] = min(
+                max(timeout_s, _STREAM_TIMEOUTS_S[0]), _STREAM_TIMEOUTS_S[1]
+            )
         body = CHAT.upstream_body(request, request.cap, stream=False)
         body[request.route.cap_field or CHAT.cap_field] = body.pop(CHAT.cap_field)
         data |= body | {"model": request.model}

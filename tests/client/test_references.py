@@ -45,6 +45,13 @@ def test_a_repeated_text_reference_names_the_earlier_record(run, command):
 
 
 @pytest.mark.usefixtures("market")
+def test_a_number_too_large_for_a_reference_is_treated_as_text(run):
+    words = ("transfer", "till", "shop", "1 USD", "-k", "alice", "--unique", "--reference")
+    assert run(*words, str(2**128)).exit_code == 0
+    assert run(*words, str(reference_number(str(2**128)))).exit_code == 3
+
+
+@pytest.mark.usefixtures("market")
 def test_the_sdk_treats_a_text_and_its_number_alike():
     with Client.from_profile(Path(), key="alice") as client:
         client.payments.transfer("till", "shop", 1, reference="pi_3Nx", unique=True)

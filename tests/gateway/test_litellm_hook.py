@@ -209,7 +209,6 @@ async def test_what_a_client_says_of_a_call_finds_none(hook: ModuleType, place: 
     [
         ({"call_type": "aembedding"}, 400, "unsupported_endpoint"),
         ({"extra_body": {"max_tokens": 9_999}}, 400, "unsupported_parameter"),
-        ({"num_retries": 8}, 400, "unsupported_parameter"),
         ({"model": "m-large"}, 404, "model_not_found"),
     ],
 )
@@ -221,6 +220,20 @@ async def test_what_cannot_be_sized_is_refused(
             await proxy.ask(**call)
         assert (caught.value.status_code, caught.value.detail["error"]["code"]) == (status, code)
         assert place.held == 0
+
+
+@pytest.mark.parametrize(
+    ("stream", "sent", "forwarded"),
+    [(True, 0.2, 15), (True, 40, 40), (True, 10**9, 600), (True, "1", None), (False, 40, None)],
+)
+async def test_client_retries_are_ignored_and_short_timeouts_are_raised(
+    hook, place, stream, sent, forwarded
+):
+    async with running(hook, place) as proxy:
+        data = await proxy.ask(stream=stream, num_retries=8, timeout=0.2, stream_timeout=sent)
+        assert not {"num_retries", "timeout"} & data.keys()
+        assert data.get("stream_timeout") == forwarded
+        await proxy.fail(data)
 
 
 async def test_who_cannot_pay_is_told_why_as_by_a_gateway(

@@ -186,9 +186,9 @@ async def test_two_proxies_never_spend_more_than_there_is(
             async with asyncio.timeout(60):
                 while await acme.holds.list_open("acme.usd"):  # noqa: ASYNC110
                     await asyncio.sleep(0.05)
-            # The server never reported this prompt, so it is estimated: at most its true count.
+            # The server never reported this prompt, so it is estimated: two tokens for "Hello!".
             charged = left - await acme.accounts.balance("acme.usd")
-            assert 20 * OUTPUT < charged <= cost(20)
+            assert charged == 2 * INPUT + 20 * OUTPUT
             left -= charged
             model.stops_at = None
             assert await b.call(40) == 200
