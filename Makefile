@@ -70,6 +70,7 @@ help:
 	@echo "make bench   the benchmark; BENCH='--nodes 3 --profile packed --seconds 20'"
 	@echo "make proto   the generated code of proto/tallystick_proto/v1"
 	@echo "make layouts what Rust and the documents say of record kinds and state rows"
+	@echo "make docs    the documentation site, in .build/site"
 	@echo "make fmt     format everything, Python and Rust"
 	@echo "make locust  locust users load three nodes; LOCUST='--users 50 --seconds 30'"
 	@echo "make fuzz    the fuzzers; FUZZ_SECONDS=600 for each, FUZZ='--target frame'"
@@ -274,6 +275,14 @@ layouts: $(BUILD_STAMP)
 	@$(BIN)/python docs/generate.py
 	@$(BIN)/python client/generate.py
 
+# The documentation site, in .build/site. A broken link fails the build.
+.PHONY: docs
+docs: build
+	@test -x $(BIN)/mkdocs || \
+		$(BIN)/pip install --quiet -c constraints.txt mkdocs-material mkdocstrings-python
+	@mkdir -p .build/docs
+	@NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build --config-file docs/mkdocs.yml
+
 .PHONY: fmt
 fmt: build
 	@$(BIN)/ruff format --quiet
@@ -284,7 +293,7 @@ fmt: build
 .PHONY: constraints
 constraints: build
 	@TALLYSTICK_CORE=no $(BIN)/pip install --quiet --upgrade --upgrade-strategy eager \
-		--no-build-isolation -e '.[node,cluster,loadtests,gateway,dev]' setuptools
+		--no-build-isolation -e '.[node,cluster,loadtests,gateway,dev,docs]' setuptools
 	@{ sed -n '/^#/p' constraints.txt; \
 		$(BIN)/pip list --format=freeze | grep -vE '^(pip|tallystick)'; } > constraints.new
 	@mv constraints.new constraints.txt
