@@ -1,6 +1,7 @@
 """Links of the SDK: payments beside gRPC, within its limits, and never needed."""
 
 import asyncio
+import gc
 import errno
 import math
 import ssl
@@ -89,19 +90,8 @@ async def test_closing_while_a_message_is_made_answers_all(tmp_path: Path, turns
         await client.close()
         async with asyncio.timeout(5):
             ends = await asyncio.gather(*calls, return_exceptions=True)
-        end = OutcomeUnknown if turns > 1 else ConnectionFailed
+        end = OutcomeUnknown if turns == 3 else ConnectionFailed
         assert [type(each) for each in ends] == [end] * 48
-
-
-async def test_a_plain_answer_needs_no_task(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    async with ledger(tmp_path) as (_, _, client):
-        await until_linked(client)
-        monkeypatch.setattr(Submitter, "_start", None)
-        assert len(await make_principals(client, 3)) == 3
-        assert not client._connection.submitter._deliveries
-        assert client._connection.pool.target.is_idle
 
 
 async def test_each_gets_its_own_row_of_a_mixed_answer_although_one_has_gone(
@@ -118,7 +108,7 @@ async def test_each_gets_its_own_row_of_a_mixed_answer_although_one_has_gone(
                 client.register_principal(next(KEYS)),
             )
         )
-        for _ in range(2):  # until they have left
+        for _ in range(3):  # until they have left
             await asyncio.sleep(0)
         gone.cancel()
         first = (await good).receipt
@@ -175,17 +165,13 @@ async def test_an_answer_that_is_late_keeps_no_other_from_coming() -> None:
 
 
 async def test_each_message_of_a_link_is_late_by_its_own_time() -> None:
-    link, ends = DirectConnection(), list[int]()
+    link = DirectConnection()
     link.connection_made(SimpleNamespace(write=len, abort=lambda: None))
-    answers = [
-        link.send(b"", seconds, lambda _, number=number: ends.append(number))
-        for number, seconds in enumerate((60, 0.2, 0.05))
-    ]
+    answers = [link.send(b"", seconds) for seconds in (60, 0.2, 0.05)]
     link.data_received(b"\1")  # the node is there
     await asyncio.wait(answers[1:], timeout=10)
-    assert sorted(ends) == [1, 2]
+    assert [each.done() for each in answers] == [False, True, True]
     link.end()
-    assert ends[2:] == [0]
     late, broken = grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.UNAVAILABLE
     assert [each.exception().code() for each in answers] == [broken, late, late]
 
@@ -200,7 +186,7 @@ def test_an_envelope_is_sent_in_the_next_loop_iteration(case: str) -> None:
         loop.set_exception_handler(lambda _, told: reported.append(type(told["exception"])))
         write = divmod if case == "defect" else sent.append
         link.connection_made(SimpleNamespace(write=write, abort=bool, is_closing=bool))
-        pool.target._link = link
+        pool.target._link, pool.target.connect = link, AsyncMock()
         await asyncio.sleep(0.01)
         if case == "cancelled":
             asyncio.current_task().cancel()
@@ -210,6 +196,7 @@ def test_an_envelope_is_sent_in_the_next_loop_iteration(case: str) -> None:
             await answer
         await asyncio.sleep(0.01)
         await pool.close()
+        gc.collect()  # a task reports its exception when it is collected
 
     with asyncio.Runner(loop_factory=asyncio.SelectorEventLoop) as runner:
         runner.run(send())
@@ -240,6 +227,7 @@ def test_sending_goes_on_after_a_link_was_ended_while_no_loop_ran() -> None:
 
     async def send(count: int) -> None:
         link = pool.target._link = DirectConnection()
+        pool.target.connect = AsyncMock()
         link.connection_made(SimpleNamespace(write=sent.append, abort=bool, is_closing=bool))
         futures = []
         for _ in range(count):

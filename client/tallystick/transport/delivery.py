@@ -12,7 +12,7 @@ nothing can be ordered afterwards.
 import asyncio
 import math
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Iterable
 from typing import Final, Generic
 
 import grpc.aio
@@ -27,10 +27,6 @@ from tallystick.transport.outcomes import Outcome, Step, Waiting, note_rpc_failu
 from tallystick.transport.retry import Backoff
 
 _NS_PER_S: Final = 1_000_000_000
-
-Finish = Callable[[], Awaitable[Step]]
-Begun = tuple[Node, Finish]
-"""An attempt that was sent already: to which node, and what does the rest of it."""
 
 
 class Delivery(ABC, Generic[Outcome]):
@@ -73,12 +69,10 @@ class Delivery(ABC, Generic[Outcome]):
                 earliest_s = min(earliest_s, waiting.give_up_at)
         return earliest_s
 
-    async def _deliver(
-        self, batch: list[Waiting[Outcome]], backoff: Backoff, begun: Begun | None = None
-    ) -> None:
+    async def _deliver(self, batch: list[Waiting[Outcome]], backoff: Backoff) -> None:
         """Makes attempts until each of the batch has an outcome; the first may have begun."""
         try:
-            await self._attempts(batch, backoff, begun)
+            await self._attempts(batch, backoff)
         except asyncio.CancelledError:
             for waiting in batch:
                 waiting.give_up("the client was closed")
@@ -92,13 +86,11 @@ class Delivery(ABC, Generic[Outcome]):
                 waiting.give_up(f"{type(error).__name__} in the SDK: {error}")
             raise
 
-    async def _attempts(
-        self, batch: list[Waiting[Outcome]], backoff: Backoff, begun: Begun | None
-    ) -> None:
+    async def _attempts(self, batch: list[Waiting[Outcome]], backoff: Backoff) -> None:
         hints_in_a_row = 0
-        while begun or _drop_answered(batch):  # an answer has a row for each that was sent
-            node, finish = begun or (self._pool.target, None)
-            step, begun = await self._try(node, batch, finish), None
+        while _drop_answered(batch):
+            node = self._pool.target
+            step = await self._try(node, batch)
             if not _drop_answered(batch):
                 return
             redirected = False
@@ -110,11 +102,9 @@ class Delivery(ABC, Generic[Outcome]):
             if not redirected or hints_in_a_row > limits.MAX_HINTS_IN_A_ROW:
                 await asyncio.sleep(backoff.next_delay_s(step.retry_after_s))
 
-    async def _try(self, node: Node, batch: list[Waiting[Outcome]], finish: Finish | None) -> Step:
+    async def _try(self, node: Node, batch: list[Waiting[Outcome]]) -> Step:
         """Makes one attempt or finishes it, and turns its errors into a `Step`."""
         try:
-            if finish is not None:
-                return await finish()
             await node.connect(min(limits.CONNECT_TIMEOUT_S, self._attempt_timeout_s))
             return await self._attempt(node, batch)
         except NotConnected as error:

@@ -17,7 +17,6 @@ import asyncio
 import math
 import ssl
 from collections import deque
-from collections.abc import Callable
 from dataclasses import dataclass
 from functools import lru_cache
 from typing import NoReturn, cast
@@ -32,7 +31,6 @@ from tallystick_proto.transport.framing import LENGTH_BYTES, FrameDecoder
 from tallystick_proto.transport.tls import SecureTransport
 
 Answering = asyncio.Future[wire.SubmitResponse]
-OnDone = Callable[[Answering], None]
 
 
 @dataclass(slots=True)
@@ -40,7 +38,6 @@ class _PendingRequest:
     """A message without an answer. Times are those of the event loop."""
 
     answer: Answering
-    on_done: OnDone | None
     sent_s: float
     due_s: float
 
@@ -51,8 +48,6 @@ class _PendingRequest:
             self.answer.set_result(outcome)
         else:
             self.answer.set_exception(outcome)
-        if self.on_done is not None:
-            self.on_done(self.answer)
 
 
 class DirectConnection(asyncio.Protocol):
@@ -80,13 +75,12 @@ class DirectConnection(asyncio.Protocol):
         is_open = self._transport is not None and not self._transport.is_closing()
         return is_open and size_bytes <= wire.MAX_LINK_MESSAGE_BYTES
 
-    def send(self, message: bytes, timeout_s: float, on_done: OnDone | None = None) -> Answering:
+    def send(self, message: bytes, timeout_s: float) -> Answering:
         """Sends a message; returns a future of the answer, which fails if that is late or lost.
 
         Args:
             message: Envelopes back to back.
             timeout_s: When to give up.
-            on_done: Called with the future as soon as it is done, without a turn of the loop.
 
         Raises:
             grpc.aio.AioRpcError: The link has ended.
@@ -96,7 +90,7 @@ class DirectConnection(asyncio.Protocol):
         self._transport.write(len(message).to_bytes(LENGTH_BYTES, "little") + message)
         self.is_mute = not self._has_answered
         self._asked_s = now_s = self._loop.time()
-        asked = _PendingRequest(asyncio.Future(loop=self._loop), on_done, now_s, now_s + timeout_s)
+        asked = _PendingRequest(asyncio.Future(loop=self._loop), now_s, now_s + timeout_s)
         self._unanswered.append(asked)
         self._alarm.watch(asked.due_s)
         return asked.answer

@@ -36,7 +36,7 @@ from google.protobuf.message import Message
 from tallystick import limits
 from tallystick.errors import ConfigurationError
 from tallystick.transport import forks
-from tallystick.transport.direct_connection import Answering, DirectConnection, OnDone, open_link
+from tallystick.transport.direct_connection import DirectConnection, open_link
 from tallystick.transport.grpc_channels import Trust, dial, proxy_advice, proxy_variable
 from tallystick.transport.persistent_stream import PersistentStream, StreamUnavailable
 from tallystick_ledger.signing.read_token import METADATA_KEY
@@ -171,21 +171,6 @@ class Node:
     def has_link_for(self, size_bytes: int) -> bool:
         """Whether a link is open that takes a message of this size."""
         return self._link is not None and self._link.takes(size_bytes)
-
-    def submit_by_link(self, message: bytes, timeout_s: float, on_done: OnDone) -> Answering:
-        """Like `submit` where `has_link_for` holds, but needs no task.
-
-        See `DirectConnection.send`.
-        """
-
-        def done(answer: Answering) -> None:
-            error = answer.exception()
-            self._call_ended(is_silent=error is not None and _is_silence(error))
-            on_done(answer)
-
-        answer = cast("DirectConnection", self._link).send(message, timeout_s, done)
-        self._call_began()
-        return answer
 
     async def _submitted(
         self, line: PersistentStream, call: Awaitable[wire.SubmitResponse]
@@ -401,11 +386,6 @@ class NodePool:
     def target(self) -> Node:
         """The node to ask first."""
         return self.node(self._addresses[self._target])
-
-    def linked_target(self, size_bytes: int) -> Node | None:
-        """Returns `target` if it has a link for a message of this size; opens nothing."""
-        node = self._nodes.get(self._addresses[self._target])
-        return node if node is not None and node.has_link_for(size_bytes) else None
 
     def node(self, address: str) -> Node:
         """Returns the node at `address`; its channel opens with the first call."""

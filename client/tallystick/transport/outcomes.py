@@ -221,7 +221,7 @@ def interpret(
     outcomes = response.outcomes
     if len(outcomes) % OUTCOME.size or not outcomes:
         return note_rpc_failure(batch, ConnectionFailed("A node's answer is garbled."))
-    if all_succeed(batch, response):
+    if _succeed_fast_path(batch, response):
         return step
     rows = list(split_results(outcomes, response.results))
     if len(rows) == 1 and rows[0][0] in ELSEWHERE:
@@ -250,7 +250,7 @@ def interpret(
     return step
 
 
-def all_succeed(batch: list[Waiting[Receipt]], response: wire.SubmitResponse) -> bool:
+def _succeed_fast_path(batch: list[Waiting[Receipt]], response: wire.SubmitResponse) -> bool:
     """Answers callers for as long as their envelopes were executed just now; True if all were."""
     outcomes = response.outcomes
     if response.results or len(outcomes) != OUTCOME.size * len(batch):

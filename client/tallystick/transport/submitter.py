@@ -16,7 +16,6 @@ a final refusal, other nodes must confirm it (`reading/witnesses.py`).
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Iterable
-from functools import partial
 from itertools import chain
 from typing import Any
 
@@ -25,21 +24,18 @@ from tallystick.building.envelopes import EarlySigning, Sendable, sign
 from tallystick.environment import Environment
 from tallystick.errors import InvalidArgument
 from tallystick.results import Receipt
-from tallystick.transport.delivery import Begun, Delivery
-from tallystick.transport.direct_connection import Answering
+from tallystick.transport.delivery import Delivery
 from tallystick.transport.nodes import Node, NodePool
 from tallystick.transport.outcomes import (
     Lookup,
     Step,
     Verdict,
     Waiting,
-    all_succeed,
     connection_error,
     interpret,
 )
 from tallystick.transport.retry import Backoff
 from tallystick_ledger.codes import Code
-from tallystick_proto.transport.wire import SubmitResponse
 
 
 class Submitter(Delivery[Receipt]):
@@ -187,7 +183,7 @@ class Submitter(Delivery[Receipt]):
             try:
                 self._signing.finish()
                 batch = _signed(batch)
-                if batch and not self._send_by_link(batch):
+                if batch:
                     self._start(batch)
             except BaseException as error:
                 # Nobody awaits this callback: after a defect, callers would wait for ever.
@@ -196,26 +192,9 @@ class Submitter(Delivery[Receipt]):
                 self._schedule_pump()
                 raise
 
-    def _send_by_link(self, batch: list[Waiting[Receipt]]) -> bool:
-        """Returns whether the batch was sent, which takes a link that is open."""
-        node = self._pool.linked_target(sum([each.stored.size_bytes for each in batch]))
-        if node is None:
-            return False
-        heard = partial(self._heard, node, batch)
-        answer = node.submit_by_link(_send(batch), self._attempt_timeout_s, heard)
-        self._deliveries[answer] = batch
-        return True
-
-    def _heard(self, node: Node, batch: list[Waiting[Receipt]], answer: Answering) -> None:
-        """Answers the callers if all went well; leaves anything else to a task."""
-        went_well = answer.exception() is None and all_succeed(batch, answer.result())
-        if not (went_well or all(waiting.future.done() for waiting in batch)):
-            self._start(batch, (node, partial(self._finish, node, batch, answer)))
-        self._delivered(answer)
-
-    def _start(self, batch: list[Waiting[Receipt]], begun: Begun | None = None) -> None:
+    def _start(self, batch: list[Waiting[Receipt]]) -> None:
         loop = batch[0].future.get_loop()  # a link may be ended where no loop runs
-        task = loop.create_task(self._deliver(batch, Backoff(self._environment.jitter), begun))
+        task = loop.create_task(self._deliver(batch, Backoff(self._environment.jitter)))
         self._deliveries[task] = batch
         task.add_done_callback(self._delivered)
 
@@ -243,13 +222,8 @@ class Submitter(Delivery[Receipt]):
         return batch
 
     async def _attempt(self, node: Node, batch: list[Waiting[Receipt]]) -> Step:
-        answer = node.submit(_send(batch), timeout=self._attempt_timeout_s)
-        return await self._finish(node, batch, answer)
-
-    async def _finish(
-        self, node: Node, batch: list[Waiting[Receipt]], answer: Awaitable[SubmitResponse]
-    ) -> Step:
-        step = interpret(batch, await answer, self._environment.now_ns())
+        response = await node.submit(_send(batch), timeout=self._attempt_timeout_s)
+        step = interpret(batch, response, self._environment.now_ns())
         for waiting in batch:
             waiting.under_way = False
         for waiting, _ in step.in_doubt:
