@@ -1,4 +1,4 @@
-"""The drill of docs/operations/deploy.md: two of three sites burn, the ledger goes on from a back-up."""
+"""The restore in docs/operations/backup.md: two of three sites are lost, and a backup is used."""
 
 import json
 import shutil

@@ -78,7 +78,7 @@ def test_each_metric_and_alarm_is_on_the_page(repository_root: Path) -> None:
         name = family.name.removeprefix("tallystick_").removesuffix("_seconds")
         names.add(f"{name}_total" if family.type == "counter" else name)
     assert {"sync", "applied_index", "alarms_total"} <= names
-    assert _missing(sorted(names), repository_root / "docs/operations/deploy.md") == []
+    assert _missing(sorted(names), repository_root / "docs/operations/monitoring.md") == []
     assert _missing(AlarmKind, repository_root / "docs/operations/troubleshooting.md") == []
 
 
