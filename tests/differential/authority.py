@@ -14,22 +14,26 @@ _COLUMNS: Final = (*PARTIES, "operator", "node")
 _HEAD: Final = """\
 # Who may sign what
 
-This page shows what the ledger answers when a record is right in everything except, perhaps, its
-signer. The rules are in [semantics.md](semantics.md) section 3. Tests try each line with each key
-on the specification and on the kernel: {signers} signers for each of {rows} lines. The table comes
-from `tests/differential/authority_table.py`; `python -m tests.differential.authority` writes it.
+This table shows the result code for a record that is valid except, possibly, for its signer. The
+rules are in [semantics.md](semantics.md) section 3. The tests run each of the {rows} rows with each
+of {signers} signing keys, against both the Python specification and the Rust kernel.
+`python -m tests.differential.authority` generates this page from
+`tests/differential/authority_table.py`.
 
-- **payer**: owns the debit side of a payment, hold or channel; the account, for ACCOUNT and
-  CREDIT_LIMIT; the principal, for KEY
-- **payee**: owns the credit side, and the draft of a card
-- **issuer**: issues the unit
-- **stranger**: has an account in the unit and is on neither side
-- **operator**, **node**: have the OPERATE and AUDIT keys, and the NODE key of the genesis. The
-  others have a key of every other scope
+The columns are the parties that might sign:
 
-The ledger answers SCOPE_DENIED to a key whose scope is not in the second column, whoever owns it.
-So READ, AUDIT and CHANNEL keys can sign nothing but their own end. "-" means that the party has no
-key of these scopes. A private object of somebody else answers as if it did not exist.
+- The **payer** owns the debit account of a payment, hold or channel. It also owns the account in
+  ACCOUNT and CREDIT_LIMIT records, and is the principal in KEY records.
+- The **payee** owns the credit account and the draft rate card.
+- The **issuer** issues the unit.
+- The **stranger** has an account in the unit but is not a party to the record.
+- The **operator** has OPERATE and AUDIT keys, and the **node** has its NODE key from the genesis.
+  The other four parties each have a key of every other scope.
+
+A key whose scope is not in the second column gets SCOPE_DENIED, whoever owns it. READ, AUDIT and
+CHANNEL keys can therefore sign only their own revocation or, for CHANNEL keys, rotation. A "-"
+means that the party has no key with a listed scope. Another principal's private object gives the
+same code as an object that does not exist.
 
 | record | scopes | {columns} |
 |---|---|{rules}|

@@ -544,7 +544,7 @@ ROWS: Final = (
         )
     ),
     Row(
-        "UPGRADE, after the ledger has changed over",
+        "UPGRADE, after the ledger has been upgraded",
         Kind.UPGRADE,
         lambda _: raw_proposals.upgrade(2, [bytes([1]) * 96 + bytes(8)]),
         scopes(OPERATE),

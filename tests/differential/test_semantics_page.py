@@ -579,7 +579,7 @@ SECTIONS: Final = re.findall(r"^### ([A-Z_]+)$", PAGE, re.MULTILINE)
 
 @pytest.mark.parametrize("name", SECTIONS)
 def test_the_page_names_no_code_without_a_case(name: str) -> None:
-    section = re.search(rf"^### {name}\n(.*?)(?=^##)", PAGE, re.MULTILINE | re.DOTALL)
+    section = re.search(rf"^### {name}\n(.*?)(?=^###? )", PAGE, re.MULTILINE | re.DOTALL)
     assert section
     kinds = [kind for kind in KINDS if kind.name.split()[0] == name]
     covered = {rule.code for kind in kinds for rule in kind.violations}

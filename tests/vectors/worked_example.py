@@ -25,9 +25,9 @@ PAGE: Final = Path(__file__).resolve().parents[2] / "docs/internals/format.md"
 TIME_MS: Final = 1_767_225_600_000
 
 INTRODUCTION: Final = """
-All bytes are in hexadecimal, 32 a line. The parts are chosen, not random, so that anybody can
-compute the rest again: a seed, hash or nonce is one byte repeated.
-`tests/vectors/` has many more, also wrong ones.
+Bytes are shown in hexadecimal, 32 per line. The inputs are fixed so that you can reproduce every
+value: each seed, hash or nonce is a single repeated byte. `tests/vectors/` has many more examples,
+including invalid ones.
 """
 
 
@@ -84,8 +84,9 @@ def _genesis_part(genesis: Genesis, keys: tuple[SigningKey, ...]) -> str:
 | key | each byte of its seed | public key |
 |---|---|---|
 {lines}
-**Genesis** of one operator and one node (Raft id 1, transport identity bytes `05`), random
-bytes `06`, origin `example.org/ledger`, times by the defaults of section 3, caps {_caps(genesis)}:
+The **genesis** has one operator and one node (Raft id 1, transport identity bytes `05`), random
+bytes `06`, origin `example.org/ledger` and the default durations. Its caps are
+{_caps(genesis)}:
 
 {_dump(genesis.encode())}
 Its hash is the **ledger id**: `{genesis.ledger_id.hex()}`.
@@ -107,11 +108,11 @@ def _ids_part(genesis: Genesis, principal: PrincipalId, payer: SigningKey) -> st
         ("operator 0", ids.operator_principal(ledger_id, 0)),
         ("node 1", ids.node_principal(ledger_id, 1)),
         (
-            f"an envelope made at {TIME_MS:,} ms (2026-01-01), random bytes `08`",
+            f"an envelope created at {TIME_MS:,} ms (2026-01-01), random bytes `08`",
             envelope_id,
         ),
         (
-            "object of record 0 in it, signed for principal `07…07`",
+            "the object created by its record 0, signed by principal `07…07`",
             ids.object_id(ledger_id, principal, envelope_id, 0),
         ),
     )
@@ -120,7 +121,7 @@ def _ids_part(genesis: Genesis, principal: PrincipalId, payer: SigningKey) -> st
     return f"""
 **Ids.**
 
-| of | id |
+| object | id |
 |---|---|
 {lines}
 **Proof of possession** of the payer's key for principal `07…07`:
@@ -146,27 +147,28 @@ Header digest: `{envelope.header_digest.hex()}`.
 **Signature** over `"tallystick/envelope/v1\\0"` ({len(SIGNATURE_DOMAIN)} bytes) and the header:
 
 {_dump(envelope.signature)}
-The envelope is header, signature and record: {len(envelope.data)} bytes.
+The envelope consists of the header, the signature and the record: {len(envelope.data)} bytes.
 """
 
 
 def _block_part(ordered: bytes, leaf: Leaf) -> str:
     return f"""
-**Block** of this envelope as the first of its ledger, 5 ms later. Its header, which the envelope
-follows:
+The ledger's first **block** contains this envelope and has a timestamp 5 ms later. The envelope
+follows this block header:
 
 {_dump(ordered[:64])}
 SHA-256 of the whole block ({len(ordered)} bytes): `{hashlib.sha256(ordered).hexdigest()}`.
 
-**Leaf**, if the transfer is done (one result of sixteen zero bytes, no effects): the leaf's first
-24 bytes, then header and signature as above, then
+If the transfer succeeds, it has one result of sixteen zero bytes and no effects. The **leaf** then
+consists of 24 initial bytes, the header and signature above, and these two roots:
 
 | root | value |
 |---|---|
 | results | `{leaf.results_root.hex()}` |
 | effects | `{leaf.effects_root.hex()}` |
 
-First 24 bytes: `{leaf.encode()[:24].hex()}`. **Leaf hash**, and root of the log tree of size 1:
+The 24 initial bytes are `{leaf.encode()[:24].hex()}`.
+The **leaf hash**, which is also the root of the log tree of size 1, is
 `{leaf.leaf_hash().hex()}`.
 """
 
@@ -179,12 +181,12 @@ def _receipt_part(
     receipt = SignedReceipt(leaf, 0, (), 0, record, (), OK_RESULT, (), (), 0, note)
     receipt.verify(genesis).require()
     return f"""
-**Signed checkpoint** of that log, by its one node as publisher and as cosigner:
+The only node signs the **checkpoint** of that log as both publisher and cosigner:
 
 ```text
 {note.encode()}```
 
-**Receipt** of the transfer; every path is empty, since every tree has one leaf:
+In the transfer's **receipt**, every inclusion proof is empty, because every tree has one leaf:
 
 ```text
 {receipt.encode()}```
@@ -196,9 +198,9 @@ def _token_part(ledger_id: LedgerId, payer: SigningKey) -> str:
     expiry = TimestampNs((TIME_MS + 30_000) * 1_000_000)
     token = read_token.sign(payer, ledger_id, method, request, expiry)
     return f"""
-**Read token** of the payer for `{method}`. Its request asks for account
-`0a…0a`: `{request.hex()}`. It is good until 30 s after the
-envelope was made:
+The payer signs this **read token** for `{method}`. The request, for account
+`0a…0a`, is `{request.hex()}`. The token expires 30 s after the
+envelope was created:
 
 {_dump(token.encode())}"""
 
