@@ -177,13 +177,12 @@ def test_offers_say_why_they_have_no_price(run: Run) -> None:
     assert run("market", "--unit", "cd" * 16, "-k", "alice", "--json").json["offers"] == []
 
 
-# --- docs/guides/selling.md, its first part --------------------------------------------------------------
+# --- docs/guides/selling.md ----------------------------------------------------------------------
 
 
 @pytest.fixture
 def page(repository_root: Path) -> str:
-    text = (repository_root / "docs/guides/selling.md").read_text(encoding="utf-8")
-    return text.split("\n## The market\n")[1].split("\n## ")[0]
+    return (repository_root / "docs/guides/selling.md").read_text(encoding="utf-8")
 
 
 @pytest.mark.usefixtures("market", "at_once")

@@ -17,7 +17,6 @@ OURS = ("client", "cluster", "loadtests", "docs")
 ABOUT_THEM = (
     "client/tallystick/old_names.py",
     "client/tallystick/blocking_groups.py",
-    "docs/guides/sdk.md",
     "docs/internals/adr/",
 )
 

@@ -1,4 +1,4 @@
-"""The marketplace of docs/guides/selling.md: its commands, in order, from an empty directory."""
+"""docs/guides/marketplace.md: its commands, in order, from an empty directory."""
 
 import json
 import os
@@ -63,8 +63,7 @@ def until_in_force(directory: Path) -> None:
 def test_the_commands_of_the_page_settle_a_priced_request(
     directory: Path, repository_root: Path
 ) -> None:
-    text = (repository_root / "docs/guides/selling.md").read_text(encoding="utf-8")
-    page = text.split("\n## An internal marketplace\n")[1]
+    page = (repository_root / "docs/guides/marketplace.md").read_text(encoding="utf-8")
     lines = re.findall(r"^\$ (.*)$", page, re.MULTILINE)
     words: dict[str, str] = {}
     answers: list[dict[str, Any]] = []

@@ -1,4 +1,4 @@
-"""What docs/guides/selling.md says of prices: its example runs, its figures are those of the code."""
+"""docs/guides/price-lists.md: the examples run, and the figures match the code."""
 
 import re
 import shlex
@@ -18,8 +18,7 @@ from tallystick.prices.meters import BY_LABEL
 
 @pytest.fixture(scope="module")
 def document(repository_root: Path) -> str:
-    text = (repository_root / "docs/guides/selling.md").read_text(encoding="utf-8")
-    return text.split("\n## Prices\n")[1].split("\n## ")[0]
+    return (repository_root / "docs/guides/price-lists.md").read_text(encoding="utf-8")
 
 
 def test_the_example_runs(document: str) -> None:
@@ -34,7 +33,7 @@ def test_the_command_says_what_the_document_says(document: str) -> None:
     program = "from tallystick.cli import main; main()"
     command = [sys.executable, "-c", program, *shlex.split(line)]
     ran = subprocess.run(command, check=True, capture_output=True, text=True)
-    says = re.search(r"^prints .*? `(.*?)`$", document, re.MULTILINE)
+    says = re.search(r"^The command .*? ends with `(.*?)`$", document, re.MULTILINE)
     assert says is not None
     assert ran.stdout.splitlines()[-1] == says[1]
 
@@ -48,7 +47,7 @@ def test_the_price_lists_written_by_hand_are_read(document: str) -> None:
         assert not book.report.items
         assert book.price("acme", "acme-large", usage, 0).amount_nano == 7_650_000
     for name in re.findall(
-        r"`([a-z]+_[a-z_]+)`", document[: document.index("### Price in a program")]
+        r"`([a-z]+_[a-z_]+)`", document[: document.index("## Price a request in Python")]
     ):
         is_known = meter_of(name) or isinstance(classify(name, "audio_transcription"), Field)
         assert is_known or name in BY_LABEL or name.startswith("_")
@@ -71,13 +70,13 @@ def test_the_table_of_imports_is_true(
     books = (litellm, genai)
     reports = [book.report for book in books]
     rows = {
-        "entries": [f"{each.entries:,}" for each in reports],
-        "token prices, exact in nano-units per million": [
+        "Entries": [f"{each.entries:,}" for each in reports],
+        "Token prices that convert exactly to nano-units per million": [
             f"{each.exact_token_prices:,} of {each.token_prices:,}" for each in reports
         ],
-        "lines, cards": [f"{each.lines:,}, {each.cards}" for each in reports],
-        "refused": [f"{_count(book, Action.REFUSED):,}" for book in books],
-        "flagged as doubtful, and kept": [f"{_count(book, Action.FLAGGED):,}" for book in books],
+        "Price lines, rate cards": [f"{each.lines:,}, {each.cards}" for each in reports],
+        "Rejected": [f"{_count(book, Action.REFUSED):,}" for book in books],
+        "Flagged as implausible but kept": [f"{_count(book, Action.FLAGGED):,}" for book in books],
     }
     for title, cells in rows.items():
         assert f"| {title} | {' | '.join(cells)} |" in document
@@ -88,9 +87,9 @@ def test_the_figures_of_conformance_are_true(document: str) -> None:
     read = sum(count for name, count in READ.items() if name.islower())
     fitting = sum(EXPECTED.values()) - EXPECTED["FOREIGN_COUNTS"]
     fitting -= EXPECTED["read by another API's reader"]
-    assert f"has {sum(READ.values())} real answers" in words
-    assert f"of which {read} are read. For {fitting:,} pairs" in words
-    assert f"{EXPECTED['exact']:,} come out equal" in words
+    assert f"has {sum(READ.values())} real responses" in words
+    assert f"parses {read}. It gives the expected price for {fitting:,} pairs" in words
+    assert f"{EXPECTED['exact']:,} match exactly" in words
 
 
 def test_the_named_errors_and_policies_exist(document: str) -> None:
