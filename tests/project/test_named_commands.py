@@ -63,8 +63,8 @@ def test_each_command_and_option_exists(repository_root):
     assert not wrong, "\n".join(wrong)
 
 
-def test_the_readme_has_the_first_payment_that_a_new_cluster_prints(repository_root):
-    lines = (repository_root / "README.md").read_text(encoding="utf-8").splitlines()
+def test_the_tutorial_has_the_first_payment_that_a_new_cluster_prints(repository_root):
+    lines = (repository_root / "docs/getting-started.md").read_text(encoding="utf-8").splitlines()
     commands = [line.partition("  #")[0].rstrip() for line in lines]
     first = commands.index("tallystick cluster up") + 1
     printed = [f"tallystick {step}" for step in FIRST_PAYMENT]
