@@ -11,49 +11,49 @@ PYTHON ?= $(shell command -v python3.11 || command -v python3 || echo python3)
 VENV := .venv
 BIN := $(VENV)/bin
 export PIP_DISABLE_PIP_VERSION_CHECK := 1
-# Tests start hundreds of processes; without it each compiles all it imports once more.
+# Tests start hundreds of processes. Without cached bytecode, each would recompile its imports.
 unexport PYTHONDONTWRITEBYTECODE
 
-# How cargo compiles (core/Cargo.toml): `dev` is quick to build, `release` is quick to run.
+# Cargo profile (core/Cargo.toml): `dev` builds fast, `release` runs fast.
 CARGO_PROFILE ?= dev
 export SETUPTOOLS_RUST_CARGO_PROFILE = $(CARGO_PROFILE)
-# Under each other name of Python, cargo would compile pyo3 and the core again.
+# A fixed path, because cargo rebuilds pyo3 and the core whenever the path to Python changes.
 export PYO3_PYTHON := $(CURDIR)/$(BIN)/python
 
-# A stamp is newer than all it depends on, or its step runs again.
+# Stamp files: a step runs again if its stamp is older than one of its dependencies.
 TOOLS_STAMP := $(VENV)/.stamp-tools
 CORE_STAMP := $(VENV)/.stamp-core-$(CARGO_PROFILE)
 BUILD_STAMP := $(VENV)/.stamp-build
 CORE_SOURCES := setup.py $(wildcard core/Cargo.*) $(shell find core/src -name '*.rs')
 
-# As setup.py chooses it.
+# Same condition as in setup.py.
 QUICK_SIGNING = $(shell printf 'cargo 1.89\n%s\n' "$$(cargo --version)" | \
 	sort -CV && echo ,quick-signing)
 
 PROTO_SOURCES := $(wildcard proto/tallystick_proto/v1/*.proto)
 PROTO_OUT ?= proto
 
-# cargo would look for the job server of a parallel make, which it cannot reach, and complain.
+# Without this, cargo warns that it cannot reach the job server of a parallel make.
 ALONE := env -u MAKEFLAGS -u MFLAGS
 
 PYTEST_FLAGS ?=
-# Lanes of tests; tests/conftest.py says which have to wait for each other. In the long suites two
-# of them start clusters and wait most of the time, so that there is one more.
-# A lane that dies ends the run, which would wait for it otherwise.
+# Test workers; tests/conftest.py defines which tests must run serially. The long suites get one
+# more worker, because two of them mostly wait for clusters. A crashed worker aborts the run, which
+# would otherwise hang.
 PARALLEL ?= -n 3 --no-loadscope-reorder --max-worker-restart=0
-# Where to write reports of the tests, in JUnit's format; nowhere if empty.
+# Directory for JUnit test reports. Empty for no reports.
 REPORTS ?=
-# 0, 1 or 2: only this third of what `make test` leaves out. Together they are all of it.
+# 0, 1 or 2: run only this third of the tests that `make test` skips.
 PART ?=
 ECONOMY ?=
 BENCH ?= --nodes 3 --profile bulk --seconds 20
 LOCUST ?=
 WHEELS ?= dist
 FUZZ_SECONDS ?= 15
-# What the kernel was given of the kept corpus: the specification has to agree.
+# Blocks that the kernel applied from the saved corpus, to check against the specification.
 REPLAYED := .build/replayed-blocks
 FUZZ ?=
-# What `make test-real` installs.
+# Install directory of `make test-real`.
 REAL := .build/real
 LLAMA_SERVER ?= $(or $(shell command -v llama-server),$(REAL)/llama/bin/llama-server)
 
@@ -77,7 +77,7 @@ help:
 	@echo "make wheel   one file to install elsewhere, in dist/"
 	@echo "make clean   remove all that these made"
 
-# One compiles, the other waits for the package index: side by side they take as long as the first.
+# Compiles the core while pip waits for the package index, so the download adds no time.
 .PHONY: build
 build: $(TOOLS_STAMP)
 	@$(MAKE) --silent -j2 $(CORE_STAMP) $(BUILD_STAMP)
@@ -100,8 +100,8 @@ $(CORE_STAMP): $(TOOLS_STAMP) $(CORE_SOURCES)
 	@$(ALONE) TALLYSTICK_CORE=yes $(BIN)/python setup.py --quiet build_ext --inplace
 	@rm -f $(VENV)/.stamp-core-* && touch $@
 
-# Installed in place, so that this needs to know nothing of the core but that it is there.
-# Python compiles what is used when it is used first: that is a fifth of all that comes.
+# An editable install, so this step does not depend on the core's build. Bytecode is compiled on
+# first import, since only a fifth of the installed code is used.
 $(BUILD_STAMP): $(TOOLS_STAMP) pyproject.toml setup.py
 	@echo "==> Python packages (a minute the first time)"
 	@TALLYSTICK_CORE=no PYTHONWARNINGS=ignore $(BIN)/pip install --quiet --no-build-isolation \
@@ -109,7 +109,7 @@ $(BUILD_STAMP): $(TOOLS_STAMP) pyproject.toml setup.py
 	@touch $@
 	@echo "==> installed: $$($(BIN)/tallystick --version)"
 
-# For all machines with the same or a later version of glibc: auditwheel finds out which.
+# The wheel runs on the same or a later glibc. auditwheel determines the minimum version.
 .PHONY: wheel
 wheel: CARGO_PROFILE = release
 wheel: $(TOOLS_STAMP)
@@ -138,7 +138,7 @@ test: build
 test-all: test
 	@$(MAKE) test-install test-rest test-faults test-real fuzz-again
 
-# What `make test` leaves out.
+# The tests that `make test` skips.
 .PHONY: test-rest
 test-rest: test-core test-thorough
 
@@ -147,13 +147,13 @@ test-thorough: build
 	@$(BIN)/pytest $(if $(PARALLEL),$(PARALLEL) -n 4) -m thorough $(if $(PART),--part $(PART)) \
 		$(if $(REPORTS),--junitxml=$(REPORTS)/rest.xml) $(PYTEST_FLAGS)
 
-# From a git URL, from the wheel and beside LiteLLM, into empty environments.
+# Installs into empty environments: from a git URL, from the wheel, and alongside LiteLLM.
 .PHONY: test-install
 test-install: build
 	@$(BIN)/pytest $(if $(PARALLEL),$(PARALLEL) -n 2 --dist loadfile) -m install tests/project \
 		$(if $(REPORTS),--junitxml=$(REPORTS)/install.xml) $(PYTEST_FLAGS)
 
-# Disks that fail under a node: libfiu makes the calls fail.
+# Disk failures under a running node, injected with libfiu.
 .PHONY: test-faults
 test-faults: build
 	@command -v fiu-run >/dev/null || { \
@@ -169,7 +169,7 @@ test-external: build
 	@$(BIN)/pytest tests/external \
 		$(if $(REPORTS),--junitxml=$(REPORTS)/external.xml) $(PYTEST_FLAGS)
 
-# The gateway between llama-server and client libraries. The first run downloads them, and models.
+# Tests the gateway with llama-server and client libraries. The first run downloads them and models.
 .PHONY: test-real
 test-real: build $(LLAMA_SERVER) $(REAL)/chat.gguf $(REAL)/embed.gguf $(REAL)/node/vercel.mjs
 	@LLAMA_SERVER="$(abspath $(LLAMA_SERVER))" $(BIN)/pytest -m real tests/real \
@@ -183,7 +183,7 @@ $(REAL)/llama/bin/llama-server:
 	@micromamba create --quiet --yes --prefix "$(CURDIR)/$(REAL)/llama" \
 		--override-channels --channel conda-forge 'llama.cpp=9222=cpu*'
 
-# An environment of its own: LangChain brings a pytest plugin, and packages that uvicorn would use.
+# A separate environment: LangChain installs a pytest plugin, and packages that uvicorn would use.
 $(REAL)/venv/.stamp: tests/real/requirements.txt constraints.txt
 	@echo "==> LangChain and the model converter's libraries"
 	@"$(PYTHON)" -m venv $(@D)
@@ -203,14 +203,14 @@ $(REAL)/node/vercel.mjs: $(addprefix tests/real/clients/,vercel.mjs package.json
 	@mkdir -p $(@D) && cp $^ $(@D)
 	@cd $(@D) && npm ci --loglevel=error --ignore-scripts --no-audit --no-fund
 
-# The tests in Rust; then the specification judges what the kernel was given of the kept corpus.
+# Runs the Rust tests, then checks the blocks from the saved corpus against the specification.
 .PHONY: test-core
 test-core: build
 	@mkdir -p .build && rm -f $(REPLAYED)
 	@cd core && TALLYSTICK_BLOCKS="$(CURDIR)/$(REPLAYED)" cargo test --quiet --no-default-features
 	@$(BIN)/python -m tests.fuzz.compare $(REPLAYED)
 
-# These two only compile what `test-core` and `fuzz` run: .ci/run does so while other tests wait.
+# These two only compile for `test-core` and `fuzz`. .ci/run calls them while other tests wait.
 .PHONY: compile-tests
 compile-tests:
 	@cd core && cargo test --quiet --no-default-features --no-run
@@ -247,7 +247,7 @@ bench:  # measures what a wheel would install
 locust: build
 	@$(BIN)/python -m tallystick_loadtests.swarm run $(LOCUST)
 
-# Only this needs atheris, which not every machine can install; tests/fuzz/README.md.
+# Only this target needs atheris, which not every machine can install. See tests/fuzz/README.md.
 .PHONY: fuzz
 fuzz: build
 	@$(if $(findstring --native,$(FUZZ)),true,$(BIN)/python -c 'import atheris' 2>/dev/null || \
@@ -255,8 +255,8 @@ fuzz: build
 		echo "atheris cannot be installed; without it: make fuzz FUZZ=--native" >&2; exit 1; })
 	@$(BIN)/python -m tests.fuzz.run --seconds $(FUZZ_SECONDS) $(FUZZ)
 
-# The same inputs each time, so that a change is judged by what it changed. The targets in Python
-# are left out, as above; `make test` replays their kept inputs.
+# Uses the same inputs on every run, so results depend only on the code. Skips the Python targets,
+# which need atheris; `make test` replays their saved inputs.
 .PHONY: fuzz-again
 fuzz-again:
 	@$(MAKE) fuzz FUZZ_SECONDS=45 FUZZ='--native --seed 1 --inputs 15000 --jobs 2'
@@ -268,7 +268,7 @@ proto: $(TOOLS_STAMP)
 	@$(BIN)/python -m grpc_tools.protoc -Iproto --python_out=$(PROTO_OUT) \
 		--pyi_out=$(PROTO_OUT) --grpc_python_out=$(PROTO_OUT) $(PROTO_SOURCES)
 
-# What Rust and the documents say of record kinds, state rows and codes: all from Python.
+# Generates the Rust code and docs for record kinds, state rows and codes from Python.
 .PHONY: layouts
 layouts: $(BUILD_STAMP)
 	@$(BIN)/python core/generate_layouts.py
@@ -289,7 +289,7 @@ fmt: build
 	@$(BIN)/ruff check --quiet --fix
 	@cd core && cargo fmt
 
-# Takes the newest versions that pyproject.toml allows, and pins them.
+# Pins the newest versions that pyproject.toml allows.
 .PHONY: constraints
 constraints: build
 	@TALLYSTICK_CORE=no $(BIN)/pip install --quiet --upgrade --upgrade-strategy eager \

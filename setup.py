@@ -1,8 +1,8 @@
-"""Compiles the Rust extension where that is possible; all else stands in pyproject.toml.
+"""Builds the package, including the Rust core if a toolchain is available.
 
-The SDK, which only submits and reads, works without it. So a machine without cargo or a C linker
-installs everything else, and its wheel is one for any platform. `TALLYSTICK_CORE` decides instead:
-`yes` ends the installation where the extension cannot be compiled, `no` leaves it out.
+All other settings are in pyproject.toml. The SDK works without the extension, so a machine without
+Cargo or a C linker installs a pure Python wheel. `TALLYSTICK_CORE` overrides this: `yes` fails the
+installation if the extension cannot be compiled, and `no` skips it.
 """
 
 import os
@@ -23,10 +23,10 @@ Only nodes need it: to install the SDK without it, set TALLYSTICK_CORE=no."""
 
 
 class BuildCore(build_rust):
-    """Ends a failed build with what its reader can do."""
+    """Builds the Rust extension and adds troubleshooting advice to build errors."""
 
     def run(self) -> None:
-        """Compiles; raises CompileError."""
+        """Compiles the extension, raising CompileError on failure."""
         try:
             super().run()
         except Exception as error:
@@ -34,8 +34,8 @@ class BuildCore(build_rust):
 
 
 def cargo_version() -> tuple[int, ...]:
-    """Its first two numbers; none if cargo does not run."""
-    cargo = os.environ.get("CARGO", "cargo")  # as setuptools-rust finds it
+    """Returns Cargo's (major, minor) version, or an empty tuple if it cannot be run."""
+    cargo = os.environ.get("CARGO", "cargo")  # Same lookup as setuptools-rust.
     try:
         said = subprocess.run([cargo, "--version"], check=True, capture_output=True).stdout
     except (OSError, subprocess.CalledProcessError):
@@ -45,17 +45,17 @@ def cargo_version() -> tuple[int, ...]:
 
 
 def can_compile() -> bool:
-    """Whether cargo runs, and finds the linker that it calls."""
+    """Returns whether Cargo and a C compiler are available."""
     return bool(cargo_version()) and shutil.which("cc") is not None
 
 
 def features() -> list[str]:
-    """Those of core/Cargo.toml that this compiler can build."""
+    """Returns the Cargo features to enable for the installed Rust version."""
     return ["python", "quick-signing"] if cargo_version() >= QUICK_SIGNING_FROM else ["python"]
 
 
 def with_core() -> bool:
-    """Whether the extension is to be part of what is installed."""
+    """Returns whether to build the Rust core, honoring `TALLYSTICK_CORE`."""
     wanted = os.environ.get("TALLYSTICK_CORE", "")
     if wanted not in {"", "yes", "no"}:
         raise SystemExit(f"TALLYSTICK_CORE is yes or no, not {wanted!r}.")
@@ -63,8 +63,8 @@ def with_core() -> bool:
 
 
 if with_core():
-    # One wheel for this and all later versions of Python, as core/Cargo.toml builds it. But Python
-    # without the GIL has no limited API, and setuptools refuses such a wheel there.
+    # Build one abi3 wheel for Python 3.11 and later, matching core/Cargo.toml. Free-threaded Python
+    # has no limited API, and setuptools rejects such a wheel there.
     has_limited_api = not sysconfig.get_config_var("Py_GIL_DISABLED")
     setup(
         cmdclass={"build_rust": BuildCore},
@@ -74,7 +74,7 @@ if with_core():
                 path="core/Cargo.toml",
                 features=features(),
                 cargo_manifest_args=["--locked"],
-                debug=False,  # in place too
+                debug=False,  # also for in-place builds
                 quiet=not sys.stderr.isatty(),
             )
         ],

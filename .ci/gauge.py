@@ -1,7 +1,7 @@
-"""Prints how fast this machine is at this moment: the seconds that a fixed loop takes.
+"""Times a fixed CPU loop to measure the current speed of the CI machine.
 
-Machines differ by ten times, and one machine by three, with what its neighbours do. A duration says
-something only beside this figure.
+Speed varies tenfold between machines, and threefold on one machine depending on its neighbours'
+load. CI durations are only comparable together with this figure.
 """
 
 import sys
@@ -11,7 +11,7 @@ ROUNDS = 5_000_000
 
 
 def seconds() -> float:
-    """How long the loop takes, on one processor."""
+    """Returns the duration of the fixed loop in seconds."""
     start = time.perf_counter()
     total = 0
     for number in range(ROUNDS):

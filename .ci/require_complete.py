@@ -1,7 +1,6 @@
-"""Fails unless each JUnit report named on the command line shows a suite that ran as a whole.
+"""Fails if a pytest JUnit report has no tests or any skipped test.
 
-That is: at least one test, and none skipped. A suite that skips what it cannot run would otherwise
-look like one that passed.
+Otherwise a suite that skips the tests it cannot run would look as if it had passed.
 """
 
 import sys
@@ -10,11 +9,11 @@ from xml.etree import ElementTree as ET
 
 
 def complaint(report: Path) -> str | None:
-    """What is wrong with the suite that `report` describes; None if it ran as a whole.
+    """Returns an error message if the report is empty or has skips, else None.
 
     Raises:
-        OSError: the report is not there.
-        ET.ParseError: it is not XML.
+        OSError: The report cannot be read.
+        ET.ParseError: The report is not valid XML.
     """
     suites = list(ET.parse(report).getroot().iter("testsuite"))  # noqa: S314 - what pytest wrote
     tests = sum(int(suite.get("tests", "0")) for suite in suites)

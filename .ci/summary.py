@@ -1,11 +1,11 @@
-"""Prints where the time of a merge check went: its steps, and its slowest tests.
+"""Prints the duration of each CI step and lists the slowest tests.
 
-It judges nothing: a slow machine must not keep a change from being merged. It makes growth visible.
+This is informational only, so that a slow machine never blocks a merge.
 
     python .ci/summary.py STEPS REPORT...
 
-STEPS has a line for each step: seconds, the gauge of the same minute, the step's name, with tabs
-between them. A REPORT is what pytest writes with --junitxml.
+STEPS has one tab-separated line per step: the duration in seconds, the result of `gauge.py` at that
+time, and the step's name. Each REPORT is a file written by `pytest --junitxml`.
 """
 
 import sys
@@ -17,14 +17,14 @@ SLOWEST = 20
 
 
 def steps(text: str) -> Iterator[str]:
-    """A line for each step."""
+    """Yields one formatted line for each step in the timing journal."""
     for line in text.splitlines():
         seconds, gauge, name = line.split("\t", 2)
         yield f"{clock(float(seconds))}  gauge {gauge} s  {name}"
 
 
 def slowest(reports: list[Path]) -> Iterator[str]:
-    """A line for each of the tests that took longest."""
+    """Yields one formatted line for each of the slowest tests, slowest first."""
     tests = [
         (float(case.get("time", "0")), f"{case.get('classname')}.{case.get('name')}")
         for report in reports
@@ -35,7 +35,7 @@ def slowest(reports: list[Path]) -> Iterator[str]:
 
 
 def clock(seconds: float) -> str:
-    """Minutes and seconds, as wide for each."""
+    """Formats a duration as minutes and seconds."""
     minutes, rest = divmod(round(seconds), 60)
     return f"{minutes:3d}m{rest:02d}s"
 

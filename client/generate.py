@@ -1,9 +1,10 @@
-"""Writes what the SDK derives from itself: the blocking groups, and the stub of its public names.
+"""Generates the SDK's type stub and its blocking method groups.
 
     python client/generate.py
 
-`make layouts` runs this, and `tests/project/test_generated_tables.py` fails when a file is out of
-date. A group that has a blocking class of its own beside it, such as `BlockingHolds`, keeps that.
+`make layouts` runs this script, and `tests/project/test_generated_tables.py` fails if a file is out
+of date. No class is generated for a group that has a handwritten blocking class, such as
+`BlockingHolds`.
 """
 
 import inspect
@@ -27,13 +28,13 @@ from tallystick.base.method_groups import Group, grouped
 
 
 def main() -> None:
-    """Writes the files."""
+    """Writes the generated files."""
     for path, text in files().items():
         path.write_text(text, encoding="utf-8")
 
 
 def files() -> dict[Path, str]:
-    """Returns the content of each generated file."""
+    """Returns the contents of each generated file, by path."""
     return {
         _SDK / "__init__.pyi": _stub(),
         _SDK / "blocking_groups.py": _HEAD + "".join(_blocking_groups()),
@@ -41,7 +42,7 @@ def files() -> dict[Path, str]:
 
 
 def _stub() -> str:
-    """The stub has an import for each name that `__init__.py` loads."""
+    """Returns the type stub that declares the package's lazily imported names."""
     homes: dict[str, str] = vars(tallystick)["_HOMES"]
     imports = sorted(f"from {home} import {name} as {name}\n" for name, home in homes.items())
     says = (

@@ -1,9 +1,11 @@
-"""Writes those tables of the pages that say what the code declares.
+"""Regenerates the reference tables in the Markdown documentation from the code.
+
+Usage:
 
     python docs/generate.py
 
-A page has a comment with the table's name before it, and one behind it. `make layouts` runs this,
-and `tests/project/test_generated_tables.py` fails when a table is out of date.
+Each table sits between two HTML comments, the first of which names it. `make layouts` runs this
+script, and `tests/project/test_generated_tables.py` fails if a table is out of date.
 """
 
 import inspect
@@ -28,13 +30,13 @@ _LISTED: Final = re.compile(r"^    (\w+): (.+(?:\n {8}.+)*)", re.MULTILINE)
 
 
 def main() -> None:
-    """Writes the pages."""
+    """Updates the generated tables in every documentation page."""
     for page in PAGES:
         page.write_text(current(page.read_text("utf-8")), encoding="utf-8")
 
 
 def current(page: str) -> str:
-    """Returns a page with its tables as they should be."""
+    """Returns the page with its generated tables brought up to date."""
     return MARKED.sub(lambda found: found[1] + "".join(TABLES[found[2]]()) + found[3], page)
 
 
@@ -86,7 +88,7 @@ def _codes() -> Iterator[str]:
 
 
 def _calls() -> Iterator[str]:
-    """The RPCs, those with the same rule in one line."""
+    """Yields the table of RPCs and their access rules."""
     proofs = {
         Token.NONE: "none",
         Token.ON_DEMAND: "read token for some requests",
@@ -103,7 +105,7 @@ def _calls() -> Iterator[str]:
 
 
 def _readers() -> Iterator[str]:
-    """Who may read which state rows."""
+    """Yields the table of who may read each kind of state row."""
     yield "| rows | whole | in part | any active key |\n|---|---|---|---|\n"
     for table, readers in READERS.items():
         everybody, partly = readers.everybody, _paths(readers.partly)
@@ -122,7 +124,7 @@ def _paths(names: tuple[str, ...]) -> str:
 
 
 def _fields(declared: type, layout: Layout) -> Iterator[str]:
-    """A line for each field: what the docstring of the class says of it, or of the property."""
+    """Yields one table row for each field of a record or state row."""
     listed = _LISTED.findall(inspect.getdoc(declared) or "")
     texts = {name: " ".join(text.split()) for name, text in listed}
     for name, field in layout.fields.items():
@@ -133,7 +135,7 @@ def _fields(declared: type, layout: Layout) -> Iterator[str]:
 
 
 def _description(documented: object) -> str:
-    """A docstring up to its first list."""
+    """Returns a docstring as a single line, without its sections."""
     text = re.split(r"\n\n[\w' ]+:\n", inspect.getdoc(documented) or "")[0]
     return " ".join(text.split())
 

@@ -1,18 +1,19 @@
-"""Locust users of a Tallystick ledger.
+"""Locust load test that submits pre-signed transfers to a cluster.
 
-    make locust                                     a cluster of its own, 30 s, headless
-    locust -f loadtests/locustfile.py --headless …  the same, with locust's own options
+Usage:
 
-With `TALLYSTICK_LOAD_DIR`, the ledger that was prepared there is loaded instead; several processes
-need that.
+    make locust                                     starts its own cluster; 30 s, headless
+    locust -f loadtests/locustfile.py --headless …  the same, with Locust's own options
 
-`TransferUser` submits envelopes of one transfer, each as soon as the one before is answered, or at
-`--user-rate`. `BulkUser` submits envelopes of 8,190 transfers, one a second. Keys are read and
-envelopes signed when the test starts, before any user does. `--steps 8,16,32` raises the number of
-users from step to step. loadtests/README.md says how to run this on several machines.
+Set `TALLYSTICK_LOAD_DIR` to test a ledger that was prepared in that directory instead. This is
+required for multiple processes.
 
-All users of a process share one channel, as the tasks of one program would. gRPC is driven by
-gevent; asyncio must not be mixed in.
+`TransferUser` submits single-transfer envelopes back to back, or at `--user-rate`. `BulkUser`
+submits one envelope of 8,190 transfers per second. Envelopes are signed before the first user
+starts. `--steps 8,16,32` increases the number of users in steps. See loadtests/README.md for
+running on several machines.
+
+All users in a process share one gRPC channel. gRPC runs on gevent here, so do not use asyncio.
 """
 
 import os
@@ -24,9 +25,8 @@ from typing import Any
 
 import gevent
 
-# In a forked child gRPC starts its poller anew, whose file is closed by then, and that ends the
-# child before it becomes another program (grpc/grpc#43055): 29 of 150, measured. Here processes are
-# only started, and none of them goes on with gRPC from before.
+# With fork support, gRPC restarts its poller in a forked child on a closed file descriptor, which
+# crashes the child before exec (grpc/grpc#43055; 29 of 150 tries). Children here only exec.
 os.environ["GRPC_ENABLE_FORK_SUPPORT"] = "false"
 
 from grpc.experimental import gevent as grpc_gevent
@@ -50,7 +50,7 @@ BULKS_PER_USER_PER_S = 1.0
 
 
 class Load:
-    """What all users of this process share; made when the test starts."""
+    """The envelope pools, client and counters that one worker's Locust users share."""
 
     def __init__(self, directory: LoadDirectory) -> None:
         self.directory = directory
@@ -62,20 +62,20 @@ class Load:
         self._started_s = self._cpu_s = 0.0
 
     def start(self, singles: int, bulks: int) -> None:
-        """Signs, then starts the clocks."""
+        """Pre-signs the given numbers of single and bulk envelopes and starts the clocks."""
         self.singles.fill(singles, _give_way)
         self.bulks.fill(bulks, _give_way)
         self._started_s, self._cpu_s = time.perf_counter(), time.process_time()
 
     def submit(self, message: bytes) -> int:
-        """Sends a message; returns the length of the answer."""
+        """Submits an envelope, records its acknowledgement and returns the response size."""
         answer = self.client.submit(message)
         self.acknowledged += header_digests(message)
         self.transfers += int.from_bytes(message[12:16], "little")
         return len(answer.outcomes) + len(answer.results)
 
     def stop(self) -> None:
-        """Writes this process's report."""
+        """Writes the worker's statistics and acknowledged envelopes to the load directory."""
         pools = (self.singles, self.bulks)
         late = sum(pool.signed_late for pool in pools)
         told = Told(
@@ -89,28 +89,28 @@ class Load:
 
 
 def _give_way() -> None:
-    gevent.sleep(0.001)  # after sleep(0) timers wait, and with them the heartbeats of a worker
+    gevent.sleep(0.001)  # sleep(0) would starve timers, including the worker's heartbeats
 
 
 class LedgerUser(User):
-    """A user that submits one message after another."""
+    """Base class for Locust users that submit envelopes from a pool."""
 
     abstract = True
     request_name = ""
 
     def pool(self) -> Pool:
-        """The pool that it takes messages from."""
+        """Returns the pool from which this user takes its envelopes."""
         raise NotImplementedError
 
     @property
     def load(self) -> Load:
-        """What the users of this process share."""
+        """The state shared by all users in this worker."""
         load: Load = self.environment.load
         return load
 
     @task
     def submit(self) -> None:
-        """Takes a signed message, sends it, and reports the latency to locust."""
+        """Submits one envelope and reports its latency to Locust."""
         message = self.pool().take()
         problem: Exception | None = None
         length = 0
@@ -130,17 +130,16 @@ class LedgerUser(User):
 
 
 class TransferUser(LedgerUser):
-    """Pays once, and again as soon as that is answered."""
+    """A Locust user that sends one transfer per envelope."""
 
     request_name = "transfer"
     pace: Callable[[Any], float] | None = None
 
     def pool(self) -> Pool:
-        """Envelopes of one transfer."""
         return self.load.singles
 
     def wait_time(self) -> float:
-        """The wait time that keeps `--user-rate`, or none."""
+        """Returns the delay needed to keep to `--user-rate`, or 0 if it is not set."""
         rate = self.environment.parsed_options.user_rate
         if not rate:
             return 0.0
@@ -150,30 +149,29 @@ class TransferUser(LedgerUser):
 
 
 class BulkUser(LedgerUser):
-    """Pays 8,190 times in one envelope, once a second."""
+    """A Locust user that sends one envelope of 8,190 transfers per second."""
 
     request_name = "bulk"
     wait_time = constant_throughput(BULKS_PER_USER_PER_S)
 
     def pool(self) -> Pool:
-        """Envelopes of 8,190 transfers."""
         return self.load.bulks
 
 
 class Steps(LoadTestShape):
-    """The users of `--steps`, one number after another; without it, `--users` all the time."""
+    """A load shape that follows `--steps`, or else keeps `--users` constant."""
 
     use_common_options = True
     _first_user_s: float | None = None
 
     def tick(self) -> tuple[int, float] | None:
-        """How many users there should be now; None at the end."""
+        """Returns the current user count and spawn rate, or None to stop the test."""
         if self.runner is None or self.runner.environment.parsed_options is None:
             return None
         options = self.runner.environment.parsed_options
         now_s = 0.0
         if self.runner.user_count == 0:
-            self._first_user_s = None  # processes still sign
+            self._first_user_s = None  # the workers are still signing
         elif self._first_user_s is None:
             self._first_user_s = time.perf_counter()
         else:
@@ -189,7 +187,7 @@ class Steps(LoadTestShape):
 
 
 def add_options(parser: Any) -> None:  # noqa: ANN401 - locust's own
-    """Adds our options."""
+    """Adds Tallystick's options to Locust's command line."""
     group = parser.add_argument_group("Tallystick")
     group.add_argument("--singles", type=int, default=20_000, help="Transfers to sign in advance.")
     group.add_argument("--bulks", type=int, default=20, help="Bulk envelopes to sign in advance.")
@@ -200,12 +198,12 @@ def add_options(parser: Any) -> None:  # noqa: ANN401 - locust's own
 
 
 def count_bulk_users(environment: Any, **_: object) -> None:  # noqa: ANN401 - locust's own
-    """Takes the number of bulk users over."""
+    """Sets the number of bulk users from `--bulk-users`."""
     BulkUser.fixed_count = environment.parsed_options.bulk_users
 
 
 def find_load(environment: Any, **_: object) -> None:  # noqa: ANN401 - locust's own
-    """Takes the prepared load, or makes a cluster for a process that works alone."""
+    """Opens the load directory from the environment, or else starts a local cluster."""
     options = environment.parsed_options
     if options.master:
         return
@@ -222,13 +220,13 @@ def find_load(environment: Any, **_: object) -> None:  # noqa: ANN401 - locust's
 
 
 def leave(own: OwnCluster, **_: object) -> None:
-    """Reads back what was acknowledged, and puts the cluster away."""
+    """Verifies and stops the local cluster, exiting with an error if the check fails."""
     if code := own.finish():
         sys.exit(code)
 
 
 def start_load(environment: Any, **_: object) -> None:  # noqa: ANN401 - locust's own
-    """Signs, in each process that has users, before they start."""
+    """Prepares this worker's envelopes when the test starts."""
     options = environment.parsed_options
     if not options.master:
         environment.load = Load(environment.load_directory)
@@ -236,7 +234,7 @@ def start_load(environment: Any, **_: object) -> None:  # noqa: ANN401 - locust'
 
 
 def stop_load(environment: Any, **_: object) -> None:  # noqa: ANN401 - locust's own
-    """Writes this process's report; a master has none."""
+    """Saves this worker's results when the test stops."""
     if not environment.parsed_options.master:
         environment.load.stop()
 

@@ -1,19 +1,18 @@
-"""Fixtures and settings that all tests share.
+"""Fixtures and settings shared by all tests.
 
-Tests are deterministic: Hypothesis draws the same examples each time (`derandomize`), so that a
-failure on one machine is a failure on all. To search for new examples, run
-`pytest --hypothesis-profile explore`.
+Tests are deterministic: Hypothesis draws the same examples each time (`derandomize`), so a failure
+reproduces on every machine. To search for new examples, run `pytest --hypothesis-profile explore`.
 
-Tests run in lanes, each a worker of xdist. Those that start clusters wait for elections and must
-not be in each other's way, so that they have two lanes: one for `tests/cluster`, where nodes die,
-and one for all others. Tests marked `patient` may run beside them: they kill nobody and wait most
-of the time, for a card to come into force. Everything else fills the lanes up, by module.
+Tests run on xdist workers. Cluster tests wait for elections and must not disturb each other, so
+they are limited to two workers: one for `tests/cluster`, which kills nodes, and one for the rest.
+Tests marked `patient` may run alongside them, since they kill no node and mostly wait for a card to
+take effect. All other tests are distributed by module.
 
-Each worker imports all tests, and Python and pytest first have to compile them. So each begins with
-another folder, and finds the others' folders compiled when it comes to them.
+Every worker imports all tests, which must be compiled first. Each worker starts with a different
+folder, so it finds the others already compiled.
 
-`--part N` leaves out two thirds of the thorough tests. Which ones depends on their names alone, so
-that parts 0, 1 and 2 together are all of them (`parts.py`).
+`--part N` skips two thirds of the thorough tests. The choice depends only on their names, so parts
+0, 1 and 2 together cover all of them (`parts.py`).
 """
 
 import gc
@@ -37,7 +36,7 @@ ROOT: Final = Path(__file__).resolve().parent.parent
 settings.register_profile(
     "repeatable",
     derandomize=True,
-    deadline=None,  # a shared machine is slow at times; pytest-timeout catches what hangs
+    deadline=None,  # a shared machine is sometimes slow; pytest-timeout catches hangs
     suppress_health_check=[HealthCheck.too_slow],
 )
 settings.register_profile("explore", parent=settings.get_profile("repeatable"), derandomize=False)
@@ -45,17 +44,17 @@ settings.load_profile("repeatable")
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Adds what `make test-thorough PART=N` passes on."""
+    """Adds the option that `make test-thorough PART=N` passes."""
     parser.addoption("--part", type=int, choices=range(parts.COUNT), help="of the thorough tests")
 
 
 def pytest_configure() -> None:
-    """Let Ctrl-C mean the same everywhere, and give each worker ports of its own.
+    """Restores the default Ctrl-C handling, and gives each worker its own ports.
 
-    What a shell has put into the background ignores SIGINT, and so would all that it starts. And
-    one worker may take a port that another has only picked so far.
+    A shell's background jobs ignore SIGINT, and their children inherit that. Without separate
+    ports, one worker could take a port that another has chosen but not yet bound.
     """
-    gc.set_threshold(50_000, 20, 50)  # looking for garbage as often as usual takes seconds
+    gc.set_threshold(50_000, 20, 50)  # the default garbage collection frequency costs seconds
     signal.signal(signal.SIGINT, signal.default_int_handler)
     worker = os.environ.get("PYTEST_XDIST_WORKER", "")
     if not worker:
@@ -74,7 +73,7 @@ def repository_root() -> Path:
 
 
 class _ClustersInTurn(LoadScopeScheduling):  # type: ignore[misc]  # it has no types
-    """A module is run by one worker, in order; so are all modules of a lane for clusters."""
+    """Runs each module, and each group of cluster modules, in order on one worker."""
 
     def _split_scope(self, nodeid: str) -> str:
         module = nodeid.partition("::")[0]
@@ -85,11 +84,11 @@ class _ClustersInTurn(LoadScopeScheduling):  # type: ignore[misc]  # it has no t
 
 @cache
 def _place(module: str) -> int:
-    """When a module's turn comes.
+    """Returns a module's scheduling priority.
 
-    0 if it starts clusters, 1 if these are patient, 2 if it has a time limit of its own, else 3.
+    0 if it starts clusters, 1 if those are `patient`, 2 if it has its own time limit, otherwise 3.
     """
-    # The process that hands out the tests knows their names only.
+    # The scheduling process only knows the tests' names.
     text = (ROOT / module).read_text(encoding="utf-8")
     if "pytest.mark.patient" in text:
         return 1
@@ -103,7 +102,7 @@ def _turn(module: str) -> tuple[int, str]:
 
 
 def pytest_xdist_make_scheduler(config: pytest.Config, log: Producer) -> _ClustersInTurn | None:
-    """Which worker gets which tests. The two small suites have the machine to themselves."""
+    """Chooses how tests are assigned to workers. The two small suites run alone on the machine."""
     is_small = config.option.markexpr in {"install", "faults"}
     return None if is_small else _ClustersInTurn(config, log)
 
@@ -112,7 +111,7 @@ def pytest_xdist_make_scheduler(config: pytest.Config, log: Producer) -> _Cluste
 def pytest_make_collect_report(
     collector: pytest.Collector,
 ) -> Generator[None, pytest.CollectReport, pytest.CollectReport]:
-    """Lets each worker begin with another folder."""
+    """Makes each worker start with a different folder."""
     report = yield
     worker = os.environ.get("PYTEST_XDIST_WORKER", "")
     if worker and collector.path == ROOT / "tests":
@@ -134,7 +133,7 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Leave out the other parts, and begin with the clusters: their lanes are the longest."""
+    """Deselects the other parts, and runs cluster tests first because they take longest."""
     part = config.getoption("--part")
     if part is not None:
         left_out = {
@@ -148,6 +147,6 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 
 def pytest_collection_finish() -> None:
-    """Look for garbage no more in what is there by now: all of it stays."""
+    """Excludes all existing objects from garbage collection, since they stay alive anyway."""
     gc.collect()
     gc.freeze()

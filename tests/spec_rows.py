@@ -1,8 +1,8 @@
-"""What a kernel answers about state rows, once more: out of any rows.
+"""A Python reference implementation of the kernel's row queries, over any set of rows.
 
-Those may be the specification's or a kernel's. This follows `READERS` by the names of fields,
-the kernel by the offsets that were made of them. So the two judge each other, and fake nodes answer
-what real ones do.
+The rows may come from the specification or a kernel. This module follows `READERS` by field name,
+while the kernel uses offsets generated from it. The two therefore check each other, and fake nodes
+respond like real ones.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -13,7 +13,7 @@ from tallystick_ledger.records import LimitTarget
 from tallystick_ledger.state_rows import ROW_TYPES, LimitRow, Row, Table
 from tallystick_ledger.state_rows.readers import READERS, Readers
 
-# The tables whose rows these fields name, where a path goes on behind them.
+# The table that each field refers to, for paths that continue past the field.
 _NAMED: Final = {
     "payer_account": Table.ACCOUNT,
     "payee_account": Table.ACCOUNT,
@@ -42,14 +42,14 @@ LISTS: Final = {
         )
     ),
 }
-"""Whose rows are listed by the id of a row of which other table."""
+"""The supported listings, as (listed table, table of the id to list by)."""
 
 
 class SpecRows:
     """The part of `Kernel` that reads rows."""
 
     def __init__(self, all_rows: Callable[[], Iterable[Row]]) -> None:
-        """Reads all rows anew whenever those of the ledger itself have changed."""
+        """Reloads the rows from `all_rows` whenever the ledger row changes."""
         self._all_rows = all_rows
         self._found: dict[Table, dict[bytes, Row]] = {}
         self._ledger: Row | None = None
@@ -87,7 +87,7 @@ class SpecRows:
             return b"", b""
         rows = self._rows(Table(table))
         unit = self._rows(Table.UNIT).get(id) if of == Table.UNIT else None
-        # Whoever does not issue the unit lists its own accounts, and gets those of the unit.
+        # A reader that is not the issuer lists only its own accounts in the unit.
         is_others = of == Table.UNIT and reader not in (None, getattr(unit, "issuer", None))
         whose = (Table.PRINCIPAL, reader or b"") if is_others else (Table(of), id)
         own = [key for key, row in rows.items() if self._belongs(row, *whose)]
@@ -101,7 +101,7 @@ class SpecRows:
         return b"".join(seen), page[-1] if len(page) == limit else b""
 
     def _rows(self, table: Table) -> dict[bytes, Row]:
-        """Rows of a table by the key as it stands in them."""
+        """Returns a table's rows by their encoded key."""
         ledger = next(iter(self._all_rows()))
         if self._ledger != ledger:
             self._ledger, self._found = ledger, {}
@@ -119,7 +119,7 @@ class SpecRows:
         return owner in self._ends(row, READERS[row.TABLE].parties)
 
     def _limited(self, limit: LimitRow) -> bytes:
-        """Whose spending a limit bounds."""
+        """Returns the principal whose spending a limit restricts."""
         if limit.target is LimitTarget.KEY:
             return self._rows(Table.KEY)[limit.subject].principal
         first = limit.subject[:ID_BYTES]
@@ -127,7 +127,7 @@ class SpecRows:
         return first if is_own else self._rows(Table.ACCOUNT)[first].owner
 
     def _seen(self, row: Row, reader: bytes | None, in_part: bool) -> bytes:
-        """What of a row is for a reader."""
+        """Returns the row's bytes that are visible to a reader."""
         readers = READERS.get(row.TABLE, Readers())
         everybody = (readers.everybody,) if readers.everybody else ()
         content = row.encode()
@@ -145,7 +145,7 @@ class SpecRows:
         return [end for path in paths for end in self._end(row, path)]
 
     def _end(self, row: Row, path: str) -> Iterator[Any]:
-        """Yields what a path leads to, if all rows on it are there."""
+        """Yields the value at the end of a field path, if all rows on the path exist."""
         name, _, rest = path.partition(".")
         value = getattr(row, name)
         if not rest:
@@ -159,5 +159,5 @@ def _bytes(value: bytes | int) -> bytes:
 
 
 def _order(key: bytes) -> bytes:
-    """Numbers compare as such."""
+    """Returns a sort key under which 8-byte keys compare as numbers."""
     return key[::-1] if len(key) == 8 else key

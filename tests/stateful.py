@@ -1,7 +1,7 @@
-"""How long the state machines run, and how it is shown that they would notice a fault.
+"""Helpers that size Hypothesis state machine runs and check that they catch planted faults.
 
-`make test` runs each for some seconds, always with the same examples. `TALLYSTICK_MACHINES=20`
-makes twenty times as many; tests/fuzz/README.md tells the rest.
+`make test` runs each machine for a few seconds with fixed examples. `TALLYSTICK_MACHINES=20` runs
+twenty times as many. See tests/fuzz/README.md.
 """
 
 import os
@@ -15,13 +15,13 @@ FACTOR_VARIABLE: Final = "TALLYSTICK_MACHINES"
 
 
 def length(*, examples: int, steps: int) -> settings:
-    """So many examples, times the factor, of at most so many rules."""
+    """Returns settings for a run, with the number of examples scaled by the factor."""
     factor = int(os.environ.get(FACTOR_VARIABLE, "1"))
     return settings(max_examples=examples * factor, stateful_step_count=steps)
 
 
 def run_machine(machine: type[RuleBasedStateMachine], *, examples: int, steps: int) -> None:
-    """Runs a machine; see `length`."""
+    """Runs a state machine with the settings from `length`."""
     run_state_machine_as_test(machine, settings=length(examples=examples, steps=steps))
 
 
@@ -33,19 +33,19 @@ def require_caught(
     match: str,
     error: type[Exception] = AssertionError,
 ) -> None:
-    """Runs a machine with a planted fault, which one of its checks must notice.
+    """Runs a machine with a planted fault, which one of its checks must detect.
 
     Args:
-        machine: Whose subject is broken.
-        examples: Within so many.
-        steps: Of so many rules at most.
-        match: What the check says: the fault must be noticed by the check that is there for it.
-        error: What the check raises.
+        machine: The state machine whose subject is broken.
+        examples: The maximum number of examples.
+        steps: The maximum number of rules per example.
+        match: The message of the specific check that must detect the fault.
+        error: The exception that the check raises.
     """
     quick = settings(
         max_examples=examples,
         stateful_step_count=steps,
-        phases=[Phase.generate],  # the shortest example is of no interest
+        phases=[Phase.generate],  # no need to shrink
         database=None,
         report_multiple_bugs=False,
         print_blob=False,

@@ -1,6 +1,6 @@
-"""The documents are true where a machine can see it: links, the list of decisions, commands.
+"""Machine-checkable properties of the docs: links, the list of decisions, and commands.
 
-What a document says about behaviour is tested beside that behaviour.
+Claims about behaviour are tested next to that behaviour.
 """
 
 import re

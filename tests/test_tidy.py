@@ -1,7 +1,7 @@
-"""The project's habits, enforced: one test per rule over all files, one self-test per sample.
+"""Enforces the project's conventions: one test per rule over all files, and one per sample.
 
-The rules live in `tests/tidy/`. Each has at least one sample that breaks it and one that does not,
-because a rule that cannot fail protects nothing.
+The rules are in `tests/tidy/`. Each has at least one failing and one passing sample, because a rule
+that cannot fail protects nothing.
 """
 
 from pathlib import Path
@@ -113,7 +113,7 @@ BAD: tuple[tuple[Rule, str, str], ...] = (
     (text_rules.whitespace, NODE, "x = 1\n\n"),
 )
 
-# (rule, path, text): close to a breach, and allowed.
+# (rule, path, text): close to a violation, but allowed.
 GOOD: tuple[tuple[Rule, str, str], ...] = (
     (python_rules.deterministic_imports, LEDGER, "import hashlib\nfrom nacl import bindings\n"),
     (python_rules.deterministic_imports, LEDGER, "import timeit_not_time\nx.time()\n"),
@@ -250,7 +250,7 @@ def _in_ratchet(finding: Finding) -> bool:
 
 
 def _directories_without_init(root: Path) -> list[str]:
-    """Directories below the packages that hold Python, themselves or deeper, but no __init__.py."""
+    """Returns package subdirectories that contain Python at any depth but no __init__.py."""
     found = set()
     for top in PACKAGE_DIRECTORIES:
         for path in (root / top).glob("*/**/*.py"):

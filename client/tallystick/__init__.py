@@ -1,14 +1,13 @@
-"""The Tallystick SDK: build, sign and submit envelopes, and read what became of them.
+"""The Python SDK for Tallystick, a token-settlement ledger.
 
     from tallystick import Client
 
     with Client.from_profile("my-cluster") as client:
         receipt = client.payments.transfer("alice.usd", "bob.usd", client.read_amount("12.50 USD"))
 
-`Client` blocks, `AsyncClient` is for asyncio; both have the same methods. Everything that a method
-takes, returns or raises can be imported from here. Names are loaded when they are first used, so
-that a program (and the `tallystick` command) pays only for what it needs. `make layouts` writes the
-same names to `__init__.pyi`, for type checkers and editors.
+`Client` is blocking and `AsyncClient` is for asyncio. Both have the same methods. Every type that a
+method accepts, returns or raises can be imported from this package. Names are imported lazily to
+keep startup fast. `make layouts` lists them in `__init__.pyi` for type checkers and editors.
 """
 
 import os
@@ -17,9 +16,9 @@ from typing import Final
 
 import tallystick_ledger  # noqa: F401 - installs the aliases of moved modules
 
-# gRPC's own handlers start its threads again in a forked child, over what the parent's left half
-# done: of children that were forked during a call every second one died or hung (grpc/grpc#43055).
-# gRPC reads this when it is loaded, so it has to stand here. Whoever has set it is not overruled.
+# gRPC's fork handlers restart its threads on inconsistent state: half of the children forked during
+# a call crashed or hung (grpc/grpc#43055). gRPC reads this variable at import, so it must be set
+# here. An existing value is respected.
 os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "false")
 
 _NAMES: Final = {
@@ -111,7 +110,7 @@ __all__ = ["__version__", *_HOMES]  # noqa: PLE0604 - they are strings
 
 
 def __getattr__(name: str) -> object:
-    """Loads a public name from the module that defines it (PEP 562)."""
+    """Imports a public name on first access (PEP 562)."""
     if name == "__version__":
         value: object = import_module("importlib.metadata").version("tallystick")
     elif name in _HOMES:
@@ -123,5 +122,4 @@ def __getattr__(name: str) -> object:
 
 
 def __dir__() -> list[str]:
-    """Lists the public names, loaded or not."""
     return sorted({*globals(), *__all__})

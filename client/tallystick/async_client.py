@@ -1,14 +1,14 @@
-"""The client for asyncio programs.
+"""The asyncio client.
 
     async with AsyncClient(endpoints, genesis, tls=ca, signer=alice) as client:
         receipt = await client.payments.transfer(mine, theirs, 1_500)
         await client.accounts.freeze(mine)
 
-Most methods are in groups, `tallystick.resources`. The class itself sends envelopes and reads their
-outcomes.
+Most methods are in the groups of `tallystick.resources`. The client itself submits envelopes and
+reads their outcomes.
 
-A client belongs to the event loop in which it is first used. Share one client among all tasks of
-that loop: concurrent calls then travel in common messages.
+A client is bound to the event loop in which it is first used. Share one client among that loop's
+tasks, so that concurrent calls are batched.
 """
 
 import asyncio
@@ -60,7 +60,7 @@ from tallystick_proto.v1 import ledger_pb2
 
 
 class AsyncClient(AsyncOldNames):
-    """A client of one ledger."""
+    """An asyncio client for a Tallystick ledger."""
 
     accounts = Group(Accounts)
     principals = Group(Principals)
@@ -91,12 +91,12 @@ class AsyncClient(AsyncOldNames):
     _replaced: ClassVar[list[tuple[str, str, str]]] = []
 
     def __init_subclass__(cls, **more: object) -> None:
-        """Finds the methods that a subclass replaces."""
+        """Records which legacy method aliases the subclass overrides."""
         super().__init_subclass__(**more)
         cls._replaced = replaced_methods(cls)
 
     def _share(self, connection: Connection) -> Self:
-        """Makes the groups call a subclass's own methods."""
+        """Binds the client to a connection and applies any subclass overrides."""
         super()._share(connection)
         if type(self).draft is not ClientCore.draft:
             vars(connection)["draft"] = self.draft
@@ -104,14 +104,15 @@ class AsyncClient(AsyncOldNames):
         if type(self).signer is not ClientCore.signer:
             connection.signers.choose = lambda: self.signer
         if self._replaced:
-            # In groups for this alone: the subclass's methods may call those of `client.accounts`.
+            # Use private copies of the groups, because an override may call `client.accounts`
+            # itself.
             self._own = {name: each.make(connection) for name, each in self._groups.items()}
             for group, method, name in self._replaced:
                 setattr(self._own[group], method, getattr(self, name))
         return self
 
     async def __aenter__(self) -> Self:
-        """Returns the client itself; connections are made when they are needed."""
+        """Returns the client. Connections are opened on demand."""
         return self
 
     async def __aexit__(
@@ -126,9 +127,8 @@ class AsyncClient(AsyncOldNames):
     async def close(self) -> None:
         """Closes all connections.
 
-        First it charges open holds for what was observed, and waits for unfinished charges, at most
-        `limits.CLOSE_TIMEOUT_S`. Other unfinished calls raise `OutcomeUnknown` or
-        `ConnectionFailed`.
+        First captures the observed usage of open holds, and waits up to `limits.CLOSE_TIMEOUT_S`
+        for pending captures. Other pending calls raise `OutcomeUnknown` or `ConnectionFailed`.
         """
         await self._connection.finisher.close(bounds.CLOSE_TIMEOUT_S)
         await self._connection.submitter.close()
@@ -138,18 +138,18 @@ class AsyncClient(AsyncOldNames):
     async def send(
         self, record: Record, *, signer: Signer | None = None, deadline_s: float | None = None
     ) -> Receipt:
-        """Sends one record of any kind, in an envelope of its own.
+        """Signs and submits one record, and returns its receipt.
 
-        To send several records together, or to get the id of what a record makes, use `draft`.
+        Use `draft` to submit several records together, or to get the ID of a created object.
 
         Args:
-            record: One of `tallystick_ledger.records`.
-            signer: Who signs; None for the client's signer.
-            deadline_s: When to give up, seconds from now; None for the envelope's life and more.
+            record: Any record from `tallystick_ledger.records`.
+            signer: The signer. Defaults to the client's signer.
+            deadline_s: Timeout in seconds. Defaults to the envelope's lifetime plus a margin.
 
         Raises:
-            RecordRefused: The ledger refused the record; the subclass says why.
-            Refused, OutcomeUnknown, ConnectionFailed, AccessDenied, ProtocolError: As `submit`.
+            RecordRefused: The ledger rejected the record. The subclass gives the reason.
+            Refused, OutcomeUnknown, ConnectionFailed, AccessDenied, ProtocolError: See `submit`.
         """
         return await self._connection.send(record, signer, deadline_s)
 
@@ -161,30 +161,29 @@ class AsyncClient(AsyncOldNames):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
-        """Sends a sealed envelope, repeatedly if necessary, until its outcome is known.
+        """Submits a signed envelope, retrying until its outcome is known.
 
-        Concurrent calls of one client travel in common messages of up to 1 MiB. It is always safe
-        to submit the same bytes again, in any process and at any time.
+        Concurrent calls are batched into messages of up to 1 MiB. Submission is idempotent: the
+        same bytes can be resubmitted from any process at any time.
 
         Args:
-            envelope: From `draft.seal()`, or the bytes of one that was stored.
-            principal: The principal whose key signed it. Needed for bytes that another client's
-                signer signed, to look up a lost answer (with an AUDIT key as read key).
-            signer: The same with the key, which may look it up itself.
-            deadline_s: When to give up, seconds from now; None for the envelope's life and a
-                margin.
+            envelope: The result of `draft.seal()`, or its stored bytes.
+            principal: The principal that signed the envelope. For bytes signed by another client,
+                this is needed to look up a lost response, using an AUDIT key as the read key.
+            signer: The envelope's signer, instead of `principal`. Its key can do that lookup.
+            deadline_s: Timeout in seconds. Defaults to the envelope's lifetime plus a margin.
 
         Returns:
-            Its receipt, even if records in it were refused: see `Receipt.require_ok`.
+            The receipt, even if some records were rejected. See `Receipt.require_ok`.
 
         Raises:
-            OutcomeUnknown: The envelope may have been ordered or may still be, for example because
-                the deadline has passed.
-            Refused: It was not executed and will not be, unless the error is also an
-                `OutcomeUnknown`; the subclass says why.
-            ConnectionFailed: The deadline passed, and no node was reached.
-            AccessDenied, ProtocolError: A node refused the call itself.
-            InvalidArgument: The bytes are not an envelope of this ledger.
+            OutcomeUnknown: The envelope may have been committed, or may still be, for example after
+                a timeout.
+            Refused: The envelope was not executed and never will be, unless the error is also an
+                `OutcomeUnknown`. The subclass gives the reason.
+            ConnectionFailed: No node was reachable before the deadline.
+            AccessDenied, ProtocolError: A node rejected the request itself.
+            InvalidArgument: The bytes are not an envelope for this ledger.
         """
         if principal is not None:
             principal = self._connection.ids.principal(principal)
@@ -199,20 +198,20 @@ class AsyncClient(AsyncOldNames):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> list[Receipt | TallystickError]:
-        """Sends sealed envelopes, packed into as few messages as they fit in.
+        """Submits signed envelopes and returns a receipt or an error for each.
 
         Args:
-            envelopes: As for `submit`, any number; read as fast as they are sent.
-            principal: The principal whose key signed those given as bytes.
-            signer: The same with the key; see `submit`.
-            deadline_s: When to give up, seconds from each one's turn.
+            envelopes: Any number of envelopes, as for `submit`. They are consumed lazily and packed
+                into as few messages as possible.
+            principal: The principal that signed the envelopes given as bytes.
+            signer: Their signer, instead of `principal`. See `submit`.
+            deadline_s: Timeout in seconds for each envelope, from when it is queued.
 
         Returns:
-            What `submit` would return or raise for each, in order. These errors are not raised.
+            For each envelope, in order, the receipt or the error that `submit` would raise.
 
         Raises:
-            InvalidArgument: One of them is not an envelope of this ledger; those before it were
-                sent.
+            InvalidArgument: An item is not an envelope for this ledger. Earlier items were sent.
         """
         if principal is not None:
             principal = self._connection.ids.principal(principal)
@@ -230,11 +229,13 @@ class AsyncClient(AsyncOldNames):
         return outcomes
 
     def stream(self) -> SubmitStream:
-        """Returns a stream for bulk: messages of up to 1 MiB, three at a time, answered in order.
+        """Returns a stream for submitting signed envelopes at high throughput.
 
-        async with client.stream() as stream:
-            answer = await stream.send(message)     # a future
-            outcome = await answer
+        Up to three messages of 1 MiB each are in flight at a time. Responses arrive in order.
+
+            async with client.stream() as stream:
+                future = await stream.send(message)
+                outcome = await future
         """
         return self._connection.stream()
 
@@ -245,21 +246,21 @@ class AsyncClient(AsyncOldNames):
         signer: Signer | SigningKey | None = None,
         deadline_s: float | None = None,
     ) -> EnvelopeInfo:
-        """Finds out the outcome of an envelope after an `OutcomeUnknown`.
+        """Determines the outcome of an envelope after an `OutcomeUnknown` error.
 
         Args:
-            envelope: The error, the stored envelope, or the id of one that this client's signer
-                signed.
-            signer: Whose key signs the request; None for one of that principal.
-            deadline_s: When to give up, seconds from now.
+            envelope: The error, the stored envelope, or the ID of an envelope that this client's
+                signer signed.
+            signer: Signs the request. Defaults to a key of the envelope's principal.
+            deadline_s: Timeout in seconds.
 
         Returns:
-            FOUND: it was ordered, see its receipt. NOT_YET: ask again after `valid_until_ns`.
-            NEVER: it changed nothing and never will, so it is safe to pay again; two nodes must
-            confirm this, unless the client knows only one.
+            FOUND if the envelope was committed: see its receipt. NOT_YET if you should check again
+            after `valid_until_ns`. NEVER if it had no effect and never will, so that it is safe to
+            pay again. Two nodes must confirm NEVER, unless the client knows only one.
 
         Raises:
-            ConnectionFailed, AccessDenied, ProtocolError: No node answered the question.
+            ConnectionFailed, AccessDenied, ProtocolError: The read failed.
         """
         if not isinstance(envelope, OutcomeUnknown | Stored):
             return await self.get_envelope(envelope, signer=signer, deadline_s=deadline_s)
@@ -279,21 +280,24 @@ class AsyncClient(AsyncOldNames):
         signer: Signer | SigningKey | None = None,
         deadline_s: float | None = None,
     ) -> EnvelopeInfo:
-        """Reads an envelope with its results and effects. For keys of its signer's principal.
+        """Retrieves an envelope with its results and effects.
+
+        Requires a key of the principal that signed the envelope.
 
         Args:
-            by: Its id, or the sequence number of any record in it.
-            principal: With an id: the principal whose key signed it; None for the reader's own.
-            stale: Accept the answer of one node, which may be out of date.
-            signer: Whose key signs the request; None for one of that principal.
-            deadline_s: When to give up, seconds from now.
+            by: The envelope's ID, or the sequence number of any record in it.
+            principal: For a lookup by ID, the principal that signed. Defaults to the caller's.
+            stale: Whether to accept one node's possibly outdated response.
+            signer: Signs the request. Defaults to a key of `principal`.
+            deadline_s: Timeout in seconds.
 
         Returns:
-            For the sequence number of somebody else's record, NOT_YET.
+            The envelope's details, or NOT_YET for the sequence number of another principal's
+            record.
 
         Raises:
-            AccessDenied: The id belongs to somebody else's envelope.
-            ConnectionFailed, AccessDenied, ProtocolError: No node answered the question.
+            AccessDenied: The envelope with this ID belongs to another principal.
+            ConnectionFailed, AccessDenied, ProtocolError: The read failed.
         """
         if principal is not None:
             principal = self._connection.ids.principal(principal)
@@ -325,14 +329,14 @@ class AsyncClient(AsyncOldNames):
         """Returns the status of a node.
 
         Args:
-            endpoint: The node to ask; None for the presumed leader.
-            with_state_digest: Also return a hash of the node's whole state; needs a key.
-            linearizable: Make the node confirm with a quorum that it is up to date.
-            signer: Whose key asks for the digest, any that is registered; None for the client's.
-            deadline_s: When to give up, seconds from now.
+            endpoint: The node to query. Defaults to the presumed leader.
+            with_state_digest: Whether to include a hash of the node's state. Requires a key.
+            linearizable: Whether the node must confirm with a quorum that it is up to date.
+            signer: Any registered key, for requesting the digest. Defaults to the client's key.
+            deadline_s: Timeout in seconds.
 
         Raises:
-            ConnectionFailed, AccessDenied, ProtocolError: The node did not answer.
+            ConnectionFailed, AccessDenied, ProtocolError: The request failed.
         """
         request = ledger_pb2.GetStatusRequest(
             with_state_digest=with_state_digest, linearizable=linearizable

@@ -1,12 +1,12 @@
-"""The client for programs without an event loop.
+"""The blocking client.
 
     with Client(endpoints, genesis, tls=ca, signer=alice) as client:
         receipt = client.payments.transfer(mine, theirs, 1_500)
         with client.holds.reserve(mine, theirs, 4_000, payee=provider) as hold:
             hold.capture(1_250)
 
-Many threads can share a `Client`; their envelopes travel in common messages. Every method runs the
-same method of `AsyncClient` in a background loop.
+A `Client` is thread-safe, and envelopes from concurrent threads are batched. Each method runs the
+matching `AsyncClient` method on a background event loop.
 """
 
 from types import TracebackType
@@ -27,7 +27,7 @@ __all__ = ["BlockingHold", "BlockingStream", "Client"]
 
 
 class Client(BlockingOldNames, Blocking[AsyncClient]):
-    """A client of one ledger, whose methods wait for their results."""
+    """A blocking client for a Tallystick ledger."""
 
     close = waits(AsyncClient.close)
     send = waits(AsyncClient.send)
@@ -38,11 +38,11 @@ class Client(BlockingOldNames, Blocking[AsyncClient]):
     status = waits(AsyncClient.status)
 
     def stream(self) -> "BlockingStream":
-        """Returns a stream for bulk, for use in `with`; see `AsyncClient.stream`."""
+        """Returns a context manager for bulk submission. See `AsyncClient.stream`."""
         return BlockingStream(run(_opened(self._twin)))
 
     def __enter__(self) -> Self:
-        """Returns the client itself."""
+        """Returns the client."""
         return self
 
     def __exit__(
@@ -61,14 +61,14 @@ class Client(BlockingOldNames, Blocking[AsyncClient]):
 
 
 class BlockingStream(Blocking[SubmitStream]):
-    """A stream of messages; see `tallystick.SubmitStream`."""
+    """The blocking version of `SubmitStream`."""
 
     def __init__(self, inner: SubmitStream) -> None:
-        """Made by `client.stream`."""
+        """Wraps an async stream."""
         super().__init__(inner)
 
     def __enter__(self) -> Self:
-        """Starts the stream."""
+        """Opens the stream."""
         run(self._twin.__aenter__())
         return self
 
@@ -78,11 +78,11 @@ class BlockingStream(Blocking[SubmitStream]):
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        """Waits for all answers, unless the block failed; then ends the stream."""
+        """Waits for all responses, unless the block raised, and closes the stream."""
         run(self._twin.__aexit__(kind, error, traceback))
 
     def send(self, message: bytes) -> "Future[MessageOutcome]":
-        """Sends one message once there is room in the window; returns a future of its outcome."""
+        """Sends a message once the window has room, and returns a future for its outcome."""
         answer = run(_sent(self._twin, message))
         return start(awaited(answer.future))
 
@@ -90,11 +90,11 @@ class BlockingStream(Blocking[SubmitStream]):
 
 
 async def _opened(client: AsyncClient) -> SubmitStream:
-    return client.stream()  # in the loop that it will run in
+    return client.stream()  # created in the loop that will run it
 
 
 class _Answer:
-    """A future that passes through `run` without being awaited there."""
+    """Wraps a future so that a coroutine can return it without awaiting it."""
 
     def __init__(self, future: "asyncio.Future[MessageOutcome]") -> None:
         self.future = future

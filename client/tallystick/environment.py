@@ -1,10 +1,10 @@
-"""The clock and the randomness that the SDK uses; tests and simulations pass others.
+"""The SDK's clock and sources of randomness, which tests can replace.
 
     client = AsyncClient(..., surroundings=Environment(now_ns, random_bytes, jitter))
 
-Delays, deadlines and timeouts go by the event loop that runs: a simulation brings a loop whose time
-it moves. So the same program does the same each time. Only these know no environment: commands,
-temporary names of files, and the wait for gRPC's threads when a process forks.
+Delays and timeouts use the running event loop's clock, so a simulation with a virtual-time loop is
+deterministic. The only exceptions are CLI commands, temporary file names, and the wait for gRPC's
+threads before a fork.
 """
 
 import os
@@ -17,12 +17,12 @@ from typing import Final
 
 @dataclass(frozen=True, slots=True)
 class Environment:
-    """What the SDK takes from the machine.
+    """The clock and the sources of randomness that a client uses.
 
     Attributes:
-        now_ns: Wall clock, nanoseconds since 1970; goes into envelope ids and `valid_until`.
-        random_bytes: Returns so many bytes nobody can guess: nonces, envelope ids and keys.
-        jitter: Returns a number from 0 up to below 1, for delays; need not be unguessable.
+        now_ns: Returns wall-clock time in Unix nanoseconds, for envelope IDs and `valid_until`.
+        random_bytes: Returns cryptographically secure random bytes, for nonces, IDs and keys.
+        jitter: Returns a number in [0, 1) for retry delays. It need not be secure.
     """
 
     now_ns: Callable[[], int] = time.time_ns

@@ -1,152 +1,151 @@
-"""Every bound, size and default of the SDK, each with its reason."""
+"""The SDK's size limits, timeouts and defaults."""
 
 import os
 from typing import Final
 
-# One Submit message. What the format and the interface allow; measured as gRPC's best size.
+# The maximum size of a Submit message. This is the protocol's limit, and measured best for gRPC.
 MAX_MESSAGE_BYTES: Final = 1 << 20
-# gRPC's own limits on one message. What is sent is ours plus the protobuf frame; what comes is at
-# most what nodes send: GetEnvelope has an envelope's effects, several for each of 8,190 records.
+# gRPC message limits. Sent messages add protobuf framing. Responses can be larger, because
+# GetEnvelope returns several effects for each of up to 8,190 records.
 MAX_SENT_GRPC_MESSAGE_BYTES: Final = 4 << 20
 MAX_GRPC_MESSAGE_BYTES: Final = 16 << 20
 
-# Messages on their way to a node at once. Three keep it busy while answers travel back; more only
-# wait in its queue (measured: 1, 3, 8 in flight give 0.65, 1.1, 1.1 M transfers a second).
+# Messages in flight to one node. Three keep it busy, and more only queue up (measured: 1, 3 and 8
+# give 0.65, 1.1 and 1.1 M transfers per second).
 MESSAGES_IN_FLIGHT: Final = 3
 STREAM_WINDOW: Final = 3
-# Small messages that are retried after OVERLOADED do not count as in flight, up to this many and
-# this size each. Larger ones do, so that bulk senders slow down for an overloaded node.
+# Small messages waiting to retry after OVERLOADED do not count as in flight, up to this number and
+# size. Larger ones do, which applies backpressure to bulk senders.
 MAX_PARKED_MESSAGES: Final = 1_024
 MAX_PARKED_BYTES: Final = 32 << 10
-# A message that follows an answer within that time goes over an open call
-# (transport/persistent_stream.py). The call ends when none has come for as long. Nodes give calls a
-# minute when a connection is to end.
+# A persistent stream (transport/persistent_stream.py) is used for a message sent within the idle
+# time of a response, and closes after that much idle time. Nodes give calls one minute to finish
+# when they close a connection.
 LINE_IDLE_S: Final = 1.0
 LINE_LIFE_S: Final = 45.0
-# A link (transport/direct_connection.py) without a message for so long ends; nodes keep it for five
+# The idle timeout of a direct connection (transport/direct_connection.py). The nodes' is five
 # minutes.
 LINK_IDLE_S: Final = 60.0
-# Threads that sign what leaves together, and how many envelopes are worth one more of them.
+# The maximum number of threads that sign a batch, and the envelopes needed per thread.
 SIGNING_THREADS: Final = min(4, os.cpu_count() or 1)
 ENVELOPES_PER_THREAD: Final = 32
-# Envelopes up to this size are signed while the next ones are made, so many at a time.
+# The size limit and the batch size for envelopes that are signed in the background.
 SIGNED_EARLY_BYTES: Final = 4096 if SIGNING_THREADS > 1 else 0
 SIGNED_EARLY_AT_ONCE: Final = 16
-# Envelopes that wait in the SDK for their turn. A caller that is faster than the ledger waits.
+# The size of the submission queue. Callers wait when it is full.
 MAX_QUEUED_BYTES: Final = 64 << 20
 
-# How long an envelope may be ordered, from its making. Long enough for an election and some
-# retries, short enough that an unknown outcome is decided within about a minute.
+# The default envelope lifetime: long enough for an election and some retries, and short enough to
+# resolve an unknown outcome in about a minute.
 DEFAULT_VALID_FOR_S: Final = 60.0
-# After `valid_until` a resend cannot be ordered any more, but finds out what became of the first:
-# log time follows within the clocks' allowance and a tick.
+# Extra time after `valid_until` in which a resend can learn the outcome. Log time lags by at most
+# the allowed clock skew plus one tick.
 DECISION_MARGIN_S: Final = 10.0
-# A client that closes waits so long for what it still has to charge; those who stop services give
-# them half a minute.
+# How long `close` waits for pending captures. Service managers usually allow 30 seconds.
 CLOSE_TIMEOUT_S: Final = 25.0
-CLOSED_TIMEOUT_S: Final = 1.0  # then to say what could not be charged
-# One attempt on one node; a node that answers no sooner is given up for another.
+CLOSED_TIMEOUT_S: Final = 1.0  # extra time to report captures that failed
+# The timeout for one attempt, after which the client tries another node.
 DEFAULT_ATTEMPT_TIMEOUT_S: Final = 5.0
-# Reads have no bytes to resolve: after this long they fail.
+# The default timeout for reads.
 DEFAULT_READ_DEADLINE_S: Final = 15.0
 CONNECT_TIMEOUT_S: Final = 2.0
-# A connection on which nothing comes is pinged, and closed without an answer. Nodes send clients
-# away that ping more often than every 10 s.
+# Idle connections are pinged, and closed if there is no reply. Nodes disconnect clients that ping
+# more often than every 10 s.
 KEEPALIVE_MS: Final = 12_000
 KEEPALIVE_TIMEOUT_MS: Final = 5_000
-# A connection on which calls have waited for that long, and none was answered, is replaced when one
-# of them runs into its timeout. The time doubles with each that changes nothing: the node is slow.
+# A connection with no responses for this long is replaced when a call times out. The threshold
+# doubles whenever a replacement does not help, because then the node is just slow.
 SILENCE_S: Final = 1.5
 MAX_SILENCE_S: Final = 60.0
-# A read token's life. Nodes take 60 s and 5 s more for clocks; half of that bears with clocks that
-# are half a minute apart, whichever is ahead. Each attempt signs anew, so none runs out on the way.
+# The lifetime of a read token. Nodes accept 60 s plus 5 s of skew, so half of that tolerates 30 s
+# of skew in either direction. Each attempt signs a new token.
 READ_TOKEN_LIFETIME_S: Final = 32
 
-# Between attempts: full jitter over the upper half of a delay that doubles up to the bound.
+# Retry backoff: the delay doubles up to the maximum, with jitter over its upper half.
 BACKOFF_FIRST_S: Final = 0.02
 BACKOFF_MAX_S: Final = 1.0
-# A leader hint is followed at once this often in a row; then nodes contradict one another: wait.
+# Consecutive leader hints to follow without backoff. More than this means that the nodes disagree.
 MAX_HINTS_IN_A_ROW: Final = 2
-# A node whose disk is full asks to come back in a second; by then another one may lead. After so
-# many answers of that kind in a row, none has room.
+# A node with a full disk asks for a retry in one second, when another node may lead. After this
+# many such responses in a row, all disks are assumed to be full.
 MAX_FULL_ANSWERS: Final = 5
-# How often a client that was made from a profile asks who the nodes are, while it is used, and how
-# long one node may take to say it.
+# How often an active client created from a profile refreshes the membership, and the per-node
+# timeout.
 MEMBERS_EVERY_S: Final = 600.0
 MEMBERS_TIMEOUT_S: Final = 5.0
-# How long a connection may take that is only there to hear a second opinion: commands wait for it.
+# The connect timeout for confirmation by a second node. It is short because commands wait for it.
 QUICK_CONNECT_S: Final = 0.5
-# Nodes that hints may add to those configured; a ledger has at most 9.
+# The maximum number of nodes that leader hints can add. A ledger has at most 9.
 MAX_ENDPOINTS: Final = 32
 
 # Ids in one GetAccounts, GetHolds, GetChannels or GetCards request (ledger.proto).
 MAX_IDS_PER_READ: Final = 8_192
-# Ids in one GetNames request (ledger.proto), whose texts are of any length.
+# Ids in one GetNames request (ledger.proto). Lower, because names vary in length.
 MAX_NAMES_PER_READ: Final = 1_024
-# More texts than this are looked for in the list of all names instead of each for itself.
+# Above this count, names are found by listing all names instead of by individual lookups.
 MAX_NAMES_ASKED_ALONE: Final = 16
-# Has no effect any more; lines are counted instead.
+# Unused: the cache is now limited by MAX_LINES_KEPT.
 MAX_CARDS_KEPT: Final = 64
-# Lines of published rate cards that a client keeps: some dozen megabytes.
+# The maximum number of price lines in the rate card cache: a few dozen megabytes.
 MAX_LINES_KEPT: Final = 65_536
-# For how long a card's row counts; none is superseded with less than a minute's notice.
+# How long a cached card row stays valid. Superseding a card requires at least one minute's notice.
 CARD_ROW_NS: Final = 30_000_000_000
-# Models of providers whose card in force a client remembers.
+# The maximum number of (provider, model) pairs whose current card is cached.
 MAX_CARDS_IN_FORCE: Final = 4_096
-# An open block in which nothing is observed for so long no longer keeps its hold: longer than
-# models think, and short enough for money that somebody forgot to give back.
+# A hold with no observed usage for this long is no longer renewed. This exceeds a model's thinking
+# time, but still frees funds in a forgotten hold.
 HOLD_IDLE_S: Final = 3_600.0
-# Rows of mandates, claims or disputes that are asked for at a time (ledger.proto).
+# The page size for mandates, claims and disputes (ledger.proto).
 ROWS_PER_PAGE: Final = 4_096
-# Grants, likewise.
+# The page size for grants.
 GRANTS_PER_PAGE: Final = 1_024
-# Records on one page of a history (ledger.proto), and as many as are asked for unless said.
+# The maximum (ledger.proto) and default page sizes for account history.
 MAX_PAGE_RECORDS: Final = 1_000
 DEFAULT_PAGE_RECORDS: Final = 100
-# Reads on one page of a node's trail.
+# The maximum page size for a node's audit log.
 MAX_PAGE_READS: Final = 500
-# A node says every 5 s how far a watch is; a silent one is given up for another.
+# Nodes report a watch's position every 5 s. After this much silence, the client switches nodes.
 WATCH_SILENCE_S: Final = 9.0
 # Zones in one GetLimits request (ledger.proto).
 MAX_ZONES_PER_READ: Final = 64
-# No honest ledger's time is further ahead of the clocks: its nodes do not lead after such a leap.
+# The furthest that an honest ledger's time can be ahead. Nodes refuse to lead after a larger jump.
 MAX_AHEAD_NS: Final = 400 * 86_400 * 1_000_000_000
-# Clocks that are kept in time differ by less. Where a node names a later time, all nodes are asked
-# for it, but not with each payment: it changes when clocks are set.
+# The maximum skew between synchronized clocks. If a node reports a later time, the client queries
+# all nodes, but at most once per interval.
 CLOCKS_DIFFER_NS: Final = 2_000_000_000
 ASK_TIME_EVERY_S: Final = 30.0
-# Refused envelopes of one message about which other nodes are asked at the same time.
+# The number of rejected envelopes in one message that are confirmed with other nodes concurrently.
 ENVELOPES_JUDGED_AT_ONCE: Final = 16
 
-# Payments to other ledgers. The routes that one agent offers from one ledger, and their text.
+# Cross-ledger payments. The maximum count and size of one relayer's offers from one ledger.
 MAX_ROUTE_OFFERS: Final = 256
 MAX_OFFERS_BYTES: Final = 256 << 10
-# An introduction, or a members file from an agent: some hundred changes of nodes.
+# The maximum size of an introduction or a members file: a few hundred membership changes.
 MAX_INTRODUCTION_BYTES: Final = 2 << 20
-# A receipt from an agent; one with nine signatures has 6 KB.
+# The maximum size of a receipt from a relayer. One with nine signatures is 6 KB.
 MAX_RECEIPT_BYTES: Final = 64 << 10
-# How long an agent may take to send its offers, and how long payments share them.
+# The timeout for fetching a relayer's offers, and how long they are cached.
 OFFERS_TIMEOUT_S: Final = 3.0
 OFFERS_KEPT_S: Final = 2.0
-# For so long, payments do not wait again for an agent or a node that has let them wait in vain.
+# After a relayer or a node times out, payments do not wait for it again for this long.
 SILENT_AGENT_S: Final = 30.0
-# How long an agent may be away when it owes a receipt: enough for a restart.
+# How long to retry fetching a receipt from an unreachable relayer: enough for a restart.
 RECEIPT_TIMEOUT_S: Final = 15.0
-# How long a receipt waits for the signatures of all nodes, before those of a majority will do.
+# How long to wait for all nodes to sign a receipt before accepting a majority.
 ALL_SIGN_S: Final = 2.0
-# Receipts get so long even after the deadline: "paid" is a better answer than "not proved".
+# Extra time to fetch receipts after the deadline, because "paid" is more useful than "unproven".
 PROOF_GRACE_S: Final = 5.0
-# Requests for receipts at a time, to the nodes and to each agent.
+# The maximum number of concurrent receipt requests, to the nodes and to each relayer.
 RECEIPTS_AT_ONCE: Final = 16
-# The pauses before a lone payment reads its history, until its watch answers after 0.1 s.
+# Delays between history polls for a single payment, until its watch first responds after 0.1 s.
 FIRST_LOOKS_S: Final = (0.005, 0.01, 0.015, 0.025)
-# How long a search of a history may take: a lying node can send pages without end.
+# The timeout for a history search, because a malicious node could send endless pages.
 LONGEST_SEARCH_S: Final = 300.0
-# Ended holds that a watch remembers for payments that have not begun to wait yet.
+# The number of closed holds that a watch caches for payments that are not waiting yet.
 MAX_ENDS_KEPT: Final = 4_096
-# How long a payment is awaited, and for how long its agent may still begin: longer than clocks
-# differ and than a restart takes.
+# The default wait for a payment, and the default time that a relayer has to start paying. The
+# latter exceeds clock skew and restart time.
 DEFAULT_ARRIVAL_S: Final = 60.0
 DEFAULT_PATIENCE_S: Final = 600.0
-# An agent that wants money on hold for longer is no route, unless the caller allows it.
+# By default, routes that keep funds on hold for longer than this are rejected.
 DEFAULT_MOST_HELD_S: Final = 7 * 86_400.0

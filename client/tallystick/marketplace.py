@@ -1,14 +1,14 @@
-"""Sets up an internal marketplace on a running ledger: participants, units, accounts and budgets.
+"""Sets up an internal marketplace on a ledger from a plan file.
 
-The labs of a company sell to its business units on a ledger of their own. A *plan* (TOML, written
-by `tallystick genesis new --template marketplace`) lists a market that registers the standard
-names, a treasury that issues the units, and labs and business units with accounts and keys. `SetUp`
-carries it out. You can run it again at any time, after a failure or when you have extended the
-plan: it does only what is missing, and nothing twice.
+In an internal marketplace, a company's labs sell to its business units. The TOML *plan*, written by
+`tallystick genesis new --template marketplace`, lists a market that registers the standard names, a
+treasury that issues the units, and the labs and business units with their accounts and keys.
+`SetUp` applies the plan. It is idempotent, so you can rerun it after a failure or after extending
+the plan.
 
-Each step is one envelope, which is written to the journal beside the plan before it is sent. A
-later run sends the same bytes again: the ledger answers with the first results if they took effect,
-executes them now, or answers that they have expired.
+Each step is one envelope, which is written to a journal next to the plan before it is sent. A later
+run resends the same bytes, and the ledger returns the original results, executes them now, or
+reports that they have expired.
 """
 
 import json
@@ -63,7 +63,7 @@ if TYPE_CHECKING:
 
 PLAN_FILE: Final = "marketplace.toml"
 JOURNAL_SUFFIX: Final = ".journal.json"
-_PRIVATE: Final = 0o600  # envelopes say who got how much, which the ledger does not tell all
+_PRIVATE: Final = 0o600  # the journal reveals budgets, which are private on the ledger
 KEYS: Final = KEYS_DIRECTORY
 # The principal that registers the names, and the one that issues the units.
 MARKET: Final = "market"
@@ -107,14 +107,14 @@ budgets = { USD = "1000", TOKEN = "50000000" }
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """The content of a plan.
+    """The names, units, sellers, buyers and budgets of a marketplace.
 
     Attributes:
-        names: Texts to register, by kind.
-        units: Decimals, by symbol.
-        labs: Principals that sell.
-        business_units: Principals that buy.
-        budgets: How much each of these gets, in the smallest step, by symbol.
+        names: The names to register, by kind.
+        units: The number of decimals of each unit, by symbol.
+        labs: The principals that sell.
+        business_units: The principals that buy.
+        budgets: The amount that each business unit receives, in minor units, by symbol.
     """
 
     names: Mapping[NameKind, tuple[str, ...]]
@@ -125,24 +125,24 @@ class Plan:
 
     @property
     def principals(self) -> tuple[str, ...]:
-        """All principals, in the order of registration."""
+        """The names of all principals in the plan, in registration order."""
         return (MARKET, TREASURY, *self.labs, *self.business_units)
 
     @property
     def accounts(self) -> tuple[str, ...]:
-        """The names of all accounts: one of each unit for each lab and business unit."""
+        """The names of all accounts in the plan, as `owner.SYMBOL`."""
         owners = (*self.labs, *self.business_units)
         return tuple(f"{owner}.{symbol}" for owner in owners for symbol in self.units)
 
 
 class _Lines(BaseModel):
-    """A section of the file, without unknown lines and with values of the right types."""
+    """The base model for the plan file's tables, which rejects unknown keys."""
 
     model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
 
 
 def _check_word(text: str) -> str:
-    """Checks a name that will be registered for good, such as for invisible characters."""
+    """Validates a meter, tier or region name, whose registration is permanent."""
     try:
         return Name(NameKind.METER, text.strip()).text
     except LedgerError as error:
@@ -186,11 +186,10 @@ class _PlanLines(_Lines):
 
 
 def read_plan(path: Path) -> Plan:
-    """Reads a plan.
+    """Reads and validates a marketplace plan file.
 
     Raises:
-        ConfigurationError: There is no such file, or it has an error, which the message names with
-            its line.
+        ConfigurationError: The file is missing or invalid. The message gives the line number.
     """
     text = read_text(path)
     try:
@@ -227,7 +226,10 @@ def _plan(text: str, lines: _PlanLines) -> Plan:
 
 
 def _steps(text: str, symbol: str, said: object, units: Mapping[str, int]) -> int:
-    """Reads a budget: a text, to avoid floats, or a whole number."""
+    """Parses a budget from the plan and returns it in minor units.
+
+    A budget must be a string or an integer, because floats lose precision.
+    """
     keys = ("business-units", "budgets", symbol)
     if symbol not in units:
         known = did_you_mean(symbol, units)
@@ -246,11 +248,11 @@ def _steps(text: str, symbol: str, said: object, units: Mapping[str, int]) -> in
 
 @dataclass(slots=True)
 class Journal:
-    """The steps that were begun, the ids that they make, and whether they are known to be done.
+    """A file that records each setup step, so that an interrupted run can resume.
 
     Attributes:
-        path: Its file.
-        steps: By name: the envelope, the id that it makes, and whether it is known to be done.
+        path: The journal file.
+        steps: For each step name, its envelope, the ID that it creates, and whether it is done.
     """
 
     path: Path
@@ -258,10 +260,10 @@ class Journal:
 
     @classmethod
     def load(cls, path: Path) -> "Journal":
-        """Reads the journal; returns an empty one if there is no file.
+        """Reads a journal, or returns an empty one if the file does not exist.
 
         Raises:
-            ConfigurationError: It is damaged.
+            ConfigurationError: The file is corrupt.
         """
         if not path.exists():
             return cls(path)
@@ -271,7 +273,7 @@ class Journal:
         return cls(path, steps)
 
     def note(self, step: str, sealed: bytes, made: bytes, *, done: bool) -> None:
-        """Writes a step to the file, atomically."""
+        """Records a step's envelope and status, and saves the journal."""
         self.steps[step] = {"envelope": sealed.hex(), "made": made.hex(), "done": done}
         try:
             write_text(self.path, json.dumps(self.steps, indent=1) + "\n", mode=_PRIVATE)
@@ -281,15 +283,17 @@ class Journal:
 
 @dataclass(slots=True)
 class SetUp:
-    """Carries out a plan. Only one run at a time.
+    """Creates the principals, keys, units and accounts of a marketplace plan.
+
+    Concurrent runs are not supported.
 
     Attributes:
-        client: Signs as an operator.
-        plan: The plan.
+        client: A client that signs as an operator.
+        plan: The plan to apply.
         journal: The steps of earlier runs.
-        keys: The directory with the principals' keys.
-        made: The steps that this run has done.
-        units, accounts, principals: Ids, by symbol and name.
+        keys: The directory of the principals' key files.
+        made: The steps that this run completed.
+        units, accounts, principals: The IDs, by symbol or name.
     """
 
     client: "Client"
@@ -302,10 +306,10 @@ class SetUp:
     principals: dict[str, PrincipalId] = field(default_factory=dict)
 
     def run(self) -> None:
-        """Does all missing steps.
+        """Runs every step of the plan that is not yet done.
 
         Raises:
-            TallystickError: A step failed; run it again when the cause is fixed.
+            TallystickError: A step failed. Fix the cause and run again.
         """
         owners = {name: self._registered(name) for name in self.plan.principals}
         self.principals = {name: owner.principal for name, owner in owners.items()}
@@ -325,7 +329,7 @@ class SetUp:
         self._register_words(owners)
 
     def _check_decimals(self, symbol: str) -> None:
-        """Raises an error if the plan gives a unit other decimals than it is registered with."""
+        """Raises ConfigurationError if the plan changes a registered unit's decimals."""
         sealed = bytes.fromhex(self.journal.steps[f"unit {symbol}"]["envelope"])
         registered = decode(bytes(Envelope.parse(sealed).records))
         if isinstance(registered, Unit) and registered.exponent != self.plan.units[symbol]:
@@ -382,7 +386,10 @@ class SetUp:
             self._once(f"budget {name}.{symbol}", treasury, partial(_create, record))
 
     def _register_words(self, owners: Mapping[str, Signer]) -> None:
-        """Registers missing names. These are found by their texts, without the journal."""
+        """Registers the plan's meter, tier, region and provider names that are missing.
+
+        Names are looked up on the ledger, so they need no journal entry.
+        """
         words = [(kind, text) for kind, texts in self.plan.names.items() for text in texts]
         for name, wanted in (
             (MARKET, words),
@@ -400,7 +407,7 @@ class SetUp:
                 self.made += [f"name {text}" for _, text in missing]
 
     def _once(self, step: str, signer: Signer, fill: Callable[[Draft], bytes]) -> bytes:
-        """Does a step unless it is already done; returns the id that it made."""
+        """Runs a step at most once, and returns the ID of the object that it created."""
         noted = self.journal.steps.get(step)
         if noted is not None:
             made, sealed = bytes.fromhex(noted["made"]), bytes.fromhex(noted["envelope"])
@@ -417,16 +424,16 @@ class SetUp:
         return made
 
     def _is_taken(self, sealed: bytes, signer: Signer) -> bool:
-        """Sends an earlier run's envelope again; returns whether it took effect, then or now."""
+        """Resubmits a journaled envelope and returns whether it took effect."""
         try:
             self.client.submit(sealed, signer=signer).require_ok()
         except OutcomeUnknown:
-            raise  # it may still be ordered, even if one node has refused it
+            raise  # it may still be committed, even if one node rejected it
         except (TooLate, RecordRefused):
             return False  # it changed nothing and never will
         except Refused as error:
             if error.retryable:
-                raise  # nothing was ordered this time, but perhaps in an earlier run
+                raise  # not committed this time, but possibly in an earlier run
             return False
         return True
 

@@ -1,7 +1,7 @@
-"""The names that methods had before they were sorted into groups: programs may go on calling them.
+"""Legacy aliases for methods that now belong to groups.
 
-`client.transfer(…)` calls `client.payments.transfer(…)`. Nothing new is added here, and neither the
-documentation nor the commands use these names.
+For example, `client.transfer(…)` calls `client.payments.transfer(…)`. The aliases remain supported,
+but no new ones are added, and the docs and the CLI do not use them.
 """
 
 from tallystick.base.client_base import ClientCore
@@ -27,7 +27,7 @@ from tallystick.resources.zones import Zones
 
 
 class AsyncOldNames(ClientCore):
-    """Those of `AsyncClient`."""
+    """Legacy method aliases, such as `transfer` for `payments.transfer`."""
 
     open_account = grouped(Accounts.open)
     open_accounts = grouped(Accounts.open_many)

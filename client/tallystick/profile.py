@@ -1,27 +1,28 @@
-"""Where a ledger is and who signs: from a profile file, the environment, or both.
+"""Client settings from `tallystick.toml` and environment variables.
 
-A profile is TOML. `TALLYSTICK_PROFILE` or `--profile` names it; without them it is the first of
+A profile is a TOML file, selected by `TALLYSTICK_PROFILE` or `--profile`. The default is the first
+of:
 
 1. `tallystick.toml` in the current directory,
 2. `tallystick.toml` in `~/.config/tallystick`,
-3. the cluster in `tallystick-cluster`, where `tallystick cluster up` makes one, unless
-   `TALLYSTICK_ENDPOINTS` names another ledger.
+3. the cluster that `tallystick cluster up` creates in `tallystick-cluster`, unless
+   `TALLYSTICK_ENDPOINTS` is set.
 
-It says:
+Example:
 
     endpoints = ["127.0.0.1:7401", "127.0.0.1:7402", "127.0.0.1:7403"]
-    ca = "ca.pem"                  # authorities that sign the nodes' certificates
+    ca = "ca.pem"                  # CAs that sign the nodes' certificates
     genesis = "genesis.bin"        # or: ledger_id = "64 hexadecimal digits"
-    key = "keys/alice.key"         # who signs; may be missing for somebody who only reads
-    read_key = "keys/reader.key"   # who reads, if not the same
-    valid_for_s = 60               # how long an envelope may be ordered
-    # insecure = true              # instead of ca: no TLS. For a test on one machine
+    key = "keys/alice.key"         # the signing key; optional for read-only use
+    read_key = "keys/reader.key"   # the key for reads, if different
+    valid_for_s = 60               # the lifetime of an envelope
+    # insecure = true              # instead of ca: disables TLS, for local tests only
 
-Once nodes have joined or left, the client keeps who they are in `members-….json` beside the
-profile, and asks them before the endpoints.
+After a membership change, the client caches the membership in `members-….json` next to the profile,
+and tries those nodes before `endpoints`.
 
-Every line can come from the environment instead, which wins: `TALLYSTICK_ENDPOINTS` (with commas),
-`TALLYSTICK_CA`, `TALLYSTICK_KEY` and so on. Paths in the file are relative to the file.
+Environment variables override the file: `TALLYSTICK_ENDPOINTS` (comma-separated), `TALLYSTICK_CA`,
+`TALLYSTICK_KEY` and so on. Paths in the file are relative to the file.
 """
 
 import os
@@ -46,10 +47,10 @@ from tallystick_ledger.ids import LedgerId, PrincipalId, operator_principal
 from tallystick_ledger.signing.keys import SigningKey
 
 FILE_NAME: Final = "tallystick.toml"
-# What `tallystick cluster up` writes; its directory implies a profile.
+# Written by `tallystick cluster up`. Its directory can be used as a profile.
 CLUSTER_FILE: Final = "cluster.json"
 CLUSTER_DIRECTORY: Final = "tallystick-cluster"
-# Beside a profile; holds key files.
+# The directory of key files, next to the profile.
 KEYS_DIRECTORY: Final = "keys"
 PATH_VARIABLE: Final = f"{PREFIX}PROFILE"
 _USER_DIRECTORY: Final = Path("~/.config/tallystick")
@@ -59,18 +60,18 @@ _PATHS: Final = ("ca", "genesis", "key", "read_key")
 
 
 class Profile(BaseSettings):
-    """A profile's content; see the module for each line's meaning.
+    """The settings that a client needs to connect to a ledger.
 
     Attributes:
-        endpoints: `host:port` of each node's client port.
-        ca: PEM file with the authorities to trust.
-        insecure: Whether to do without TLS.
+        endpoints: The `host:port` client address of each node.
+        ca: A PEM file of trusted CA certificates.
+        insecure: Whether to connect without TLS.
         genesis: The ledger's genesis file.
-        ledger_id: Its hash in hexadecimal, for those who have no genesis file.
-        key: Key file of who signs.
-        read_key: Key file of who reads; None for who signs.
-        valid_for_s: How long an envelope may be ordered, seconds from its making.
-        attempt_timeout_s: Seconds after which another node is asked.
+        ledger_id: The ledger ID in hex, as an alternative to `genesis`.
+        key: The key file for signing.
+        read_key: The key file for reads. Defaults to `key`.
+        valid_for_s: The lifetime of new envelopes, in seconds.
+        attempt_timeout_s: Seconds to wait for a response before trying another node.
     """
 
     model_config = SettingsConfigDict(
@@ -116,22 +117,22 @@ class Profile(BaseSettings):
         dotenv_settings: PydanticBaseSettingsSource,
         file_secret_settings: PydanticBaseSettingsSource,
     ) -> tuple[PydanticBaseSettingsSource, ...]:
-        """Lets the environment win over the file, whose lines are the constructor's arguments."""
+        """Gives environment variables precedence over the profile file."""
         del settings_cls, dotenv_settings, file_secret_settings
         return (env_settings, init_settings)
 
     def trusted(self) -> bytes | None:
-        """Returns the authorities to trust in PEM, None for no TLS.
+        """Returns the trusted CA certificates as PEM, or None if TLS is disabled.
 
         Raises:
-            ConfigurationError: The file cannot be read, or holds no certificate in PEM.
+            ConfigurationError: The CA file cannot be read or contains no PEM certificate.
         """
         if self.ca is None:
             return None
         try:
             text = tidy_lines(decode_text(_read(self.ca)))
         except SavedTextError:
-            text = ""  # DER, the other form that certificates have
+            text = ""  # probably a DER certificate
         if _PEM not in text:
             raise ConfigurationError(
                 f"{self.ca} has no certificate in PEM, which begins with {_PEM}.",
@@ -145,7 +146,7 @@ class Profile(BaseSettings):
         return text.encode()
 
     def read_genesis(self) -> Genesis | None:
-        """Returns the genesis, if the profile names its file."""
+        """Reads the genesis file, or returns None if the profile has none."""
         if self.genesis is None:
             return None
         try:
@@ -154,10 +155,10 @@ class Profile(BaseSettings):
             raise ConfigurationError(f"{self.genesis} is not a genesis file: {error}.") from error
 
     def read_ledger_id(self) -> LedgerId:
-        """Returns the ledger's id: of the genesis, checked against `ledger_id` if both are named.
+        """Returns the ledger ID from the genesis file or the `ledger_id` setting.
 
         Raises:
-            ConfigurationError: The genesis cannot be read, or is that of another ledger.
+            ConfigurationError: The genesis cannot be read, or does not match `ledger_id`.
         """
         genesis = self.read_genesis()
         named = LedgerId(bytes.fromhex(self.ledger_id or ""))
@@ -171,12 +172,15 @@ class Profile(BaseSettings):
         return genesis.ledger_id
 
     def read_signer(self, key: Path | None = None) -> Signer | None:
-        """Returns the signer of the key file `key`, or of the profile's; None without a key."""
+        """Loads the signer from `key` or the profile's key file, or returns None."""
         path = key or self.key
         return None if path is None else load_signer(path, self.read_genesis())
 
     def load_read_key(self) -> Signer | SigningKey | None:
-        """Returns who reads, if that is not who signs; a key reads without a principal, too."""
+        """Loads the profile's read key, or returns None if it has none.
+
+        A read key does not need a principal.
+        """
         if self.read_key is None:
             return None
         held = read_key_file(self.read_key)
@@ -184,16 +188,16 @@ class Profile(BaseSettings):
 
 
 def load_profile(path: Path | str | None = None) -> Profile:
-    """Finds and reads a profile.
+    """Loads a profile and applies overrides from environment variables.
 
     Args:
-        path: The file, a directory with a `tallystick.toml`, or one that `tallystick cluster up`
-            made, whose operator then signs; None to look in the usual places. Without any file
-            the environment alone must say everything.
+        path: A profile file, a directory that contains `tallystick.toml`, or a directory created by
+            `tallystick cluster up`, whose operator becomes the signer. None searches the default
+            locations. Without a file, all settings must come from the environment.
 
     Raises:
-        ConfigurationError: The file is missing or not TOML, or a line is missing or wrong; or a
-            variable of the environment is misspelt.
+        ConfigurationError: The file is missing or not TOML, a setting is missing or invalid, or an
+            environment variable is misspelled.
     """
     misspelt = misspelt_variable(os.environ)
     if misspelt:
@@ -219,10 +223,10 @@ def load_profile(path: Path | str | None = None) -> Profile:
 
 
 def load_signer(path: Path, genesis: Genesis | None) -> Signer:
-    """Reads a key file; a genesis operator's principal follows from the genesis.
+    """Loads a signer from a key file, finding an operator's principal in `genesis`.
 
     Raises:
-        ConfigurationError: The file is unusable, or the key's principal is not known.
+        ConfigurationError: The key file is invalid, or the key's principal is unknown.
     """
     key_file = read_key_file(path)
     fallback: PrincipalId | None = None
@@ -240,7 +244,7 @@ def write_profile(
     genesis: str = "genesis.bin",
     key: str | None = None,
 ) -> None:
-    """Writes a profile; `ca`, `genesis` and `key` are paths as they shall stand in it."""
+    """Writes a profile file, storing the `ca`, `genesis` and `key` paths as given."""
     lines = [f"endpoints = [{', '.join(_quoted(endpoint) for endpoint in endpoints)}]"]
     lines.append("insecure = true" if ca is None else f"ca = {_quoted(ca)}")
     lines.append(f"genesis = {_quoted(genesis)}")
@@ -250,17 +254,17 @@ def write_profile(
 
 
 def find_key(key: Path | str, profile: Path | str | None = None) -> Path:
-    """Returns the key file that `key` means: a path, or a name for `keys/NAME.key` by the profile.
+    """Resolves a key path, or a key name to `keys/NAME.key` next to the profile.
 
-    A key file of that name in the working directory takes precedence. A directory or an unrelated
-    file of that name does not.
+    A key file with that name in the working directory takes precedence. A directory or an unrelated
+    file does not.
     """
     file = find_profile(profile)
     return Path(key).expanduser() if file is None else key_path(file.parent, key)
 
 
 def key_path(directory: Path, key: Path | str) -> Path:
-    """As `find_key`, for the profile in `directory`."""
+    """Resolves a key name to a file in `directory/keys`, or returns a path as is."""
     path = Path(key).expanduser()
     if path.parent != Path() or is_key_file(path):
         return path
@@ -269,13 +273,13 @@ def key_path(directory: Path, key: Path | str) -> Path:
 
 
 def find_profile(path: Path | str | None = None) -> Path | None:
-    """Returns the file that `load_profile` would read, None for the environment alone."""
+    """Returns the path of the profile file to use, or None if none is found."""
     named = path or os.environ.get(PATH_VARIABLE)
     if named:
         file = Path(named).expanduser()
         return _inside(file) or file / FILE_NAME if file.is_dir() else file
     directories = [Path(), _USER_DIRECTORY.expanduser()]
-    if not _has_endpoints():  # else the variables name a ledger, and not one to mix with this
+    if not _has_endpoints():  # otherwise the environment selects a different ledger
         directories.append(Path(CLUSTER_DIRECTORY))
     for directory in directories:
         found = _inside(directory)
@@ -285,7 +289,7 @@ def find_profile(path: Path | str | None = None) -> Path | None:
 
 
 def members_path(file: Path | None, ledger: Genesis | LedgerId) -> Path | None:
-    """Returns where a profile keeps who the nodes of its ledger are; None without a file."""
+    """Returns the path of the membership cache next to a profile, or None."""
     if file is None or not isinstance(ledger, Genesis):
         return None
     return file.parent / file_name(ledger.ledger_id)
@@ -301,7 +305,7 @@ def _inside(directory: Path) -> Path | None:
 
 
 def _lines(file: Path, text: str) -> dict[str, object]:
-    """Reads a profile's lines; for a cluster's directory those that it implies."""
+    """Parses a profile or cluster file, resolving paths relative to the file."""
     try:
         if file.name == CLUSTER_FILE:
             lines: dict[str, object] = {

@@ -1,4 +1,4 @@
-"""Reads a node's answers into receipts and refusals."""
+"""Converts a node's responses to receipts and errors."""
 
 import struct
 from collections.abc import Iterator
@@ -17,10 +17,10 @@ _ID = TypeVar("_ID", bound=bytes)
 
 @dataclass(frozen=True, slots=True)
 class Created(Generic[_ID]):
-    """An object that was created in the ledger.
+    """The ID of a newly created object, and the receipt of its envelope.
 
     Attributes:
-        id: Its id, 16 bytes.
+        id: The object's 16-byte ID.
         receipt: The receipt of the envelope that created it.
     """
 
@@ -29,7 +29,7 @@ class Created(Generic[_ID]):
 
     @property
     def hex(self) -> str:
-        """The id as 32 hexadecimal digits."""
+        """The ID as a hex string."""
         return self.id.hex()
 
 
@@ -40,15 +40,15 @@ OUTCOME: Final = struct.Struct("<HHIQQ8x")
 def split_results(
     outcomes: bytes, results: bytes
 ) -> Iterator[tuple[int, int, tuple[int, int], bytes | None]]:
-    """Reads the answer to a message.
+    """Splits a Submit response into the outcome and results of each envelope.
 
     Args:
-        outcomes: 32 bytes for each envelope, as ledger.proto lays them out.
-        results: 16 bytes for each ordered record; empty when all are OK.
+        outcomes: 32 bytes per envelope, as defined in ledger.proto.
+        results: 16 bytes per committed record, or empty if all are OK.
 
     Yields:
-        For each envelope the arguments of `outcome_of`: code, record count, place and results. The
-        results are None if the answer is too short.
+        The arguments of `outcome_of` for each envelope: code, record count, position and results.
+        The results are None if the response is truncated.
     """
     offset = 0
     for code, _, record_count, sequence, timestamp_ns in OUTCOME.iter_unpack(outcomes):
@@ -66,20 +66,20 @@ def outcome_of(
     placed: tuple[int, int],
     result_bytes: bytes,
 ) -> Receipt | Refused:
-    """Interprets the answer to an ordered envelope.
+    """Converts an envelope's outcome to a `Receipt` or a `Refused` error.
 
-    An expired envelope has used up its id: each resend is answered with DUPLICATE and the first
-    results, which are all EXPIRED. Callers must get the same error each time.
+    An expired envelope consumes its ID, so a resend returns DUPLICATE with the original EXPIRED
+    results. This function returns the same error in both cases.
 
     Args:
-        envelope_id: Of the envelope.
-        code: 0 or DUPLICATE for executed, else the envelope's code.
-        record_count: Records in it.
-        placed: Sequence number and timestamp of its first record.
-        result_bytes: 16 bytes a record, or empty when all are OK.
+        envelope_id: The envelope's ID.
+        code: 0 or DUPLICATE if the envelope was executed, or else its rejection code.
+        record_count: The number of records in the envelope.
+        placed: The sequence number and timestamp of the first record.
+        result_bytes: 16 bytes per record, or empty if all are OK.
 
     Raises:
-        ValueError: The code is not known to this version.
+        ValueError: The code is unknown to this version.
     """
     first = int.from_bytes(result_bytes[:2], "little")
     if code == Code.DUPLICATE and first in (Code.EXPIRED, Code.ID_CONFLICT, Code.UNKNOWN_KEY):

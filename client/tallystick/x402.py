@@ -1,30 +1,30 @@
-"""Payments by the protocol x402: an agent pays for a call at a gateway where it has no account.
+"""The x402 protocol, which lets an AI agent pay a gateway without signing up.
 
     from tallystick import Client, X402Scheme
     from x402 import x402Client
     from x402.http.clients.httpx import x402HttpxClient
 
     wallet = x402Client().register("tally:*", X402Scheme(Client.from_profile(), "agent.usd"))
-    http = x402HttpxClient(wallet)              # pays whenever an answer says 402
+    http = x402HttpxClient(wallet)              # pays on every 402 response
 
-A gateway answers an unpaid call with an `X402Offer`. The agent signs a RESERVE of that much, and
-sends it along with the same call. The gateway submits it, serves, and captures what was used. So it
-holds no key of the agent, and the ledger returns the rest.
+A gateway responds to an unpaid request with an `X402Offer`. The agent signs a RESERVE for that
+amount and repeats the request with it. The gateway submits it, serves the request, and captures the
+actual cost, and the ledger returns the rest. The gateway never holds the agent's key.
 
 | x402 | Tallystick |
 |---|---|
-| scheme | `upto`: pays what was used, and at most the amount |
-| network | `tally:` and the first 32 digits of the ledger's id |
-| asset, payTo | ids of the unit and of the gateway's account |
-| amount | the most that the call can cost, in the unit's smallest step |
-| maxTimeoutSeconds | how long the hold lives |
-| extra | `card`, its id, or `quote`, whole in base64; ids of the model and of permitted tiers |
-| payload | `envelope` in base64, and `principal`: whose key signed it |
+| scheme | `upto`: pays for actual usage, up to the amount |
+| network | `tally:` and the first 32 hex digits of the ledger ID |
+| asset, payTo | the IDs of the unit and of the gateway's account |
+| amount | the request's maximum cost, in minor units |
+| maxTimeoutSeconds | the hold's lifetime |
+| extra | `card` (an ID) or `quote` (base64), and the IDs of the model and the allowed tiers |
+| payload | `envelope` in base64, and the signer's `principal` |
 
-A quote is for one principal. Who wants one names itself where others send an API key
-(`X402Scheme.api_key`).
+A quote is for one principal, so an agent that wants one identifies itself by sending
+`X402Scheme.api_key` as its API key.
 
-Nothing of the package `x402` is needed here: it takes any object with these methods.
+This module does not depend on the `x402` package, which accepts any object with these methods.
 """
 
 import json
@@ -59,10 +59,10 @@ from tallystick_ledger.limits import ID_BYTES
 from tallystick_ledger.records import CardTerms, Overrun, Reserve, decode
 
 _SCHEME: Final = "upto"
-_NETWORK_DIGITS: Final = 32  # CAIP-2 allows no more
-_LONGEST_HOLD_S: Final = 3_600  # a gateway that has gone away pins no money for longer
+_NETWORK_DIGITS: Final = 32  # the maximum that CAIP-2 allows
+_LONGEST_HOLD_S: Final = 3_600  # limits how long an unresponsive gateway can tie up funds
 _NS_PER_S: Final = 1_000_000_000
-# A RESERVE with a full quote takes 4 kB, and clients repeat the offer beside it.
+# A RESERVE with a full quote is 4 kB, and clients also echo the offer.
 _MAX_HEADER_CHARACTERS: Final = 16 << 10
 _ANY_LIFETIME_NS: Final = 2**64  # the ledger checks it
 
@@ -72,12 +72,12 @@ def _network(ledger_id: LedgerId) -> str:
 
 
 def _written(content: Mapping[str, object]) -> str:
-    """Returns the value of an x402 header."""
+    """Encodes an object as base64 JSON, for an x402 header."""
     return b64encode(json.dumps(content).encode()).decode()
 
 
 class Requirements(Protocol):
-    """An offer as the package `x402` has read it."""
+    """The fields of an x402 `PaymentRequirements` object that this scheme reads."""
 
     @property
     def network(self) -> str: ...  # noqa: D102 - see the table above
@@ -95,15 +95,15 @@ class Requirements(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class X402Offer:
-    """What a gateway wants for a call.
+    """A server's payment terms for one request, offered in an HTTP 402 response.
 
     Attributes:
-        unit: In which it is paid.
-        account: The gateway's own account.
-        maximum: The most that the call can cost, in the unit's smallest step.
-        life_s: How long the hold has to live.
-        terms: The card or quote, model and tiers that price it, with overrun CAP.
-        quote: The quote that they name, if one does.
+        unit: The unit of the payment.
+        account: The gateway's account.
+        maximum: The request's maximum cost, in minor units.
+        life_s: The required lifetime of the hold.
+        terms: The rate card or quote, model and tiers, with overrun CAP.
+        quote: The quote that `terms` refers to, if any.
     """
 
     unit: UnitId
@@ -114,7 +114,7 @@ class X402Offer:
     quote: Quote | None = None
 
     def requirements(self, ledger_id: LedgerId) -> dict[str, object]:
-        """Returns the offer as x402 has it in `accepts`."""
+        """Returns the offer as an x402 `PaymentRequirements` object."""
         by: dict[str, object] = {"card": self.terms.card.hex()}
         if self.quote is not None:
             by = {"quote": b64encode(self.quote.encode()).decode()}
@@ -134,7 +134,7 @@ class X402Offer:
 
     @staticmethod
     def header(error: str, path: str, accepts: list[dict[str, object]]) -> str:
-        """Returns the value of PAYMENT-REQUIRED, which each answer 402 must have."""
+        """Returns the value of the PAYMENT-REQUIRED header for a 402 response."""
         resource = {"url": path}
         return _written(
             {"x402Version": 2, "error": error, "resource": resource, "accepts": accepts}
@@ -143,17 +143,17 @@ class X402Offer:
 
 @dataclass(frozen=True, slots=True)
 class X402Payment:
-    """A RESERVE that an agent has signed.
+    """An x402 payment: a signed envelope that places a hold.
 
     Attributes:
-        envelope: Its envelope, the bytes to submit.
-        ledger_id: The ledger that it is for.
-        principal: Whose key signed it, as the agent says. A lie gives the id of another hold, or of
-            none: compare the time at which that was made with the receipt's.
-        hold: The id of the hold that it makes, derived from envelope and principal.
-        reserve: The record.
-        valid_until_ns: When it can no longer be submitted.
-        signer: The public key that signed it.
+        envelope: The envelope's bytes, ready to submit.
+        ledger_id: The ledger that the envelope is for.
+        principal: The signer's principal, as claimed by the payer. A false claim makes `hold`
+            wrong, so compare the hold's creation time with the receipt's.
+        hold: The hold's ID, derived from the envelope and the principal.
+        reserve: The RESERVE record.
+        valid_until_ns: When the envelope expires.
+        signer: The public key that signed the envelope.
     """
 
     envelope: bytes
@@ -166,7 +166,7 @@ class X402Payment:
 
     @classmethod
     def read(cls, header: str, ledger_id: LedgerId) -> Self:
-        """Reads the value of PAYMENT-SIGNATURE, and checks the signature.
+        """Parses a PAYMENT-SIGNATURE header and verifies the envelope's signature.
 
         Raises:
             InvalidArgument: The header is malformed, or the payment is for another ledger.
@@ -177,7 +177,7 @@ class X402Payment:
             payload = json.loads(b64decode(header, validate=True))["payload"]
             data = b64decode(payload["envelope"], validate=True)
             principal = PrincipalId(bytes.fromhex(payload["principal"]))
-            # Anybody can send this, so its shape is checked before any signature.
+            # This input is untrusted, so check its shape before verifying any signature.
             head, *others = Envelope.parse(data).heads()
             if others or head.kind != Reserve.KIND:
                 raise ValueError("it must contain exactly one RESERVE")
@@ -193,11 +193,11 @@ class X402Payment:
 
     @property
     def response(self) -> str:
-        """The value of PAYMENT-RESPONSE, once the hold is made."""
+        """The value of the PAYMENT-RESPONSE header, without a settled amount."""
         return self.settlement(None)
 
     def settlement(self, amount: int | None) -> str:
-        """Returns PAYMENT-RESPONSE with the charged amount in minor units, if that is known."""
+        """Returns the PAYMENT-RESPONSE header, with the amount in minor units if known."""
         fields = {
             "success": True,
             "transaction": self.hold.hex(),
@@ -208,9 +208,10 @@ class X402Payment:
 
 
 class X402Scheme:
-    """Lets the package `x402` pay from an account: `x402Client().register("tally:*", scheme)`.
+    """A payment scheme that lets an x402 client pay from a Tallystick account.
 
-    That package refuses offers above one dollar by default, which is 1 of the account's unit here.
+    Register it with `x402Client().register("tally:*", scheme)`. By default, `x402` rejects offers
+    above one dollar, which here means one whole unit of the account's currency.
     """
 
     scheme: ClassVar[str] = _SCHEME
@@ -218,15 +219,18 @@ class X402Scheme:
     def __init__(
         self, client: ClientCore, account: AccountId | str, *, signer: Signer | None = None
     ) -> None:
-        """Sends nothing, now or later: gateways submit what it signs.
+        """Creates a scheme that pays from `account`.
+
+        The scheme only signs. Gateways submit the envelopes.
 
         Args:
-            client: A `Client` or `AsyncClient`, with the ledger's id and the address book.
-            account: Pays; the address book must have it, with its unit.
-            signer: A SPEND key of its owner, best with a limit; None for the client's signer.
+            client: A `Client` or `AsyncClient`, for the ledger ID and the address book.
+            account: The account to debit. It and its unit must be in the address book.
+            signer: A SPEND key of the account's owner, ideally with a spending limit. Defaults to
+                the client's signer.
 
         Raises:
-            InvalidArgument: The address book does not know the account or its unit.
+            InvalidArgument: The account or its unit is not in the address book.
         """
         ids = client._connection.ids  # noqa: SLF001 - it reads names as the client does
         self._client = client
@@ -244,19 +248,19 @@ class X402Scheme:
 
     @property
     def api_key(self) -> str:
-        """What to send as an API key. It names who pays, so that a gateway can sign it a quote."""
+        """The API key to send, which identifies the payer so a gateway can issue a quote."""
         return f"x402-{(self._signer or self._client.signer).principal.hex()}"
 
     def find_default_asset(self, asset: str, network: str) -> dict[str, Any] | None:
-        """Returns what the limits of `x402` need to know of the account's unit; None for others."""
+        """Returns the symbol and decimals of the account's unit, or None for other assets."""
         is_own = network == _network(self._client.ledger_id) and asset == self._unit.hex()
         return dict(self._asset) if is_own else None
 
     def create_payment_payload(self, requirements: Requirements) -> dict[str, Any]:
-        """Signs a RESERVE for an offer.
+        """Signs a hold that meets a server's requirements. Nothing is sent.
 
         Raises:
-            InvalidArgument: The offer is for another ledger or unit, or cannot be read.
+            InvalidArgument: The offer is malformed, or is for another ledger or unit.
         """
         if self.find_default_asset(requirements.asset, requirements.network) is None:
             raise InvalidArgument("The offer is for another ledger, or in another unit.")

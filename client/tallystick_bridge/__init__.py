@@ -1,23 +1,23 @@
-"""`tallystick bridge`: an agent that carries payments from one ledger to another.
+"""The relayer (`tallystick bridge`), which carries payments between ledgers.
 
     from tallystick_bridge import Relayer, Settings, run
 
-A payer reserves money for the agent and names a payee on another ledger. The agent pays there and
-captures here, or gives the money back. It is a client of both ledgers and stores nothing itself.
-docs/guides/cross-ledger.md is its manual, and `payment_worker.py` says why each payment is made once.
+A payer places a hold for the relayer and names a payee on another ledger. The relayer pays the
+payee and captures the hold, or else releases it. It is a stateless client of both ledgers. See
+docs/guides/cross-ledger.md for usage, and `payment_worker.py` for why no payment is made twice.
 
-    around    commands, relayer, metrics,      the process and its ports
+    outer     commands, relayer, metrics,      the process and its ports
               http_server
-              status                           what is under way, read from the ledgers
-    core      payment_worker                   pays or gives back, in rounds
-              refunds                          passes refunds on to payers
-              holds, deliveries                what waits here, and what was done there
-              routes, ledgers, settings        the terms of a route, and its two ledgers
+              status                           pending payments, read from the ledgers
+    core      payment_worker                   pays or returns holds, in rounds
+              refunds                          forwards refunds to payers
+              holds, deliveries                incoming holds, and outgoing transfers
+              routes, ledgers, settings        a route's terms and its two ledgers
 """
 
 from tallystick_bridge.relayer import Relayer, run
 from tallystick_bridge.settings import Settings
 
-Agent = Relayer  # its name until 0.3
+Agent = Relayer  # legacy alias, its name until 0.3
 
 __all__ = ["Agent", "Relayer", "Settings", "run"]

@@ -1,4 +1,4 @@
-"""`tallystick bridge`: runs an agent, and shows what it has and owes."""
+"""The CLI commands that run and inspect a relayer."""
 
 import asyncio
 import logging
@@ -23,7 +23,7 @@ _SHOWN: Final = 50
 
 @app.command()
 def run(file: _File = Path(FILE_NAME)) -> None:
-    """Carry payments until Ctrl-C or SIGTERM."""
+    """Relay payments between ledgers until Ctrl-C or SIGTERM."""
     logging.basicConfig(format="%(asctime)s %(levelname)s %(message)s", level=logging.INFO)
     settings = Settings.load(file)
     routes = counted(len(settings.routes), "route")
@@ -43,7 +43,7 @@ def status(
     ] = 0,
     as_json: JsonOption = False,
 ) -> None:
-    """Show positions and what is under way. Exit code 1 if something waits for a person."""
+    """Show balances and pending payments. Exit with code 1 if any need attention."""
     found = asyncio.run(read_status(Settings.load(file), lost_days=lost_days))
     items = [(each.name, item) for each in found for item in each.items]
     urgent = [(name, item) for name, item in items if item.needs_person]

@@ -1,12 +1,13 @@
-"""What the agent has done for a hold on the payee's ledger.
+"""The relayer's transfers on the payee's ledger.
 
-Each hold has one reference there, its id, and UNIQUE lets one transfer use it:
+Each hold's ID is used as an idempotency key there, so only one of two transfers can succeed:
 
-- the payment, to the payee; or
-- the mark, one step to the agent's spare account. It says that the hold will never be paid.
+- the payment to the payee, or
+- the *mark*, one minor unit to the relayer's spare account, which ensures that the hold is never
+  paid.
 
-Strangers can put any reference on transfers to the agent. Only transfers from the agent's account
-count, and those only once two nodes confirm them.
+Anyone can put any reference on a transfer to the relayer, so only transfers from the relayer's
+account count, and only once two nodes confirm them.
 """
 
 from collections.abc import Collection, Mapping
@@ -30,7 +31,7 @@ from tallystick_bridge.routes import Route
 
 @dataclass(frozen=True, slots=True)
 class Done:
-    """The transfer that used a hold's reference."""
+    """A confirmed transfer for a hold: either the payment or a cancellation mark."""
 
     sequence: int
     account: AccountId
@@ -38,18 +39,18 @@ class Done:
     is_mark: bool
 
     def pays(self, destination: Destination) -> bool:
-        """Whether it is the payment that the payer has asked for."""
+        """Whether this transfer pays `destination` its exact amount."""
         wanted = destination.account, destination.amount
         return not self.is_mark and (self.account, self.amount) == wanted
 
 
 @dataclass(slots=True)
 class Found:
-    """What the history has about some holds.
+    """The confirmed transfers and the rejection codes found for a set of holds.
 
     Attributes:
         done: The transfers that took effect.
-        refused: Why the latest attempt to pay was refused, if one was.
+        refused: The code of the latest rejected payment attempt, if any.
     """
 
     done: dict[HoldId, Done] = field(default_factory=dict)
@@ -57,7 +58,7 @@ class Found:
 
 
 def hold_of(route: Route, record: object) -> HoldId | None:
-    """Returns the hold that a record pays or marks; None for other records."""
+    """Returns the hold that one of the route's transfers is for, or None."""
     if not isinstance(record, Transfer) or not record.unique:
         return None
     is_own = record.debit_account == route.target.account
@@ -65,7 +66,7 @@ def hold_of(route: Route, record: object) -> HoldId | None:
 
 
 def payment(route: Route, hold: HoldId, destination: Destination) -> Transfer:
-    """Returns the transfer that pays a hold's payee."""
+    """Builds the transfer that pays a hold's destination, with the hold as its key."""
     source = route.target.account
     return Transfer(
         source, destination.account, destination.amount, reference_of(hold), unique=True
@@ -73,12 +74,12 @@ def payment(route: Route, hold: HoldId, destination: Destination) -> Transfer:
 
 
 def mark(route: Route, hold: HoldId) -> Transfer:
-    """Returns the transfer that uses up a hold's reference, so that nobody pays it any more."""
+    """Builds a transfer that consumes a hold's idempotency key, to block its payment."""
     return Transfer(route.target.account, route.spare, 1, reference_of(hold), unique=True)
 
 
 async def confirm(route: Route, sequences: Mapping[HoldId, int]) -> dict[HoldId, Done]:
-    """Returns those of the transfers, by hold and sequence number, that two nodes confirm."""
+    """Returns the transfers at these sequence numbers that two nodes confirm, by hold."""
     records = await route.target.ledger.client.confirmed.records(list(sequences.values()))
     return {
         hold: Done(
@@ -92,14 +93,16 @@ async def confirm(route: Route, sequences: Mapping[HoldId, int]) -> dict[HoldId,
 async def look_up(
     route: Route, holds: Collection[HoldId], *, made_ns: int, since_ns: int = 0, until_ns: int = 0
 ) -> Found:
-    """Reads the history backwards until it has a transfer for each hold, or none can be older.
+    """Searches the payee ledger's history for the transfers of the given holds.
+
+    Reads backward until every hold has a transfer, or no transfer can be older.
 
     Args:
-        route: Of the holds.
-        holds: What to look for.
-        made_ns: When the oldest of them was made, by the time of the payer's ledger.
-        since_ns: Leave out transfers before that time of the payee's ledger.
-        until_ns: Leave out transfers from then on; 0 for none.
+        route: The holds' route.
+        holds: The holds to look for.
+        made_ns: When the oldest hold was created, in the payer ledger's time.
+        since_ns: Skip transfers before this time on the payee's ledger.
+        until_ns: Skip transfers from this time on, or 0 for no limit.
     """
     there, found, sequences = route.target.ledger, Found(), dict[HoldId, int]()
     since_ns = max(since_ns, there.time_of(made_ns, route.source.ledger))
@@ -108,7 +111,7 @@ async def look_up(
     wanted = HistoryFilter((Kind.TRANSFER,), since_ns=since_ns, until_ns=until_ns)
     size = min(limits.ROUND_PAYMENTS, 50 + 2 * len(holds))
     history = there.client.history(route.target.account, wanted=wanted, page_size=size)
-    further = 0  # the refusal that led to a mark stands shortly before it
+    further = 0  # keep reading: the rejection that led to a mark comes shortly before it
     async with aclosing(history) as entries:
         async for entry in entries:
             record, further = record_of(entry), further - 1

@@ -1,6 +1,6 @@
-"""Finds the holds that payers have made for a route: those that are open, and new ones.
+"""Finds the holds that payers have placed for the relayer.
 
-Everything here is one node's word. It says what to look at; the carrier confirms it before it pays.
+These results come from a single node. The payment worker confirms each hold before paying.
 """
 
 from collections.abc import AsyncIterator
@@ -16,7 +16,7 @@ _RESERVES: Final = HistoryFilter((Kind.RESERVE,), Outcome.EXECUTED)
 
 
 async def open_holds(route: Route) -> list[HistoryRecord]:
-    """Returns the RESERVEs of the open holds for a route, the oldest first."""
+    """Returns the RESERVE records of the route's open holds, oldest first."""
     client, account = route.source.ledger.client, route.source.account
     rows = [row for row in await client.holds.list_open(account) if row.payee_account == account]
     if not rows:
@@ -31,7 +31,7 @@ async def open_holds(route: Route) -> list[HistoryRecord]:
 
 
 async def new_holds(route: Route, sequence: int) -> AsyncIterator[HistoryRecord]:
-    """Iterates over the RESERVEs for a route from a sequence number on, without end."""
+    """Streams the RESERVE records of the route's new holds, from `sequence` on."""
     account = route.source.account
     async for entry in route.source.ledger.follow(account, _RESERVES, sequence):
         record, has_id = record_of(entry), len(entry.made) == len(account)

@@ -1,11 +1,12 @@
-"""The agent's HTTP port: what payers need from the payee's ledger, where they have no key.
+"""The relayer's HTTP server, which serves offers, members files and receipts.
 
-    GET /offers/LEDGER                    the open routes from a ledger, signed
+    GET /offers/LEDGER                    signed offers for the open routes from a ledger
     GET /receipts/LEDGER/SEQUENCE/HOLD    the receipt of the payment for a hold
-    GET /members/LEDGER                   who the nodes of a payee's ledger are and were
+    GET /members/LEDGER                   the membership history of a payee's ledger
 
-Anybody may ask. Nothing here changes a ledger, and payers verify each answer. A receipt is only for
-those who know the hold's id; all other questions about receipts get the same 404.
+Payers have no key on the payee's ledger, so they get this data here. The endpoints are public and
+read-only, and payers verify every response. A receipt requires the hold's ID, and all other receipt
+requests get the same 404.
 """
 
 import asyncio
@@ -24,7 +25,10 @@ _LEDGER: Final = "{ledger:[0-9a-f]{64}}"
 
 
 def application(routes: Mapping[str, Route]) -> web.Application:
-    """Returns the port's application, for the routes that are in `routes` when somebody asks."""
+    """Returns the aiohttp application that serves the given routes.
+
+    `routes` is read on each request, so it can change later.
+    """
     port = _Port(routes)
     app = web.Application(middlewares=[_in_time])
     app.router.add_get(f"/offers/{_LEDGER}", port.offers)
@@ -92,7 +96,7 @@ class _Port:
 
 
 async def _signed(route: Route, sequence: int) -> SignedReceipt | None:
-    """Returns a receipt by all nodes, or by most of them while some are away."""
+    """Returns a transfer's receipt, signed by all nodes or else by a majority."""
     client, account = route.target.ledger.client, route.target.account
     try:
         return await client.proofs.receipt(account, sequence, deadline_s=limits.ALL_NODES_S)

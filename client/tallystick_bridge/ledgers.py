@@ -1,4 +1,4 @@
-"""One ledger as the agent uses it: a client, the agent's keys, and envelopes with a fixed date."""
+"""The relayer's connections to its ledgers."""
 
 import asyncio
 import logging
@@ -32,21 +32,21 @@ LOG: Final = logging.getLogger("tallystick.bridge")
 
 
 class Ledger:
-    """A ledger of the settings.
+    """The relayer's client, keys and address book for one ledger.
 
     Attributes:
-        name: What the settings call it.
-        client: Signs with the key that ends holds.
-        genesis: The ledger's.
-        spender: Pays payees.
-        book: The address book beside its profile.
+        name: The ledger's name in the settings.
+        client: A client that signs with the key that captures and releases holds.
+        genesis: The ledger's genesis.
+        spender: The signer that pays payees.
+        book: The address book next to the ledger's profile.
     """
 
     def __init__(self, settings: Settings, name: str) -> None:
-        """Reads its profile and keys; asks no node.
+        """Loads the profile and keys of the ledger called `name` in the settings.
 
         Raises:
-            ConfigurationError: One of them is missing or wrong.
+            ConfigurationError: The profile or a key is missing or invalid.
         """
         own = settings.ledgers[name]
         profile = settings.path(own.profile)
@@ -70,13 +70,13 @@ class Ledger:
     async def send(
         self, records: Sequence[Record], *, decided_ns: int, signer: Signer | None = None
     ) -> Receipt:
-        """Sends records that each take effect or not by themselves.
+        """Submits records in an envelope whose lifetime is counted from `decided_ns`.
 
         Args:
-            records: At least one.
-            decided_ns: When the caller began to read what it has decided by. The envelope expires
-                soon after that, however long this process was stopped in between.
-            signer: None for the client's.
+            records: One or more records, which succeed or fail independently.
+            decided_ns: When the caller started reading the data behind its decision. The envelope
+                expires soon after, even if this process was paused in between.
+            signer: Defaults to the client's signer.
         """
         life_s = min(limits.ENVELOPE_LIFE_S, self.genesis.max_lifetime_ns / limits.NS_PER_S)
         back_ns = int(limits.DATED_BACK_S * life_s / limits.ENVELOPE_LIFE_S * limits.NS_PER_S)
@@ -87,13 +87,13 @@ class Ledger:
         return await self.client.submit(draft.seal(), deadline_s=limits.LEDGER_DEADLINE_S)
 
     async def next_sequence(self, account: AccountId) -> int:
-        """Returns a sequence number from which to watch an account, and miss nothing new."""
+        """Returns the sequence number from which a watch sees all new records."""
         return (await self.client.history.page(account, page_size=1)).next_sequence
 
     async def follow(
         self, account: AccountId, wanted: HistoryFilter, sequence: int
     ) -> AsyncIterator[HistoryRecord]:
-        """Iterates over an account's history from a sequence number on, through all outages."""
+        """Streams an account's history from `sequence` on, retrying after failures."""
         while True:
             async with retrying():
                 watch = self.client.history.watch(account, wanted=wanted, from_sequence=sequence)
@@ -103,13 +103,16 @@ class Ledger:
                         yield entry
 
     def time_of(self, at_ns: int, other: "Ledger") -> int:
-        """Returns a time of this ledger that is surely before a moment of another one."""
+        """Returns a time on this ledger that is certainly before `at_ns` on `other`."""
         behind_ns = min(0, self.client.now_ns() - other.client.now_ns())
         return max(0, at_ns + behind_ns - limits.CLOCKS_DIFFER_S * limits.NS_PER_S)
 
 
 def record_of(entry: HistoryRecord) -> object:
-    """Returns an entry's record; None for a malformed one, which any key of the agent can log."""
+    """Returns an entry's decoded record, or None if it is malformed.
+
+    Any of the relayer's keys can put a malformed record in the log.
+    """
     try:
         return entry.record
     except ValueError:
@@ -118,13 +121,13 @@ def record_of(entry: HistoryRecord) -> object:
 
 @asynccontextmanager
 async def retrying(what: str = "") -> AsyncIterator[None]:
-    """Ends a block that a ledger has failed, after a pause; the caller's loop tries again.
+    """Logs and suppresses an error, then sleeps so that the caller's loop can retry.
 
     Args:
-        what: Names the work in a warning; empty for no warning.
+        what: A description of the work for the warning. If empty, SDK errors are not logged.
 
     Raises:
-        ConfigurationError: No repetition mends that.
+        ConfigurationError: Re-raised, because a retry cannot fix it.
     """
     try:
         yield
@@ -134,6 +137,6 @@ async def retrying(what: str = "") -> AsyncIterator[None]:
         if what:
             LOG.warning("%s waits: %s: %s", what, error.code, error.details)
         await asyncio.sleep(limits.AWAY_RETRY_S if error.retryable else limits.POSITION_EVERY_S)
-    except Exception:  # whatever a node has answered, the other routes and holds go on
+    except Exception:  # one bad response must not stop the other routes and holds
         LOG.exception("%s has failed, and is tried again.", what or "A request")
         await asyncio.sleep(limits.POSITION_EVERY_S)

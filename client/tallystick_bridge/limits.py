@@ -1,57 +1,59 @@
-"""Every bound and delay of an agent, each with its reason."""
+"""The relayer's limits, timeouts and defaults."""
 
 from typing import Final
 
 NS_PER_S: Final = 1_000_000_000
 
-# Payments in one round: one envelope and one read take them all, and a crash leaves no more than
-# these paid and not captured.
+# Payments per round. They fit one envelope and one read, and a crash leaves at most this many paid
+# but uncaptured.
 ROUND_PAYMENTS: Final = 500
-# Holds of one route in memory, some 100 MB. Later ones wait in the ledger.
+# The maximum number of one route's holds in memory, about 100 MB. The rest wait on the ledger.
 MAX_HOLDS: Final = 100_000
 
-# Nodes refuse envelopes from more than 5 s in the future. Dating them back lets the ledgers' clocks
-# differ by as much as reads permit.
+# Nodes reject envelopes dated more than 5 s ahead. Backdating tolerates as much clock skew as reads
+# do.
 DATED_BACK_S: Final = 30
 ENVELOPE_LIFE_S: Final = 120
-# A ledger must remember references for so long, or the agent pays nothing on it.
+# The relayer pays only on ledgers that remember idempotency keys for at least this long.
 MIN_REFERENCE_WINDOW_S: Final = 3_600
-# The agent relies on UNIQUE for half of that, and reads its history for all that is older.
+# The relayer relies on idempotency keys for half that time, and checks the history for older holds.
 REMEMBERED_S: Final = MIN_REFERENCE_WINDOW_S // 2
-# Far more than two ledgers' times can differ while one machine reads both.
+# Far more than two ledgers' clocks can differ while one machine can read both.
 CLOCKS_DIFFER_S: Final = 300
-# Less would not cover an envelope's life and the difference of the clocks.
+# A smaller margin would not cover an envelope's lifetime plus clock skew.
 MIN_MARGIN_S: Final = 300
-# A long weekend and a day: the outage after which an agent can still capture what it has paid.
+# A long weekend plus a day: the longest outage after which the relayer can still capture its
+# payments.
 DEFAULT_MARGIN_HOURS: Final = 96
 # The ledger's own window for corrections.
 REFUNDS_FOR_S: Final = 90 * 86_400
 
-# Each payment that goes back uses up a reference on the payee's ledger. At this rate strangers
-# cannot use up half of what a ledger allows by default, a million for each day of its window.
+# Each returned payment consumes an idempotency key on the payee's ledger. At this rate, attackers
+# cannot use up even half of the default quota of one million per day.
 MARKS_PER_S: Final = 5
 MARKS_AT_ONCE: Final = 10_000
 
-# A ledger that takes longer is away; the round is repeated.
+# A ledger that takes longer counts as unreachable, and the round is retried.
 LEDGER_DEADLINE_S: Final = 10.0
 AWAY_RETRY_S: Final = 0.5
-# A refused record stands in the log, so a payment that waits is tried less and less often.
+# Every rejected record stays in the log, so a blocked payment is retried with backoff.
 RETRY_FIRST_S: Final = 1.0
 RETRY_MAX_S: Final = 60.0
-# After so long a payment that is still under way needs a person.
+# A payment that is still pending after this long needs attention.
 STUCK_AFTER_S: Final = 60
 
-# Offers name the agent's funds and suspensions of at most that age, however many payers ask.
+# How long the relayer's funds and suspension status are cached for offers, and how often they are
+# polled.
 POSITION_AGE_S: Final = 0.2
 POSITION_EVERY_S: Final = 5.0
-# Time enough for a person to read an offer and say yes.
+# Long enough for a person to read and accept an offer.
 OFFER_LIFE_S: Final = 120
-# What an offer says about the arrival before the first payment is measured.
+# The arrival estimate in offers until the first payment has been measured.
 FIRST_ARRIVAL_S: Final = 1.0
-# Beyond that the oldest connection to a port is closed: descriptors must remain for the nodes.
+# Beyond this, a port's oldest connection is closed, to keep file descriptors free for the nodes.
 MAX_CONNECTIONS: Final = 256
-# A receipt costs a request to each node; further ones wait, and get a 503 after that time.
+# Each receipt costs a request to every node. Further requests wait, and get a 503 at the deadline.
 RECEIPTS_AT_ONCE: Final = 16
 RECEIPT_DEADLINE_S: Final = 5.0
-# How long all nodes have to sign a receipt, before a majority will do.
+# How long to wait for all nodes to sign a receipt before accepting a majority.
 ALL_NODES_S: Final = 1.5

@@ -1,6 +1,7 @@
-"""Prometheus metrics of an agent: counts and times, no ids and no amounts.
+"""The relayer's Prometheus metrics.
 
-docs/guides/cross-ledger.md lists them, with what to alert on.
+They contain only counts and times, never IDs or amounts. docs/guides/cross-ledger.md lists them,
+with suggested alerts.
 """
 
 from collections.abc import Callable
@@ -22,10 +23,9 @@ ALARMS: Final = ("paid_not_captured", "expired", "too_many_returns")
 
 
 class Metrics:
-    """The metrics of one agent, by route."""
+    """The Prometheus registry and metrics for all routes."""
 
     def __init__(self) -> None:
-        """Makes a registry for them alone."""
         registry = self.registry = CollectorRegistry()
         self.gauges = {
             name: Gauge(_PREFIX + name, text, ["route"], registry=registry)
@@ -43,31 +43,31 @@ class Metrics:
 
 
 class RouteMetrics:
-    """The part of one route."""
+    """The metrics of one route."""
 
     def __init__(self, metrics: Metrics, route: str) -> None:
-        """Starts its alarms at zero, so that the first one shows as growth."""
+        """Initializes the alarm counters to zero, so the first alarm shows as an increase."""
         self._all, self._route = metrics, route
         for kind in ALARMS:
             metrics.alarms.labels(route, kind)
 
     def watch(self, name: str, read: Callable[[], float]) -> None:
-        """Lets a gauge be read whenever somebody asks."""
+        """Makes a gauge report the result of `read` on each scrape."""
         self._all.gauges[name].labels(self._route).set_function(read)
 
     def set(self, **values: float) -> None:
-        """Sets gauges, by their names."""
+        """Sets gauges by name."""
         for name, value in values.items():
             self._all.gauges[name].labels(self._route).set(value)
 
     def ended(self, outcome: str) -> None:
-        """Counts a payment that was paid, refunded, or given back for a reason."""
+        """Counts a finished payment by its outcome."""
         self._all.payments.labels(self._route, outcome.lower()).inc()
 
     def alarm(self, kind: str) -> None:
-        """Counts one of `ALARMS`."""
+        """Counts an alarm of the given kind."""
         self._all.alarms.labels(self._route, kind).inc()
 
     def arrived(self, after_s: float) -> None:
-        """Notes how long a payee waited since the agent saw the hold."""
+        """Records the seconds from detecting a hold to paying its payee."""
         self._all.arrival.labels(self._route).observe(after_s)

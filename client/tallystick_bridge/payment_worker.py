@@ -1,24 +1,22 @@
-"""Carries the payments of one route, each paid once or given back once.
+"""Processes one route's holds, so that each is paid or returned exactly once.
 
-Theory of operation
--------------------
-The carrier works in rounds. Each takes the oldest holds that are due:
+The worker runs in rounds, each on the oldest holds that are due:
 
 1. Two nodes of the payer's ledger confirm that the hold is open, and its destination.
-2. If the hold is older than the payee's ledger surely remembers references, the history there says
-   whether it was dealt with.
-3. The carrier pays the payee, with the hold's id as a UNIQUE reference. If the terms do not allow
-   the payment or the payee cannot take it, it sends the mark under that reference instead
-   (`deliveries.py`). If the reference is used, the history says by which of the two.
-4. It captures what is paid, and releases what is marked.
+2. If the payee's ledger may have forgotten the hold's idempotency key, its history is searched for
+   an earlier transfer.
+3. The worker pays the payee, with the hold's ID as the idempotency key. If the terms forbid the
+   payment or the payee cannot receive it, it sends the mark with that key instead
+   (`deliveries.py`). If the key is already used, the history shows which of the two used it.
+4. It captures paid holds and releases marked ones.
 
-The payee's ledger thus decides each hold once, whoever asks first: an earlier life of this process,
-a copy of it, or an envelope that is still under way. Step 4 only follows that decision. So a round
-can end at any point, and nothing has to be stored.
+The payee's ledger thus decides each hold exactly once, even across restarts, concurrent relayers
+and envelopes in flight. Step 4 only follows that decision, so a round can stop at any point and no
+state needs to be stored.
 
-A payment begins only while its hold outlives the route's margin. An empty account, a limit, a
-refused key or no answer release nothing: the payment waits, and goes back only when it is too late
-to begin.
+A payment starts only while its hold outlives the route's margin. Insufficient funds, a limit, a
+rejected key or an outage never release a hold: the payment waits, and is returned only when it is
+too late to start.
 """
 
 import asyncio
@@ -49,7 +47,8 @@ from tallystick_bridge.ledgers import LOG, retrying
 from tallystick_bridge.metrics import RouteMetrics
 from tallystick_bridge.routes import Route, stopped
 
-# Refusals that may concern the payee. If they concern the agent's account, the mark fails, too.
+# Rejections that may be due to the payee. If the relayer's account is the cause, the mark fails
+# too.
 OF_THE_PAYEE: Final = {
     Code.CREDIT_NOT_FOUND: ReturnReason.PAYEE_UNKNOWN,
     Code.UNIT_MISMATCH: ReturnReason.PAYEE_UNIT,
@@ -61,27 +60,27 @@ OF_THE_PAYEE: Final = {
     Code.AMOUNT_OVERFLOW: ReturnReason.PAYEE_REFUSES,
 }
 _ENDED: Final = (Code.OK, Code.HOLD_ENDED, Code.HOLD_EXPIRED, Code.HOLD_NOT_FOUND)
-_ARRIVAL_WEIGHT: Final = 0.2  # of the latest round in the usual time of arrival
+_ARRIVAL_WEIGHT: Final = 0.2  # the latest round's weight in the moving average of arrival times
 
 
 @dataclass(slots=True)
 class _Payment:
-    """What this process knows of an open hold.
+    """The relayer's in-memory state for one open hold.
 
     Attributes:
-        hold: Its id.
-        may_pay: Whether its payer may use the route.
-        seen_s: When it was found, by the monotonic clock.
-        due_s: When a round takes it again.
-        delay_s: How long it waited last time; 0 if it never had to.
-        row: The hold, once it is confirmed.
-        destination: Likewise; None also for a hold without one.
-        reason: Why it goes back, by this round.
-        done: The transfer that used its reference.
-        read_until_ns: The history of the payee's ledger has no such transfer before that time.
-        at_risk: What may have been paid for it and is not captured.
-        cause: What it waits for.
-        is_ended: Whether one node says so. The next round confirms that.
+        hold: The hold's ID.
+        may_pay: Whether the payer is allowed to use the route.
+        seen_s: When the hold was found, by the monotonic clock.
+        due_s: When it is next processed.
+        delay_s: The last backoff delay, or 0.
+        row: The hold's row, once confirmed.
+        destination: The confirmed destination. None until then, or if the hold has none.
+        reason: The reason to return the payment, as of this round.
+        done: The transfer that used the hold's idempotency key.
+        read_until_ns: The payee ledger's history has no such transfer before this time.
+        at_risk: The amount that may have been paid but is not yet captured.
+        cause: The reason that the payment is blocked, if it is.
+        is_ended: Whether one node reported the hold closed. The next round confirms it.
     """
 
     hold: HoldId
@@ -104,10 +103,9 @@ class _Payment:
 
 
 class PaymentWorker:
-    """Carries the payments of one route."""
+    """Pays or returns the holds of one route, in batched rounds."""
 
     def __init__(self, route: Route, metrics: RouteMetrics) -> None:
-        """Reads nothing yet."""
         self._route, self._metrics = route, metrics
         self._here, self._there = route.source.ledger, route.target.ledger
         self._payments: dict[HoldId, _Payment] = {}
@@ -119,7 +117,7 @@ class PaymentWorker:
         metrics.watch("oldest_seconds", self._oldest_s)
 
     async def find(self) -> None:
-        """Finds the open holds, and then new ones, without end."""
+        """Queues the route's open holds, and then new ones as they arrive."""
         entries = None
         while entries is None:
             async with retrying(f"Route {self._route.name}"):
@@ -131,7 +129,7 @@ class PaymentWorker:
             await self._add(entry)
 
     async def carry(self) -> None:
-        """Runs rounds, without end."""
+        """Processes due payments in rounds, until the task is cancelled."""
         while True:
             self._news.clear()
             now_s = time.monotonic()
@@ -174,19 +172,21 @@ class PaymentWorker:
                 each.reason = ReturnReason.BUSY
             undecided.append(each)
         if undecided:
-            async with retrying(f"Route {self._route.name}"):  # captures need only this side
+            # captures need only the payer's ledger, so continue after a failure
+            async with retrying(f"Route {self._route.name}"):
                 await self._decide(undecided, there_ns)
         await self._end([each for each in taken if each.hold in self._payments])
 
     async def _confirm(self, taken: list[_Payment]) -> bool:
-        """Step 1. Forgets holds that have ended; returns whether captures would be refused."""
+        """Confirms the holds and drops closed ones. Returns True if captures would fail."""
         source = self._route.source
         rows, account, _ = await asyncio.gather(
             self._here.client.confirmed.rows(HoldRow, [each.hold for each in taken]),
             source.row(),
             self._read_destinations(taken),
         )
-        await self._read_destinations(taken)  # "none" counts only after the hold was seen
+        # a missing destination counts only if read after the hold was seen
+        await self._read_destinations(taken)
         for each, row in zip(taken, rows, strict=True):
             if row is not None and row.is_open and row.payee_account == source.account:
                 each.row, each.is_ended = row, False
@@ -205,16 +205,16 @@ class PaymentWorker:
                 each.destination = each.destination if named is None else named.destination
 
     async def _decide(self, payments: list[_Payment], decided_ns: int) -> None:
-        """Steps 2 and 3."""
+        """Pays or marks each payment on the payee's ledger, unless already done."""
         position = await self._route.position(2 * limits.POSITION_EVERY_S)
         until_ns = decided_ns - limits.REMEMBERED_S * limits.NS_PER_S
-        for is_read in (True, False):  # or a new hold would make an old one's search begin anew
+        for is_read in (True, False):  # separately, or a new hold would restart an old one's search
             await self._look_up([p for p in payments if bool(p.read_until_ns) is is_read], until_ns)
         payments = [each for each in payments if each.done is None]
         if not position.is_safe:
             await self._look_up(payments)
         if not position.is_safe or stopped(self._route.target, position.target):
-            # One attempt shows what was paid before; more would only fill the log.
+            # One attempt reveals any earlier payment. More would only fill the log.
             for each in payments:
                 if each.done is None and (each.cause or not position.is_safe):
                     self._wait(each, position.obstacle)
@@ -229,19 +229,22 @@ class PaymentWorker:
             self._wait(each, f"{self._route.target} cannot send the mark: {code.name}")
 
     def _within_risk(self, payments: list[_Payment]) -> list[_Payment]:
-        """Returns those that fit into `max_in_flight`, in their order, and counts them."""
+        """Returns the payments that fit within `max_in_flight`, and counts them as at risk."""
         fitting: list[_Payment] = []
         for each in payments:
             amount = 0 if each.at_risk or each.destination is None else each.destination.amount
             if not amount or self._at_risk + amount <= self._route.max_in_flight:
                 self._risk(each, each.at_risk + amount)
                 fitting.append(each)
-            elif not fitting:  # else this round makes room
+            elif not fitting:  # otherwise this round frees up room
                 self._wait(each, "too much is paid and not captured")
         return fitting
 
     async def _affordable(self, payments: list[_Payment]) -> list[_Payment]:
-        """Returns those for which there are marks. The others expire, unless they are paid."""
+        """Returns the payments that may be marked within the rate limit on marks.
+
+        The others are left to expire, unless they were already paid.
+        """
         now_s = time.monotonic()
         grown = self._marks + (now_s - self._marks_s) * limits.MARKS_PER_S
         self._marks, self._marks_s = min(grown, limits.MARKS_AT_ONCE), now_s
@@ -256,7 +259,7 @@ class PaymentWorker:
     async def _transfer(
         self, payments: list[_Payment], decided_ns: int
     ) -> list[tuple[_Payment, Code]]:
-        """Sends payments, and marks for those with a reason; returns the refused ones."""
+        """Submits payments or marks, and returns the rejected ones with their codes."""
         if not payments:
             return []
         route = self._route
@@ -286,7 +289,7 @@ class PaymentWorker:
         return refused
 
     async def _look_up(self, payments: list[_Payment], until_ns: int = 0) -> None:
-        """Reads from the history what was done for these payments."""
+        """Searches the payee ledger's history for earlier transfers of these payments."""
         made_ns = min((each.row.created_at_ns for each in payments if each.row), default=0)
         since_ns = min((each.read_until_ns for each in payments if until_ns), default=0)
         wanted = {each.hold for each in payments}
@@ -300,7 +303,7 @@ class PaymentWorker:
                 each.reason = OF_THE_PAYEE.get(found.refused[each.hold], each.reason)
 
     async def _end(self, payments: list[_Payment]) -> None:
-        """Step 4."""
+        """Captures the holds that were paid, and releases those that were marked."""
         ending = [(each, end) for each in payments if (end := self._end_of(each)) is not None]
         if not ending:
             return
@@ -317,7 +320,7 @@ class PaymentWorker:
                 self._metrics.ended((each.reason or ReturnReason.NONE).name if is_back else "PAID")
 
     def _end_of(self, payment: _Payment) -> Record | None:
-        """Returns the record that ends a hold; None while the payee's ledger has not decided."""
+        """Returns the record that closes a payment's hold, or None if it is not ready."""
         done, row = payment.done, payment.row
         if payment.reason is ReturnReason.NO_ROUTE or (done is not None and done.is_mark):
             return Release(payment.hold, reason=payment.reason or ReturnReason.NONE)

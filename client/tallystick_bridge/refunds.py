@@ -1,11 +1,11 @@
-"""Passes refunds on: a payee refunds the agent's transfer, and the agent refunds the payer's hold.
+"""Forwards payees' refunds to the original payers.
 
-The payer gets the same share of its price as the payee has returned of its payment, fee included,
-rounded down over all refunds of the payment together.
+A payee refunds the relayer's transfer, and the relayer refunds the same share of the payer's price,
+including the fee. The share is rounded down over all of a payment's refunds together.
 
-Each refund is passed on once. Its reference is UNIQUE and made of the payee's ledger and the
-refund's sequence number, and the amount follows from the history alone, so copies of the agent
-agree. And the payer never gets more than its share of what two nodes say the payee has returned.
+Each refund is forwarded exactly once. Its idempotency key derives from the payee's ledger and the
+refund's sequence number, and its amount from the history alone, so concurrent relayers agree. The
+payer never gets more than its share of the refunds that two nodes confirm.
 """
 
 import asyncio
@@ -40,13 +40,13 @@ _LEDGER_BYTES: Final = 4
 
 @dataclass(frozen=True, slots=True)
 class Returned:
-    """A refund that the agent has received.
+    """A refund that the relayer received from a payee.
 
     Attributes:
-        sequence: Its number on the payee's ledger.
-        at_ns: Its time.
-        refund: The record.
-        before: What earlier refunds returned of the same payment.
+        sequence: The refund's sequence number on the payee's ledger.
+        at_ns: The refund's timestamp.
+        refund: The REFUND record.
+        before: The total of earlier refunds of the same payment.
     """
 
     sequence: int
@@ -57,7 +57,7 @@ class Returned:
 
 @dataclass(slots=True)
 class _Queue:
-    """The refunds of one payment that wait; when the first is due, and the delay before that."""
+    """The pending refunds of one payment, with their retry state."""
 
     refunds: deque[Returned] = field(default_factory=deque)
     due_s: float = 0.0
@@ -65,21 +65,20 @@ class _Queue:
 
 
 class NotYet(Exception):  # noqa: N818 - says what happened
-    """The refund cannot be passed on at the moment; the text says why."""
+    """The refund cannot be forwarded yet, because its hold is still open."""
 
 
 class Refunds:
-    """The refunds of one route."""
+    """Forwards one route's refunds from the payee's ledger to the payer's."""
 
     def __init__(self, route: Route) -> None:
-        """Reads nothing yet."""
         self._route = route
         self._here, self._there = route.source.ledger, route.target.ledger
-        self._returned = Counter[int]()  # by the sequence number of the payment
+        self._returned = Counter[int]()  # amounts refunded, by the payment's sequence number
         self._next_sequence = 0
 
     async def unfinished(self) -> list[Returned]:
-        """Reads the refunds that the agent has received and, by their references, not passed on."""
+        """Returns the recent refunds that have not been forwarded yet."""
         self._returned.clear()
         self._next_sequence = await self._there.next_sequence(self._route.target.account)
         passed_on = {
@@ -93,10 +92,10 @@ class Refunds:
         return [each for each in received if each and self._reference(each) not in passed_on]
 
     async def owed(self, returned: Returned) -> Refund | None:
-        """Returns the refund for the payer; None if nothing is owed.
+        """Returns the refund record that the payer is owed, or None if nothing is owed.
 
         Raises:
-            NotYet: The hold is not captured yet.
+            NotYet: The hold has not been captured yet.
         """
         cited = returned.refund.cited
         (transfer,), (there,) = await asyncio.gather(
@@ -127,12 +126,12 @@ class Refunds:
         )
 
     async def pass_on(self, metrics: RouteMetrics) -> None:
-        """Passes refunds on as they come, without end."""
+        """Forwards pending and new refunds, until the task is cancelled."""
         found = None
         while found is None:
             async with retrying():
                 found = await self.unfinished()
-        # Payments take turns, so a payee that refunds step by step holds up only itself.
+        # One queue per payment, so that a payee that sends many small refunds delays only itself.
         waiting = defaultdict[int, _Queue](_Queue)
         for each in found:
             waiting[each.refund.cited].refunds.append(each)
@@ -168,7 +167,7 @@ class Refunds:
         queue.due_s = time.monotonic() + queue.delay_s
 
     async def _send(self, returned: Returned, metrics: RouteMetrics, *, is_first: bool) -> bool:
-        """Passes one refund on; returns whether it needs no further attempt."""
+        """Forwards one refund, and returns False if it must be retried."""
         decided_ns = self._here.client.now_ns()
         try:
             refund = await self.owed(returned)
@@ -185,7 +184,7 @@ class Refunds:
         return code in (Code.OK, Code.REFERENCE_USED)
 
     def _note(self, entry: HistoryRecord) -> Returned | None:
-        """Counts a refund to the agent; None for one that the agent has made itself."""
+        """Records a refund that the relayer received, or returns None for other entries."""
         record, account = record_of(entry), self._route.target.account
         is_received = any(each.credit_account == account for each in entry.effects)
         if not isinstance(record, Refund) or not is_received:
@@ -199,10 +198,10 @@ class Refunds:
         return ledger << 64 | returned.sequence
 
     async def _capture_of(self, hold: HoldId, paid_ns: int) -> int:
-        """Returns the sequence number of a hold's CAPTURE; 0 if it ended without one.
+        """Returns the sequence number of a hold's capture, or 0 if there is none.
 
         Raises:
-            NotYet: It is open.
+            NotYet: The hold is still open.
         """
         client, since_ns = self._here.client, self._here.time_of(paid_ns, self._there)
         (row,) = await client.confirmed.rows(HoldRow, [hold])
@@ -228,7 +227,7 @@ class Refunds:
 
 
 async def _recent(ledger: Ledger, account: AccountId) -> list[HistoryRecord]:
-    """Returns an account's refunds of the time in which they can be passed on, the oldest first."""
+    """Returns an account's refunds within the correction window, oldest first."""
     since_ns = ledger.client.now_ns() - limits.REFUNDS_FOR_S * limits.NS_PER_S
     wanted = replace(_REFUNDS, since_ns=since_ns)
     size = limits.ROUND_PAYMENTS

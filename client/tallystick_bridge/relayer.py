@@ -1,12 +1,13 @@
-"""Runs an agent from its settings.
+"""The relayer process, which runs its routes and HTTP servers.
 
     run(Settings.load("bridge.toml"))                  # until SIGTERM or Ctrl-C
 
     async with Relayer(settings) as relayer:           # within a program, such as a test
-        await agent.ready()
+        await relayer.ready()
 
-Each route begins as soon as its two ledgers have confirmed its settings, so a ledger that is away
-holds up no route between others. A stop waits for nothing: it is as safe as a crash.
+Each route starts as soon as its two ledgers have confirmed its settings, so an unreachable ledger
+does not delay unrelated routes. Shutdown is immediate, which is safe because the relayer tolerates
+crashes.
 """
 
 import asyncio
@@ -33,16 +34,16 @@ from tallystick_bridge.settings import Settings
 
 
 class Relayer:
-    """An agent that runs within an `async with` block.
+    """A relayer that carries payments between ledgers. Use it in `async with`.
 
     Attributes:
-        settings: What it was made with.
-        url: Where payers come; empty before the block.
-        metrics_url: Where Prometheus reads; empty for nowhere.
+        settings: The relayer's settings.
+        url: The URL that payers connect to. Empty until the relayer starts.
+        metrics_url: The Prometheus endpoint, or empty if there is none.
     """
 
     def __init__(self, settings: Settings) -> None:
-        """Opens nothing yet."""
+        """Creates a relayer without starting it."""
         self.settings = settings
         self.url = self.metrics_url = ""
         self._routes: dict[str, Route] = {}
@@ -52,10 +53,10 @@ class Relayer:
         self._all_open = asyncio.Event()
 
     async def __aenter__(self) -> Self:
-        """Opens its ports, and starts its routes.
+        """Opens the ledgers and the HTTP ports, and starts all routes.
 
         Raises:
-            ConfigurationError: A profile, key or name is wrong, or an address is taken.
+            ConfigurationError: A profile, key or name is invalid, or an address is in use.
         """
         settings = self.settings
         async with AsyncExitStack() as stack:
@@ -77,22 +78,22 @@ class Relayer:
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        """Stops it."""
+        """Stops all routes and closes all connections."""
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
         await self._stack.aclose()
 
     async def ready(self) -> None:
-        """Returns once the ledgers have confirmed all routes.
+        """Waits until all routes have started.
 
         Raises:
-            ConfigurationError: They contradict the settings.
+            ConfigurationError: A route's settings do not match its ledgers.
         """
         await self.until(self._all_open)
 
     async def until(self, event: asyncio.Event) -> None:
-        """Returns when an event is set; raises what has ended a route before."""
+        """Waits for `event`, or raises the error of a route that fails first."""
         waiting = asyncio.create_task(event.wait())
         try:
             done, _ = await asyncio.wait([waiting, *self._tasks], return_when="FIRST_COMPLETED")
@@ -122,10 +123,10 @@ class Relayer:
 
 
 async def open_ledgers(stack: AsyncExitStack, settings: Settings) -> dict[str, Ledger]:
-    """Makes the clients of all ledgers, which `stack` closes.
+    """Creates a client for each configured ledger, and validates the routes' accounts.
 
     Raises:
-        ConfigurationError: A profile, key or name is wrong.
+        ConfigurationError: A profile, key or name is invalid.
     """
     ledgers = {}
     for name in settings.ledgers:
@@ -136,15 +137,17 @@ async def open_ledgers(stack: AsyncExitStack, settings: Settings) -> dict[str, L
 
 
 def run(settings: Settings, *, ready: Callable[[str], None] | None = None) -> None:
-    """Runs an agent until SIGTERM or SIGINT. Blocks; for the main thread.
+    """Runs a relayer until SIGINT or SIGTERM.
+
+    Blocks, and must be called from the main thread.
 
     Args:
-        settings: Everything about it.
-        ready: Receives the URL once all routes are confirmed. The agent waits for ledgers that are
-            away.
+        settings: The relayer's settings.
+        ready: Called with the URL once all routes have started, which waits for any unreachable
+            ledger.
 
     Raises:
-        ConfigurationError: Something in the settings is wrong.
+        ConfigurationError: A setting is invalid.
     """
 
     async def serve() -> None:
@@ -166,7 +169,7 @@ def run(settings: Settings, *, ready: Callable[[str], None] | None = None) -> No
 
 
 async def _observe(route: Route, metrics: RouteMetrics) -> None:
-    """Keeps the route's position fresh, and logs when it stops or resumes its offers."""
+    """Periodically updates a route's metrics, and logs when it closes or reopens."""
     said = ""
     while True:
         try:
@@ -186,10 +189,10 @@ async def _observe(route: Route, metrics: RouteMetrics) -> None:
 
 
 async def _serve(stack: AsyncExitStack, app: web.Application, address: str) -> str:
-    """Opens a port, and returns its URL.
+    """Serves an application at `address` and returns its URL.
 
     Raises:
-        ConfigurationError: The address is taken, or not this machine's.
+        ConfigurationError: The address is in use, or does not belong to this machine.
     """
     listening, url = listen(address, "The agent", "Choose another address in its settings.")
     runner = web.AppRunner(app, access_log=None, shutdown_timeout=1, keepalive_timeout=30)

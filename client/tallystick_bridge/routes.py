@@ -1,4 +1,4 @@
-"""A route: its terms as the ledgers confirm them, its position, and what it says to a payment."""
+"""A relayer's routes: their terms, funds and startup checks."""
 
 import asyncio
 import math
@@ -31,8 +31,8 @@ from tallystick_bridge import limits
 from tallystick_bridge.ledgers import Ledger
 from tallystick_bridge.settings import Settings
 
-_DESTINATIONS_SINCE: Final = 3  # version of the rules
-_PERCENT_DIGITS: Final = 4  # to millionths
+_DESTINATIONS_SINCE: Final = 3  # the first rules version with destinations
+_PERCENT_DIGITS: Final = 4  # a percentage with four decimals is parts per million
 _UNDER_WAY_TIMES_MOST: Final = 10
 _STOPS: Final = {
     AccountFlags.SUSPENDED: "suspended",
@@ -43,7 +43,7 @@ _STOPS: Final = {
 
 @dataclass(frozen=True, slots=True)
 class End:
-    """The agent's account at one end of a route."""
+    """One side of a route: the relayer's account on one ledger."""
 
     ledger: Ledger
     account: AccountId
@@ -53,14 +53,14 @@ class End:
         return f"{self.ledger.book.account_name(self.account)}@{self.ledger.name}"
 
     def written(self, steps: int) -> str:
-        """Writes an amount of its unit for people."""
+        """Formats an amount in minor units of this account's unit."""
         return format_amount(steps, self.unit.symbol, self.unit.exponent)
 
     def steps(self, text: str) -> int:
-        """Reads an amount, which must name its unit.
+        """Parses an amount such as `12.50 USD` in this account's unit, to minor units.
 
         Raises:
-            InvalidArgument: It does not.
+            InvalidArgument: The text is malformed or lacks the unit's symbol.
         """
         symbol = self.unit.symbol
         if symbol not in text.upper():
@@ -68,20 +68,20 @@ class End:
         return parse_amount(text, {symbol: self.unit.exponent}, example=symbol).steps
 
     async def row(self) -> AccountRow:
-        """Reads the account."""
+        """Reads the account's current row."""
         return await _own_account(self.ledger, self.account)
 
 
 @dataclass(frozen=True, slots=True)
 class Position:
-    """What a route has to work with.
+    """A snapshot of a route's balances and remaining capacity.
 
     Attributes:
-        source: The account for which payers reserve.
+        source: The account that payers place holds for.
         target: The account that pays payees.
-        room: What `target` can pay by its funds and limits.
-        obstacle: Why it can pay nothing at all, in words; empty if nothing stands in the way.
-        is_safe: Whether the payee's ledger remembers references long enough.
+        room: How much `target` can pay, given its funds and limits.
+        obstacle: The reason that the route cannot pay at all, or empty.
+        is_safe: Whether the payee's ledger remembers idempotency keys for long enough.
     """
 
     source: AccountRow
@@ -92,25 +92,27 @@ class Position:
 
 
 class Route:
-    """A route whose settings both ledgers have confirmed; `open_route` makes one.
+    """One direction of payments between two ledgers, with its terms.
+
+    Create one with `open_route`, which validates it against both ledgers.
 
     Attributes:
-        name: What the settings call it.
-        source: Where payers reserve.
-        target: Where payees are paid from.
-        spare: The account that marks go to.
-        terms: Rate, fees and bounds.
-        max_in_flight: The most that is paid and not captured, in the unit of `target`.
-        payers: Allowed principals; None for all.
-        payees: Allowed accounts; None for all.
-        arrival_s: How long recent payments took.
+        name: The route's name in the settings.
+        source: The account that payers place holds for.
+        target: The account that pays payees.
+        spare: The account that receives marks.
+        terms: The rate, fees and limits.
+        max_in_flight: The maximum paid but not yet captured, in the unit of `target`.
+        payers: The allowed principals, or None for all.
+        payees: The allowed accounts, or None for all.
+        arrival_s: The average delivery time of recent payments.
     """
 
     def __init__(self, settings: Settings, name: str, source: End, target: End) -> None:
-        """Reads amounts and names of its settings.
+        """Builds the route's terms from its settings.
 
         Raises:
-            ConfigurationError: One of them is wrong.
+            ConfigurationError: An amount or a name is invalid.
         """
         own = self._own = settings.routes[name]
         self.name, self.source, self.target = name, source, target
@@ -157,7 +159,7 @@ class Route:
                 )
 
     def obstacle(self, position: Position) -> str:
-        """Says why the route makes no offers; empty if it does."""
+        """Returns the reason that the route makes no offers, or "" if it is open."""
         is_short = position.room < self.terms.least
         return (
             position.obstacle
@@ -166,7 +168,7 @@ class Route:
         )
 
     def _closed_because(self, now_ns: int) -> str:
-        """Says why the settings let no new payment begin; empty if they do."""
+        """Returns the reason that the settings close the route, or ""."""
         if not self._own.open:
             return "its settings close it"
         return "its rate has ended" if now_ns >= self._rate_until_ns else ""
@@ -179,13 +181,13 @@ class Route:
     def refusal(
         self, hold: HoldRow, destination: Destination, now_ns: int, *, may_pay: bool
     ) -> ReturnReason | None:
-        """Returns why the terms do not allow a payment; None if they do.
+        """Returns the reason to return a hold unpaid, or None if it should be paid.
 
         Args:
-            hold: What the payer has reserved.
-            destination: Whom it wants to pay, and how much.
-            now_ns: The time on the payer's ledger.
-            may_pay: Whether the payer is one of `payers`.
+            hold: The payer's hold.
+            destination: The payee and the amount.
+            now_ns: The current time on the payer's ledger.
+            may_pay: Whether the payer is in `payers`.
         """
         payee, amount = destination.account, destination.amount
         is_allowed = may_pay and (self.payees is None or payee in self.payees)
@@ -201,7 +203,7 @@ class Route:
         return ReturnReason.TOO_LATE if is_late else None
 
     async def offer(self) -> RouteOffer | None:
-        """Returns what the route offers at the moment; None if it could not pay."""
+        """Returns the route's current offer, or None if the route is closed."""
         position, now_ns = await self.position(), self.source.ledger.client.now_ns()
         if self.obstacle(position):
             return None
@@ -214,7 +216,10 @@ class Route:
         )
 
     async def position(self, age_s: float = limits.POSITION_AGE_S) -> Position:
-        """Returns the position, at most so old. Those who ask at the same time share one read."""
+        """Returns the route's position, cached for up to `age_s` seconds.
+
+        Concurrent callers share one read.
+        """
         last = self._position
         if last is not None and last.done() and (last.cancelled() or last.exception()):
             age_s = limits.POSITION_AGE_S
@@ -231,7 +236,7 @@ class Route:
             self.target.row(),
             there.client.limits(),
             there.client.status(),
-            self.source.ledger.client.status(),  # the client learns the ledger's time from it
+            self.source.ledger.client.status(),  # updates the client's ledger time
         )
         spenders = LimitOf.account(target.account), LimitOf.principal(target.owner)
         whose = {each.subject for each in (*spenders, LimitOf.key(there.spender.public_key))}
@@ -241,7 +246,8 @@ class Route:
             if each.subject in whose and each.unit == target.unit
         ]
         obstacle = stopped(self.source, source) or stopped(self.target, target)
-        window_ns = status.reference_window_ns or there.genesis.reference_window_ns  # old nodes
+        # older nodes do not report it
+        window_ns = status.reference_window_ns or there.genesis.reference_window_ns
         is_safe = window_ns >= limits.MIN_REFERENCE_WINDOW_S * limits.NS_PER_S
         if not is_safe:
             obstacle = f"{there.name} remembers references for less than an hour"
@@ -249,15 +255,14 @@ class Route:
 
 
 def stopped(end: End, row: AccountRow) -> str:
-    """Says why no money moves on an account of the agent; empty if it does."""
+    """Describes an account that is suspended, frozen or closed, or returns ""."""
     return next((f"{end} is {word}" for flag, word in _STOPS.items() if row.flags & flag), "")
 
 
 def check_accounts(settings: Settings, ledgers: dict[str, Ledger]) -> None:
-    """Checks that routes share no account in the same role, by the address books alone.
+    """Raises ConfigurationError if a ledger is listed twice or routes share an account.
 
-    Raises:
-        ConfigurationError: They do, or a name is not known.
+    Uses only the address books. An account can be one route's source and another's target.
     """
     if len({each.client.ledger_id for each in ledgers.values()}) < len(ledgers):
         raise ConfigurationError(f"{settings.file}: two ledgers have profiles of the same ledger.")
@@ -272,11 +277,11 @@ def check_accounts(settings: Settings, ledgers: dict[str, Ledger]) -> None:
 
 
 async def open_route(settings: Settings, name: str, ledgers: dict[str, Ledger]) -> Route:
-    """Checks a route against its ledgers.
+    """Validates a route's keys and accounts against its ledgers, and returns it.
 
     Raises:
-        ConfigurationError: Something in the settings is wrong.
-        TallystickError: A ledger does not answer.
+        ConfigurationError: A setting is invalid.
+        TallystickError: A ledger is unreachable.
     """
     own = settings.routes[name]
     here, there = (ledgers[each] for each in own.ledgers)
@@ -325,7 +330,7 @@ async def _own_account(ledger: Ledger, account: AccountId) -> AccountRow:
 
 
 def _rate(text: str | None, source: End, target: End) -> tuple[int, int]:
-    """Returns how many steps at the source buy how many at the target."""
+    """Parses a rate such as `1 USD = 0.92 EUR` into `(pays, gets)` in minor units."""
     here, there = source.unit.symbol, target.unit.symbol
     if text is None and here != there:
         raise InvalidArgument(f"the units differ, so it is needed: '100 {here} = 710 {there}'.")
@@ -342,10 +347,11 @@ def _millionths(percent: str) -> int:
 
 @contextmanager
 def _line(settings: Settings, place: str) -> Iterator[None]:
-    """Turns what is wrong within the block into an error about a line of the settings."""
+    """Converts errors in the block to a ConfigurationError that names the setting."""
     try:
         yield
     except (InvalidArgument, AccessDenied) as error:
-        if CLOCKS_DIFFER in error.details:  # no setting is wrong, and it may pass
+        # clock skew is not a settings error, and may be temporary
+        if CLOCKS_DIFFER in error.details:
             raise
         raise ConfigurationError(f"{settings.file}: {place}: {error.details}") from error

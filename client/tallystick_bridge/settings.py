@@ -1,4 +1,4 @@
-"""Settings of an agent: one TOML file, or the same as Python objects.
+"""The relayer's settings file, `bridge.toml`.
 
     [ledgers.south]
     profile = "south"
@@ -15,8 +15,8 @@
     rate = "1 USD = 7.10 CNY"
     max_amount = "10000 CNY"
 
-This module checks what needs no ledger; `routes.py` checks the rest. Paths are relative to the
-file.
+Paths are relative to the file. This module does the offline checks, and `routes.py` validates
+against the ledgers.
 """
 
 from collections import Counter
@@ -67,12 +67,13 @@ _Name = Annotated[str, Field(pattern=r"^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$")]
 
 
 class LedgerSettings(Section):
-    """How the agent reaches a ledger.
+    """The profile and keys that the relayer uses for one ledger.
 
     Attributes:
-        profile: The ledger's profile, or the directory that holds it.
-        key: A METER or OWNER key, by its name or file. It signs offers, and ends and refunds holds.
-        spend_key: A SPEND key that pays payees; None if `key` is an OWNER key and does that, too.
+        profile: The ledger's profile, or the directory that contains it.
+        key: The name or file of a METER or OWNER key. It signs offers, captures, releases and
+            refunds.
+        spend_key: A SPEND key that pays payees. Optional if `key` is an OWNER key.
     """
 
     profile: Annotated[Path, BeforeValidator(_not_blank)]
@@ -81,26 +82,28 @@ class LedgerSettings(Section):
 
 
 class RouteSettings(Section):
-    """Payments in one direction, from one unit to one unit.
+    """The accounts, rate, fees and limits of one route.
+
+    A route carries payments in one direction, from one unit to another.
 
     Attributes:
-        source: `from` in the file: the agent's account for which payers reserve, ACCOUNT@LEDGER.
-        target: `to` in the file: its account that pays payees.
-        spare: Another account of the agent beside `target`, in the same unit. Before a payment goes
-            back, one step moves there under the payment's reference.
-        max_amount: The largest payment, as the payee gets it.
-        min_amount: The smallest one; None for one step.
-        max_in_flight: The most that the agent has paid and not yet captured. Further payments wait
-            for their turn. None for ten times `max_amount`.
-        rate: Such as `1 USD = 7.10 CNY`; None where both units have the same symbol.
-        rate_until: When the rate ends, and the route with it; None for never.
-        fee: For each payment, in the payer's unit; None for nothing.
-        fee_percent: A further fee, in per cent of the converted amount.
-        payers: The principals that may pay; None for all.
-        payees: The accounts that may be paid; None for all.
-        margin_hours: The agent begins a payment only while its hold lives so much longer. This is
-            the longest outage in which the agent loses nothing.
-        open: False gives back what comes, and finishes what was begun.
+        source: `from` in the file. The relayer's account that payers pay, as ACCOUNT@LEDGER.
+        target: `to` in the file. The relayer's account that pays payees.
+        spare: A second relayer account in the ledger and unit of `target`. Before a payment is
+            returned, one minor unit is sent here to consume its idempotency key.
+        max_amount: The maximum payment, in the payee's unit.
+        min_amount: The minimum payment. Defaults to one minor unit.
+        max_in_flight: The maximum paid but not yet captured, beyond which payments wait. Defaults
+            to ten times `max_amount`.
+        rate: The exchange rate, such as `1 USD = 7.10 CNY`. Optional if the symbols are equal.
+        rate_until: When the rate expires, which closes the route. None for never.
+        fee: An optional fixed fee per payment, in the payer's unit.
+        fee_percent: An additional fee, as a percentage of the converted amount.
+        payers: The principals that may pay, or None for all.
+        payees: The accounts that may be paid, or None for all.
+        margin_hours: The minimum remaining hold lifetime for starting a payment. This is the
+            longest outage that the relayer can survive without a loss.
+        open: If false, new payments are returned, and started ones are completed.
     """
 
     source: _Place = Field(alias="from")
@@ -122,26 +125,26 @@ class RouteSettings(Section):
     )
     open: bool = True
 
-    # The names until 0.3.
+    # Legacy names, used until 0.3.
     most: ClassVar = property(attrgetter("max_amount"))
     least: ClassVar = property(attrgetter("min_amount"))
     most_under_way: ClassVar = property(attrgetter("max_in_flight"))
 
     @property
     def ledgers(self) -> tuple[str, str]:
-        """The names of the payer's and the payee's ledger."""
+        """The names of the payer's ledger and the payee's ledger."""
         return self.source.partition("@")[2], self.target.partition("@")[2]
 
 
 class Settings(Section):
-    """Everything that an agent is started with.
+    """A relayer's settings.
 
     Attributes:
-        file: Where these settings stand.
-        ledgers: By the names that routes use.
-        routes: By names for metrics and logs.
-        listen: Where payers ask for offers and receipts.
-        metrics: Where Prometheus reads; None for nowhere.
+        file: The path of the settings file.
+        ledgers: The ledgers, by the names that routes refer to.
+        routes: The routes, by the names used in metrics and logs.
+        listen: The address that serves offers and receipts to payers.
+        metrics: The address that serves Prometheus metrics, or None to disable them.
     """
 
     file: Path
@@ -162,10 +165,10 @@ class Settings(Section):
 
     @classmethod
     def load(cls, file: Path | str = FILE_NAME) -> Self:
-        """Reads the file.
+        """Reads and validates a settings file.
 
         Raises:
-            ConfigurationError: It is missing, or a line in it is missing or wrong.
+            ConfigurationError: The file is missing, or a setting is missing or invalid.
         """
         lines = read_toml(Path(file))
         if "file" in lines:
@@ -173,5 +176,5 @@ class Settings(Section):
         return checked(cls, lines | {"file": Path(file)}, str(file))
 
     def path(self, path: Path | str) -> Path:
-        """Returns a path of these settings as it is from here."""
+        """Resolves a path relative to the settings file."""
         return self.file.parent / Path(path).expanduser()

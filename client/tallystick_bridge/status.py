@@ -1,4 +1,4 @@
-"""What an agent's routes have and owe, read from the ledgers. The agent itself need not run."""
+"""Reads a relayer's status directly from the ledgers."""
 
 import asyncio
 from contextlib import AsyncExitStack
@@ -23,14 +23,14 @@ from tallystick_bridge.settings import Settings
 
 @dataclass(frozen=True, slots=True)
 class Item:
-    """Something that is under way, or went wrong.
+    """A pending hold, refund or dispute, or a lost payment.
 
     Attributes:
-        what: A hold's id, or a refund or dispute with its sequence number.
-        amount: With its unit.
-        age_s: Since it began.
-        state: In words.
-        needs_person: Whether it will hardly end by itself.
+        what: A hold's ID, or a refund or dispute with its sequence number.
+        amount: The formatted amount, with its unit.
+        age_s: The item's age in seconds.
+        state: A description of its state.
+        needs_person: Whether it probably needs manual intervention.
     """
 
     what: str
@@ -42,14 +42,14 @@ class Item:
 
 @dataclass(slots=True)
 class RouteStatus:
-    """One route.
+    """A route's balances and pending items.
 
     Attributes:
-        name: What the settings call it.
-        route: None if a ledger does not answer.
-        position: Likewise.
-        obstacle: Why it makes no offers; empty if it does.
-        items: What is under way, the oldest first.
+        name: The route's name in the settings.
+        route: The route, or None if a ledger is unreachable.
+        position: The route's balances, or None if a ledger is unreachable.
+        obstacle: The reason that the route makes no offers, or empty.
+        items: The pending items, oldest first.
     """
 
     name: str
@@ -60,14 +60,14 @@ class RouteStatus:
 
 
 async def read_status(settings: Settings, *, lost_days: float = 0) -> list[RouteStatus]:
-    """Reads the status of all routes.
+    """Returns the status of each route. The relayer need not be running.
 
     Args:
-        settings: The agent's.
-        lost_days: Also read so many days of history for holds that were paid and have expired.
+        settings: The relayer's settings.
+        lost_days: Also search this many days of history for holds that were paid but expired.
 
     Raises:
-        ConfigurationError: Something in the settings is wrong.
+        ConfigurationError: A setting is invalid.
     """
     async with AsyncExitStack() as stack:
         ledgers = await open_ledgers(stack, settings)

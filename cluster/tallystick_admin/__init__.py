@@ -1,3 +1,3 @@
-"""Production commands: genesis, nodes, certificates, backup, restore and audit."""
+"""Administration of a ledger: genesis, nodes, certificates, backups and audits."""
 
 import tallystick_ledger  # noqa: F401 - installs the aliases of moved modules

@@ -1,13 +1,13 @@
-"""Copies what is new in a ledger's log into a back-up, from nodes that run.
+"""Copies a running ledger's log into a backup.
 
-Theory of operation. The nodes first say how long the log is; that is where the run ends. Then one
-node gives the blocks up to there, a follower if there is one, at a bounded rate and a page at a
-time. Whenever a file is full, and at the end, the nodes sign the log at that very size, and the
-back-up takes the file only if that is what it has. A node that does not answer, or gives something
-else, is replaced by the next one, which begins again where the back-up is whole.
+The run first asks the nodes for the log size, which fixes where it stops. It then copies blocks
+from one node, preferably a follower, one page at a time at a limited rate. Whenever a file is full,
+and at the end, the nodes sign the log at exactly that size, and the file is kept only if it
+matches. If a node fails or returns different data, the next node resumes from the last verified
+point.
 
-So no single node is trusted, and none of them stops for it. It needs an AUDIT key, and no access to
-a node's machine, where the private keys are.
+No single node is trusted, and none has to stop. The backup needs an AUDIT key, but no access to the
+nodes' machines or private keys.
 """
 
 import time
@@ -41,23 +41,20 @@ def back_up(
     quorum: int | None = None,
     on_copied: Callable[[int, int], None] = lambda _, __: None,
 ) -> list[str]:
-    """Copies what is new.
+    """Appends new blocks to a backup and returns the errors of nodes that failed.
 
     Args:
-        client: Reads with an AUDIT key.
-        backup: Of the client's ledger.
-        writer: Its only one.
-        pace: How fast.
-        quorum: How many nodes have to sign the log; None for a majority.
-        on_copied: Called with the envelopes that the back-up has, and will have.
-
-    Returns:
-        What was wrong with nodes that others have replaced.
+        client: A client with an AUDIT key.
+        backup: The backup of the client's ledger.
+        writer: The backup's only writer.
+        pace: The rate limit.
+        quorum: The number of node signatures required. Defaults to a majority.
+        on_copied: Called with the current and the target number of envelopes.
 
     Raises:
-        LedgerForked: The nodes do not have the log that the back-up has.
-        BackupError: No node gave a log that enough nodes have signed.
-        TallystickError: No node answers, or the key may not read the log.
+        LedgerForked: The nodes' log conflicts with the backup.
+        BackupError: No node provided a log that enough nodes signed.
+        TallystickError: No node is reachable, or the key may not read the log.
     """
     known = backup.contents.checkpoint
     needed = writer.membership.majority if quorum is None else quorum
@@ -91,16 +88,15 @@ def back_up(
 
 
 def _explain(client: Client, known: str) -> None:
-    """Raises LedgerForked, or LedgerRestored, if the nodes' log is not that of the back-up."""
+    """Raises `LedgerForked` or `LedgerRestored` if the log does not extend the backup."""
     if known:
         client.proofs.checkpoint(since=Note.parse(known), quorum=1)
 
 
 def _survey(client: Client, needed: int) -> tuple[list[str], int]:
-    """Returns the nodes that answer, and the size that the log has on as many as needed.
+    """Returns the node addresses, leader last, and a log size that `needed` nodes have.
 
-    The leader is the last one to be troubled. What it has acknowledged before, others apply within
-    a moment, for which this waits.
+    Waits briefly for followers to apply what the leader has already acknowledged.
     """
     newest, until_s = 0, time.monotonic() + _MOMENT_S
     while True:
@@ -118,7 +114,7 @@ def _survey(client: Client, needed: int) -> tuple[list[str], int]:
 def _blocks(
     client: Client, writer: Writer, endpoint: str, end: int
 ) -> Iterator[tuple[bytes, bytes]]:
-    """Yields blocks of one node until the file is full, or the log ends."""
+    """Yields blocks from one node until the writer reaches `end` or is full."""
     while writer.tree_size < end and not writer.is_full:
         page = client.proofs.blocks(writer.next_sequence, endpoint=endpoint)
         if not page:
@@ -130,10 +126,10 @@ def _blocks(
 
 
 def _signed(client: Client, backup: Backup, writer: Writer, quorum: int | None) -> Note:
-    """Returns what enough nodes have signed of the very log that was copied.
+    """Collects a quorum of node signatures on the checkpoint of the copied log.
 
     Raises:
-        BackupError: Fewer have.
+        BackupError: Too few nodes signed it.
     """
     genesis, membership, tree = backup.genesis, writer.membership, writer.tree
     needed = membership.majority if quorum is None else quorum

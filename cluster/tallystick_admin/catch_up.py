@@ -1,4 +1,4 @@
-"""Starts a node that came back with an empty directory, and watches until it votes again."""
+"""Starts a recovered node of a local cluster and waits for it to catch up."""
 
 import time
 from collections.abc import Callable
@@ -15,13 +15,7 @@ from tallystick_node.storage.disk_space import RESERVE_FILE
 
 @dataclass(frozen=True, slots=True)
 class CaughtUp:
-    """A ledger whose node votes again.
-
-    Attributes:
-        nodes: How many nodes answer.
-        entries: What the node has copied.
-        size_bytes: Of its store.
-    """
+    """The number of reachable nodes, and the entries and bytes that a node copied."""
 
     nodes: int
     entries: int
@@ -31,16 +25,13 @@ class CaughtUp:
 def catch_up(
     layout: ClusterLayout, raft_id: int, on_copied: Callable[[int, int], None]
 ) -> CaughtUp:
-    """Starts the node, and returns when it votes.
+    """Starts a recovered node and waits until it has caught up and can vote again.
 
-    Args:
-        layout: The cluster.
-        raft_id: Which node.
-        on_copied: Called with (entries copied, entries in all) now and then.
+    `on_copied` is called periodically with the copied and the total number of entries.
 
     Raises:
-        NodeFailedError: Its process ended.
-        NodeStateError: It runs already.
+        NodeFailedError: The node's process exited.
+        NodeStateError: The node is already running.
     """
     start_node(layout, raft_id)
     directory = layout.node_directory(raft_id)

@@ -1,8 +1,8 @@
-"""The certificates of a ledger's nodes, seen and renewed from elsewhere.
+"""Fetches and installs the TLS certificates of running nodes.
 
-Every node shows its certificate to whoever connects, and takes a newer one from anybody, if the
-right authority has signed it (tallystick_node/peers/certificate_updates.py). So whoever has the
-authority's key renews all nodes without a file for each.
+A node presents its certificate to any client, and accepts a newer one from any client if a trusted
+CA signed it (tallystick_node/peers/certificate_updates.py). The holder of the CA key can therefore
+renew all nodes remotely.
 """
 
 import ssl
@@ -27,32 +27,27 @@ from tallystick_proto.v1 import ledger_pb2
 
 _OFFER: Final = f"/{wire.SERVICE}/OfferCertificates"
 _ANSWER_TIMEOUT_S: Final = 5.0
-# A node knows what operators have named once a majority of the nodes has signed that.
+# A node trusts a new CA only after a majority of the nodes has signed the change.
 _NAMED_WITHIN_S: Final = 30.0
 
 
 @dataclass(frozen=True, slots=True)
 class Nodes:
-    """Those of a ledger.
-
-    Attributes:
-        ca_pem: Their authorities, PEM.
-        members: Each with its address for clients.
-    """
+    """A ledger's nodes and the CA certificates used to connect to them."""
 
     ca_pem: bytes
     members: tuple[Member, ...]
 
     @classmethod
     def find(cls, genesis: Genesis, ca_pem: bytes, endpoints: Sequence[str]) -> "Nodes":
-        """Asks the nodes who they are; raises what `agreed_membership` does."""
+        """Looks up the current membership. Raises the same errors as `agreed_membership`."""
         return cls(ca_pem, tuple(agreed_membership(genesis, ca_pem, endpoints).members.values()))
 
     def certificate_of(self, member: Member) -> bytes:
-        """Returns the certificate that a node shows, PEM.
+        """Fetches a node's TLS certificate as PEM, and verifies its key and issuer.
 
         Raises:
-            ClusterError: It does not answer, or somebody else does.
+            ClusterError: The node is unreachable, or its certificate is not the expected one.
         """
         host, _, port = member.client_address.rpartition(":")
         try:
@@ -63,16 +58,16 @@ class Nodes:
             raise ClusterError(f"node {member.raft_id} does not answer") from error
         if pki.transport_identity(shown) != member.transport_identity:
             raise ClusterError(f"somebody else answers at {member.client_address}")
-        # Else a node could name the hosts of others, and have its certificate renewed for them.
+        # Otherwise a node could list other nodes' hosts and get a renewed certificate for them.
         if not is_good_certificate(shown, member.transport_identity, self.ca_pem):
             raise ClusterError(f"node {member.raft_id} has a certificate of no known authority")
         return shown
 
     def offer(self, member: Member, certificates: Sequence[bytes]) -> None:
-        """Brings certificates to a node, PEM each; returns once it goes by all of them.
+        """Sends PEM certificates to a node and waits until it has installed all of them.
 
         Raises:
-            ClusterError: It does not answer, or does not take them.
+            ClusterError: The node is unreachable or rejects a certificate.
         """
         offered = [ssl.PEM_cert_to_DER_cert(each.decode("ascii")) for each in certificates]
         request = ledger_pb2.OfferCertificatesRequest(certificates=offered).SerializeToString()
@@ -96,11 +91,7 @@ class Nodes:
 
 
 def authorities_in(pem: bytes) -> list[x509.Certificate]:
-    """Returns the certificates of a PEM file.
-
-    Raises:
-        CommandFailed: There is none.
-    """
+    """Parses the certificates in a PEM bundle, raising `CommandFailed` if invalid."""
     try:
         return x509.load_pem_x509_certificates(pem)
     except ValueError as error:

@@ -1,8 +1,8 @@
-"""Who the nodes of a ledger are, for commands by which operators sign something about them.
+"""Determines the cluster's current membership from the nodes' status reports.
 
-One hostile node could name others than there are: a newcomer would then connect to these, and an
-operator would certify it for the hosts of nodes that were left out. So two nodes have to say the
-same, unless only one answers.
+A single malicious node could report a false membership. A new node would then connect to the wrong
+peers, and an operator could certify it for the hosts of omitted nodes. Two nodes must therefore
+agree, unless only one responds.
 """
 
 import time
@@ -19,25 +19,21 @@ from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.membership import Member, Membership
 from tallystick_proto.v1.ledger_pb2 import GetStatusResponse
 
-# Nodes that have just applied a change, and others that are about to.
+# Allows time for all nodes to apply a recent membership change.
 _AGREED_WITHIN_S: Final = 10.0
-# A change of the nodes is proved within a second or two while a majority runs.
+# A membership change is signed within a second or two while a majority is running.
 _PROVED_WITHIN_S: Final = 30.0
-# The first version of the rules under which the nodes of a ledger can change.
+# The first rules version that supports membership changes.
 _CHANGEABLE: Final = 3
 
 
 def who_runs(ca_pem: bytes, endpoints: Sequence[str]) -> GetStatusResponse:
-    """Returns the newest status of a ledger whose nodes can change, with its table of nodes.
+    """Returns the newest status of any node, including its membership table.
 
-    One node is believed: this is for clusters on this machine.
-
-    Args:
-        ca_pem: The authorities that its nodes' certificates are signed by.
-        endpoints: Of its nodes.
+    This trusts a single node, so it is only for local clusters.
 
     Raises:
-        ClusterError: None answers, or their ledger cannot change its nodes.
+        ClusterError: No node is reachable, or the rules do not support membership changes.
     """
     found = all_statuses(ca_pem, endpoints)
     if not found:
@@ -54,16 +50,18 @@ def _require_changeable(status: GetStatusResponse) -> None:
 def agreed_membership(
     genesis: Genesis, ca_pem: bytes, endpoints: Sequence[str], *, to_change: bool = False
 ) -> Membership:
-    """Returns the nodes of a ledger, each with all addresses that any node says it has.
+    """Returns the membership that two nodes agree on, or that the only responder has.
+
+    Each member includes every address that any node reported for it.
 
     Args:
-        genesis: Of the ledger.
-        ca_pem: The authorities that its nodes' certificates are signed by.
-        endpoints: Of its nodes.
-        to_change: Whether its nodes are to change, which not every ledger can do.
+        genesis: The ledger's genesis.
+        ca_pem: The CA certificates for verifying the nodes.
+        endpoints: The nodes' addresses.
+        to_change: Whether to require that the rules support membership changes.
 
     Raises:
-        ClusterError: No node answers, no two say the same, or their ledger cannot change its nodes.
+        ClusterError: No node is reachable, no two agree, or changes are unsupported.
     """
     deadline_s = time.monotonic() + _AGREED_WITHIN_S
     while True:
@@ -89,10 +87,10 @@ def agreed_membership(
 
 
 def require_proof(client: Client, membership: Membership) -> None:
-    """Requires that a majority of the nodes has signed that these are the members.
+    """Checks that a majority of the nodes has signed the given membership.
 
     Raises:
-        ClusterError: It has not: the nodes that were asked lie, or all is too new.
+        ClusterError: The membership is false, or too recent to have been signed.
     """
     deadline_s = time.monotonic() + _PROVED_WITHIN_S
     while True:
@@ -103,7 +101,7 @@ def require_proof(client: Client, membership: Membership) -> None:
         if time.monotonic() > deadline_s:
             raise ClusterError("the last change of the nodes is not proved yet: try again")
         time.sleep(POLL_S)
-    # A proof has the keys that count, and not those that a node is to have next.
+    # The proof contains only the nodes' current keys, not their pending ones.
     members = [replace(each, next_identity=b"") for each in membership.members.values()]
     if _keys(proved[membership.number].members.values()) != _keys(members):
         raise ClusterError("a node names other nodes than a majority has signed: find out why")
@@ -116,7 +114,10 @@ def _said(genesis: Genesis, statuses: Sequence[GetStatusResponse]) -> Iterator[M
 
 
 def _keys(nodes: Iterable[Member]) -> list[Member]:
-    """Returns nodes without addresses: each node knows the first ones by its own settings."""
+    """Returns the members sorted by Raft ID and without addresses, for comparison.
+
+    Addresses are dropped because each node takes those of the genesis nodes from its own settings.
+    """
     return [
         replace(each, client_address="", peer_address="", more_client_addresses=())
         for each in sorted(nodes, key=lambda each: each.raft_id)
@@ -124,7 +125,7 @@ def _keys(nodes: Iterable[Member]) -> list[Member]:
 
 
 def _reached(member: Member, said: Sequence[Membership]) -> Member:
-    """Returns a node with the addresses that others know, too."""
+    """Returns the member with every address that any node reported for it."""
     known = [each.members[member.raft_id] for each in said if member.raft_id in each.members]
     more = dict.fromkeys(" ".join(each.addresses for each in known).split())
     return replace(member, more_client_addresses=tuple(more))

@@ -1,48 +1,40 @@
-"""Errors of cluster management.
-
-ClusterError
-├── NoClusterError        there is no cluster in this directory
-├── ClusterExistsError    there is one already
-├── NodeStateError        the node is (not) running, or there is no such node
-├── NodeFailedError       a node's process ended; the message holds the end of its log
-├── NotReadyError         no leader within the time given
-├── CalledOffError        a node that was to join does not
-├── DataError             the usage data of this package are not what they should be
-└── DemoError             the demo could not be carried through
-"""
+"""Errors raised when managing a local cluster."""
 
 
 class ClusterError(Exception):
-    """Root of all errors of this package."""
+    """Base class for local cluster errors."""
 
 
 class NoClusterError(ClusterError):
-    """There is no cluster in this directory."""
+    """The directory does not contain a cluster."""
 
 
 class ClusterExistsError(ClusterError):
-    """There is a cluster in this directory already."""
+    """The directory already contains a cluster."""
 
 
 class NodeStateError(ClusterError):
-    """The node is not in the state that the operation needs."""
+    """A node is not in the state that the operation requires, such as running."""
 
 
 class NodeFailedError(ClusterError):
-    """A node's process ended when it should run."""
+    """A node's process exited unexpectedly.
+
+    The message includes the end of the node's log.
+    """
 
 
 class NotReadyError(ClusterError):
-    """The cluster has no leader within the time given."""
+    """The cluster did not reach the expected state before the timeout."""
 
 
 class CalledOffError(ClusterError):
-    """Somebody has called off that a node joins."""
+    """Adding a node was cancelled before the node became a voter."""
 
 
 class DataError(ClusterError):
-    """The usage data of this package do not hold what was asked for."""
+    """The bundled usage data does not contain what was requested."""
 
 
 class DemoError(ClusterError):
-    """The demo could not be carried through."""
+    """The demo failed to complete."""

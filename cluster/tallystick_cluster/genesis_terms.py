@@ -1,4 +1,4 @@
-"""The terms of a new ledger: all that its maker decides for good, beside its nodes."""
+"""The configurable parameters of a new ledger's genesis."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -10,8 +10,8 @@ from tallystick_ledger.ids import PublicKey
 
 DEFAULT_ORIGIN: Final = "tallystick.local/cluster"
 DEFAULT_LIFETIME_S: Final = 600
-# A quarter and a week: a job of the month or the quarter that failed, or was half done, can be
-# repeated with its old references when the next one is due.
+# A quarter plus a week, so that a failed or partial monthly or quarterly job can be retried with
+# the same idempotency keys until the next run.
 DEFAULT_REFERENCE_DAYS: Final = 100
 _NS_PER_S: Final = 1_000_000_000
 DAY_NS: Final = 86_400 * _NS_PER_S
@@ -19,15 +19,15 @@ DAY_NS: Final = 86_400 * _NS_PER_S
 
 @dataclass(frozen=True, slots=True)
 class Terms:
-    """Facts of a genesis.
+    """The parameters chosen for a new ledger's genesis.
 
     Attributes:
         origin: The ledger's public name.
-        operators: Operator keys, beside that of the ledger's maker.
-        operator_quorum: How many operators must agree.
-        rules_version: Rules that the ledger begins with.
-        max_lifetime_s: Longest life of an envelope.
-        reference_days: How long a UNIQUE reference is remembered.
+        operators: Operator keys in addition to the creator's.
+        operator_quorum: The number of operators that must sign a proposal.
+        rules_version: The initial rules version.
+        max_lifetime_s: The maximum validity of an envelope.
+        reference_days: How long idempotency keys are remembered.
     """
 
     origin: str = DEFAULT_ORIGIN
@@ -40,15 +40,12 @@ class Terms:
     def genesis(
         self, random_bytes: bytes, nodes: Sequence[GenesisNode], maker: PublicKey | None = None
     ) -> Genesis:
-        """Makes the genesis of a ledger on these terms.
+        """Builds the genesis for `nodes`. If given, `maker` is the first operator.
 
-        Args:
-            random_bytes: 32 bytes that make the ledger's id its own.
-            nodes: Its nodes.
-            maker: An operator beside those of the terms.
+        `random_bytes` is 32 bytes that make the ledger ID unique.
 
         Raises:
-            LedgerError: No genesis has such facts.
+            LedgerError: The parameters are invalid.
         """
         window_ns = self.reference_days * DAY_NS
         return Genesis(

@@ -1,4 +1,4 @@
-"""Ends a program that started nodes early, by Ctrl-C or a signal, and always with its nodes."""
+"""Treats SIGTERM and SIGHUP like Ctrl-C, so that cleanup code runs."""
 
 import asyncio
 import signal
@@ -10,13 +10,13 @@ from typing import Any, Final, NoReturn, TypeVar
 T = TypeVar("T")
 Handler = Callable[[int, FrameType | None], object] | signal.Handlers
 
-# Signals that end a process, besides Ctrl-C.
+# Termination signals, other than Ctrl-C.
 ENDING: Final = (signal.SIGTERM, signal.SIGHUP)
 
 
 @contextmanager
 def ended_by_signals() -> Iterator[None]:
-    """Handles SIGTERM and SIGHUP like Ctrl-C, so that the nodes are stopped."""
+    """Raises `KeyboardInterrupt` on SIGTERM or SIGHUP while the block runs."""
 
     def interrupt(_number: int, _frame: FrameType | None) -> NoReturn:
         raise KeyboardInterrupt
@@ -26,13 +26,13 @@ def ended_by_signals() -> Iterator[None]:
 
 
 def run_interruptible(main: Coroutine[Any, Any, T]) -> T:
-    """`asyncio.run`, ended by SIGTERM and SIGHUP as it is by Ctrl-C: what runs is cancelled.
+    """Like `asyncio.run`, but SIGTERM and SIGHUP cancel the task as Ctrl-C does.
 
-    A signal handler could raise an exception in the middle of gRPC's native code. That crashed
-    the process, and its nodes were left behind.
+    The handler cancels instead of raising, because an exception inside gRPC's native code can crash
+    the process and leave its nodes running.
 
     Raises:
-        KeyboardInterrupt: A signal ended it.
+        KeyboardInterrupt: A signal was received.
     """
     running: list[asyncio.Task[T]] = []
     interrupted = False
@@ -61,14 +61,14 @@ def run_interruptible(main: Coroutine[Any, Any, T]) -> T:
             if not interrupted:
                 raise
             raise KeyboardInterrupt from None
-    if interrupted:  # when it was done already
+    if interrupted:  # the signal arrived after the task finished
         raise KeyboardInterrupt
     return result
 
 
 @contextmanager
 def handled_by(handler: Handler, *numbers: signal.Signals) -> Iterator[None]:
-    """Handles signals for the length of a block, then restores the former handlers."""
+    """Installs a signal handler for the duration of the block."""
     previous = {number: signal.signal(number, handler) for number in numbers}
     try:
         yield

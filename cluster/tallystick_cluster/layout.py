@@ -1,14 +1,14 @@
-"""Cluster directories: their files, and how to make one.
+"""The directory layout of a local cluster, and how to create one.
 
-::
+A cluster directory contains:
 
-    DIR/cluster.json        addresses of all nodes, origin
+    DIR/cluster.json        the origin and the addresses of all nodes
     DIR/genesis.bin         the ledger's genesis
-    DIR/ca.pem              authority that clients and nodes trust; its key is in DIR/authority/
-    DIR/keys/operator.key   seed of the one operator key of this genesis, 64 hex digits, mode 0600
-    DIR/node-1 … node-N     one node directory each (`node init`)
+    DIR/ca.pem              the CA that clients and nodes trust; its key is in DIR/authority/
+    DIR/keys/operator.key   the seed of the operator key, 64 hex digits, mode 0600
+    DIR/node-1 … node-N     one directory per node (`node init`)
 
-Making one is a pure sequence of file writes; nothing is started here.
+This module only writes files and starts no processes.
 """
 
 import json
@@ -44,7 +44,7 @@ OPERATOR_KEY_FILE: Final = "operator.key"
 AUTHORITY_DIRECTORY: Final = "authority"
 IDENTITY_DIRECTORY: Final = "identity"
 HOST: Final = "127.0.0.1"
-# Above the ports that services are usually given.
+# Above the ports that services commonly use.
 FIRST_PORT: Final = 10_000
 MIN_CANDIDATES: Final = 1_000
 OUTGOING_PORTS: Final = Path("/proc/sys/net/ipv4/ip_local_port_range")
@@ -54,13 +54,9 @@ _NAMED_PORTS: Final = deque[int](maxlen=MIN_CANDIDATES // 2)
 
 @dataclass(frozen=True, slots=True)
 class NodeAddress:
-    """Where one node of the cluster listens.
+    """A local node's Raft ID and its client, peer and metrics addresses.
 
-    Attributes:
-        raft_id: Its Raft id.
-        client: host:port of the public interface.
-        peer: host:port for the other nodes.
-        metrics: host:port of the Prometheus endpoint.
+    Each address is `host:port`. `metrics` is the Prometheus endpoint.
     """
 
     raft_id: int
@@ -71,12 +67,9 @@ class NodeAddress:
 
 @dataclass(frozen=True, slots=True)
 class ClusterLayout:
-    """A cluster directory.
+    """A local cluster's directory and nodes.
 
-    Attributes:
-        directory: Where it is.
-        origin: The ledger's origin.
-        nodes: Its nodes, ascending by Raft id.
+    `nodes` is sorted by Raft ID.
     """
 
     directory: Path
@@ -85,45 +78,39 @@ class ClusterLayout:
 
     @property
     def genesis(self) -> bytes:
-        """The genesis bytes."""
+        """The contents of the genesis file."""
         return (self.directory / GENESIS_FILE).read_bytes()
 
     @property
     def ledger_id(self) -> LedgerId:
-        """The ledger's id."""
         return Genesis.decode(self.genesis).ledger_id
 
     @property
     def ca_pem(self) -> bytes:
-        """The certificate that clients trust."""
+        """The cluster's CA certificate, as PEM."""
         return (self.directory / CA_CERTIFICATE_FILE).read_bytes()
 
     @property
     def endpoints(self) -> list[str]:
-        """Client addresses of all nodes."""
+        """The client addresses of all nodes."""
         return [node.client for node in self.nodes]
 
     @property
     def operator_key(self) -> SigningKey:
-        """The operator's signing key."""
+        """The signing key of the cluster's operator."""
         return read_key_file(self.directory / KEYS_DIRECTORY / OPERATOR_KEY_FILE).key
 
     def node_directory(self, raft_id: int) -> Path:
-        """Directory of one node."""
         return self.directory / f"node-{raft_id}"
 
     def save(self) -> None:
-        """Writes down which nodes there are."""
+        """Writes the layout to `cluster.json`."""
         content = {"origin": self.origin, "nodes": [asdict(node) for node in self.nodes]}
         write_text(self.directory / CLUSTER_FILE, json.dumps(content, indent=2) + "\n")
 
     @classmethod
     def open(cls, directory: Path) -> "ClusterLayout":
-        """Reads a cluster directory.
-
-        Raises:
-            NoClusterError: There is none.
-        """
+        """Loads the cluster in `directory`, or raises `NoClusterError`."""
         try:
             content = json.loads((directory / CLUSTER_FILE).read_text())
         except FileNotFoundError as error:
@@ -135,23 +122,22 @@ class ClusterLayout:
 
     @classmethod
     def around(cls, node: Path) -> "ClusterLayout | None":
-        """Returns the cluster on this machine to which a node's directory belongs."""
+        """Returns the local cluster that a node directory belongs to, or None."""
         directory = node.resolve().parent
         return cls.open(directory) if (directory / CLUSTER_FILE).exists() else None
 
 
 def free_addresses(count: int) -> list[str]:
-    """Addresses on the loopback whose ports are free now.
+    """Returns `count` free loopback addresses with ports below the ephemeral range.
 
-    They lie below the range from which the system takes ports for outgoing connections: the port of
-    a node that is down must not be taken by somebody's client before the node is back.
+    Avoiding the ephemeral range keeps outgoing connections from taking a stopped node's port.
 
-    Nothing holds a port until its node starts, so a second cluster could be given the same one. To
-    prevent that, ports that this process has handed out lately are tried last. To make it rare
-    between processes, the ports are consecutive from a random start: scattered ones collide more.
+    A port is not reserved until its node starts, so two clusters could get the same one. Ports that
+    this process returned recently are therefore tried last. To make collisions between processes
+    rare, ports are consecutive from a random start; scattered ports collide more often.
 
     Raises:
-        ClusterError: There are not so many.
+        ClusterError: There are not enough free ports.
     """
     candidates = list(range(FIRST_PORT, _first_outgoing_port()))
     start, named = random.SystemRandom().randrange(len(candidates)), set(_NAMED_PORTS)
@@ -172,12 +158,12 @@ def free_addresses(count: int) -> list[str]:
 
 
 def _first_outgoing_port() -> int:
-    """The lowest port of outgoing connections; a usual one where the system does not say."""
+    """Returns the first ephemeral port, or a common default if it is unknown."""
     try:
         first = int(OUTGOING_PORTS.read_text().split()[0])
     except (OSError, ValueError, IndexError):
         return USUAL_FIRST_OUTGOING_PORT
-    # A system that hands out nearly all ports leaves no range to keep out of.
+    # If nearly all ports are ephemeral, the range cannot be avoided.
     return first if first > FIRST_PORT + MIN_CANDIDATES else USUAL_FIRST_OUTGOING_PORT
 
 
@@ -191,20 +177,20 @@ def create_cluster(
     checkpoint_every_bytes: int | None = None,
     terms: Terms | None = None,
 ) -> ClusterLayout:
-    """Makes authority, keys, genesis and node directories of a new cluster.
+    """Creates a local cluster's keys, genesis and node directories without starting it.
 
     Args:
-        directory: Made if it is not there.
-        node_count: 1 to 9.
-        now_ns: The present, for the certificates.
-        entropy: Gives random bytes.
-        origin: The ledger's origin, unless there are terms.
-        checkpoint_every_bytes: Log between two checkpoints of state; None for the default.
-        terms: Those of the ledger; None for the defaults.
+        directory: The cluster's directory, created if missing.
+        node_count: The number of nodes, from 1 to 9.
+        now_ns: The current time, for the certificates.
+        entropy: The source of random bytes.
+        origin: The ledger's origin. Ignored if `terms` is given.
+        checkpoint_every_bytes: The log size between snapshots, or None for the default.
+        terms: The genesis parameters, or None for the defaults.
 
     Raises:
-        LedgerError: No ledger has such terms; nothing was made.
-        ClusterExistsError: The directory holds a cluster.
+        LedgerError: The parameters are invalid. Nothing was written.
+        ClusterExistsError: The directory already contains a cluster.
         ClusterError: There are not enough free ports.
     """
     if (directory / CLUSTER_FILE).exists():
@@ -236,7 +222,7 @@ def create_cluster(
 
 
 def _check(terms: Terms, entropy: Callable[[int], bytes]) -> None:
-    """Finds out before anything is written whether a genesis can have such terms."""
+    """Validates the genesis parameters before any file is written."""
     maker, node = (SigningKey(entropy(SEED_BYTES)).public_key for _ in range(2))
     terms.genesis(entropy(32), [GenesisNode(1, bytes(32), node, node)], maker)
 
@@ -250,7 +236,7 @@ def _new_key(path: Path, entropy: Callable[[int], bytes]) -> SigningKey:
 def prepare_node(
     layout: ClusterLayout, authority: pki.CertificateAuthority, raft_id: int, now_ns: int
 ) -> GenesisNode:
-    """Makes a node's keys and certificate; returns its entry of the genesis."""
+    """Creates a node's keys and certificate, and returns its genesis entry."""
     directory = layout.node_directory(raft_id)
     credentials = pki.issue_node_certificate(authority, raft_id, now_ns=now_ns)
     pki.write_node_credentials(directory / IDENTITY_DIRECTORY, credentials)
@@ -266,7 +252,7 @@ def prepare_node(
 def node_toml(
     layout: ClusterLayout, node: NodeAddress, checkpoint_every_bytes: int | None = None
 ) -> str:
-    """The settings of a node."""
+    """Returns the contents of a local node's `node.toml`."""
     lines = [
         f"raft_id = {node.raft_id}",
         f'listen_client = "{node.client}"',

@@ -1,9 +1,8 @@
-"""Start, inspect, kill and stop the node processes of a cluster directory.
+"""Starts, stops and monitors the node processes of a local cluster.
 
-Each node is a process of its own session, so it outlives the command that started it; what is
-known of it is in its directory: `node.pid` (process id and start, so that a reused id is not taken
-for the node) and `node.log`. Nothing here keeps state in memory: every command starts from
-the directory.
+Each node runs in its own session, so it outlives the command that started it. Its directory holds
+`node.pid` (the PID and start time, to detect PID reuse) and `node.log`. No state is kept in memory,
+so every command works from the directory alone.
 """
 
 import errno
@@ -37,29 +36,23 @@ from tallystick_proto.v1 import ledger_pb2
 PID_FILE: Final = "node.pid"
 LOG_FILE: Final = "node.log"
 LOG_TAIL_BYTES: Final = 2_000
-# How a node's process ends with a reason (tallystick_node's __main__.py and fatal_errors.py).
+# Matches a node's exit message (tallystick_node's __main__.py and fatal_errors.py).
 _REASON: Final = re.compile(r"tallystick node(?: stops)?: (?P<why>.+)")
-# A node pauses between two digests of a large state.
+# A node rate-limits digests of a large state.
 DIGEST_TIMEOUT_S: Final = 30.0
-# Half of what nodes take: their clocks may differ from this one's by as much.
+# Half the maximum that nodes accept, to allow for clock skew.
 TOKEN_LIFETIME_NS: Final = 30_000_000_000
 STOP_TIMEOUT_S: Final = 30.0
-# A node with a long log to read answers later than that.
+# A node with a long log to replay can take longer than this.
 START_TIMEOUT_S: Final = 10.0
 START_TOLERANCE_S: Final = 1.0
-_START_TICKS: Final = 19  # of /proc/PID/stat, behind the name: its field 22, see proc(5)
+# index of starttime in /proc/PID/stat, counted after the name: field 22 in proc(5)
+_START_TICKS: Final = 19
 
 
 @dataclass(frozen=True, slots=True)
 class NodeState:
-    """One node as it is now.
-
-    Attributes:
-        raft_id: Its Raft id.
-        address: host:port of its public interface.
-        pid: Its process, None when it does not run.
-        status: What it says of itself, None when it does not answer.
-    """
+    """A local node's process ID and status, each None if unavailable."""
 
     raft_id: int
     address: str
@@ -68,7 +61,7 @@ class NodeState:
 
 
 def process_of(layout: ClusterLayout, raft_id: int) -> psutil.Process | None:
-    """The running process of a node, if there is one."""
+    """Returns a node's process, or None if it is not running."""
     path = layout.node_directory(raft_id) / PID_FILE
     try:
         content = json.loads(path.read_text())
@@ -80,17 +73,19 @@ def process_of(layout: ClusterLayout, raft_id: int) -> psutil.Process | None:
 
 
 def _is_same(process: psutil.Process, noted: dict[str, float | str]) -> bool:
-    """Whether a process is the one that was noted, and not one that got its id later."""
+    """Returns whether a process is the one in the PID file, despite PID reuse."""
     if "start" in noted:
         return _start_of(process.pid) == noted["start"]
     return abs(process.create_time() - float(noted["started"])) < START_TOLERANCE_S
 
 
 def _start_of(pid: int) -> str:
-    """When a process started: which boot, and how many ticks after it. No clock changes that.
+    """Returns a process's boot ID and start time, which together identify it.
+
+    Unlike a wall-clock time, this is not affected by clock changes.
 
     Raises:
-        FileNotFoundError: There is no such process.
+        FileNotFoundError: The process does not exist.
     """
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     boot = Path("/proc/sys/kernel/random/boot_id").read_text().strip()
@@ -100,15 +95,12 @@ def _start_of(pid: int) -> str:
 def start_node(
     layout: ClusterLayout, raft_id: int, *, extra_env: dict[str, str] | None = None
 ) -> subprocess.Popen[bytes]:
-    """Starts one node in the background.
+    """Starts a node as a detached process and writes its PID file.
 
-    Args:
-        layout: The cluster.
-        raft_id: Which node.
-        extra_env: Added to the process's environment.
+    `extra_env` is added to the process's environment.
 
     Raises:
-        NodeStateError: It runs already, or there is no such node.
+        NodeStateError: The node is already running or does not exist.
     """
     directory = layout.node_directory(raft_id)
     if not directory.is_dir():
@@ -133,14 +125,14 @@ def start_node(
         noted = {"pid": process.pid, "started": started, "start": _start_of(process.pid)}
         _note(directory / PID_FILE, json.dumps(noted), process)
     except BaseException:
-        process.kill()  # nobody would find it again
+        process.kill()  # without a PID file, the process would be orphaned
         process.wait()
         raise
     return process
 
 
 def _note(path: Path, text: str, process: subprocess.Popen[bytes]) -> None:
-    """Writes down which process a node is; on a full disk, once the node has made room there."""
+    """Writes the PID file. If the disk is full, retries until the node frees space."""
     deadline_s = time.monotonic() + START_TIMEOUT_S
     while True:
         try:
@@ -155,13 +147,10 @@ def _note(path: Path, text: str, process: subprocess.Popen[bytes]) -> None:
 
 
 def kill_node(layout: ClusterLayout, raft_id: int, signal_number: int = signal.SIGKILL) -> int:
-    """Sends a signal to a node and, for SIGKILL, waits until it is gone.
-
-    Returns:
-        The process id.
+    """Sends a signal to a node and returns its PID. After SIGKILL, waits for the exit.
 
     Raises:
-        NodeStateError: It does not run.
+        NodeStateError: The node is not running.
     """
     process = process_of(layout, raft_id)
     if process is None:
@@ -173,14 +162,9 @@ def kill_node(layout: ClusterLayout, raft_id: int, signal_number: int = signal.S
 
 
 def stop_nodes(layout: ClusterLayout, raft_ids: Collection[int] | None = None) -> list[int]:
-    """Stops running nodes in good order; one that does not end in time is killed.
+    """Stops nodes gracefully, killing any that do not exit in time.
 
-    Args:
-        layout: The cluster.
-        raft_ids: Which nodes; None for all.
-
-    Returns:
-        Raft ids of the nodes that ran.
+    `raft_ids` defaults to all nodes. Returns the IDs of the nodes that were running.
     """
     running = {
         node.raft_id: process
@@ -199,13 +183,13 @@ def stop_nodes(layout: ClusterLayout, raft_ids: Collection[int] | None = None) -
 
 
 def _send(process: psutil.Process, signal_number: int) -> None:
-    """Sends a signal; a process that has just ended is as good as one that got it."""
+    """Sends a signal, ignoring a process that has already exited."""
     with suppress(psutil.NoSuchProcess):
         process.send_signal(signal_number)
 
 
 def _wait_gone(process: psutil.Process, timeout_s: float) -> bool:
-    """Waits until the process is gone, even if it is no longer our child."""
+    """Waits for a process to exit. Returns False on timeout."""
     deadline_s = time.monotonic() + timeout_s
     while time.monotonic() < deadline_s:
         try:
@@ -219,19 +203,19 @@ def _wait_gone(process: psutil.Process, timeout_s: float) -> bool:
 
 
 def _has_ended(process: psutil.Process) -> bool:
-    """Whether it has released its files, even if nobody has collected its exit status yet.
+    """Returns whether a process is a zombie with no threads still running.
 
-    A killed process is called a zombie as soon as its first thread is gone; until the last one is,
-    it holds its files, and the lock of its store with them.
+    A killed process becomes a zombie when its main thread exits, but keeps its files and database
+    lock until its last thread exits.
 
     Raises:
-        psutil.NoSuchProcess: There is no trace of it left.
+        psutil.NoSuchProcess: The process no longer exists.
     """
     return process.status() == psutil.STATUS_ZOMBIE and process.num_threads() <= 1
 
 
 def _reap(pid: int) -> None:
-    """Collects the exit status if the process is our child; else that is somebody else's work."""
+    """Reaps an exited process if it is a child of this one."""
     try:
         os.waitpid(pid, os.WNOHANG)
     except ChildProcessError:
@@ -241,7 +225,10 @@ def _reap(pid: int) -> None:
 def node_states(
     layout: ClusterLayout, *, with_digest: bool = False, timeout_s: float = STATUS_TIMEOUT_S
 ) -> list[NodeState]:
-    """Asks every node for its status; for the state digest it signs as the cluster's operator."""
+    """Returns the process and status of each node.
+
+    Digest requests are signed with the cluster's operator key.
+    """
     states = []
     for node in layout.nodes:
         process = process_of(layout, node.raft_id)
@@ -260,14 +247,14 @@ def ask_status(
     with_digest: bool = False,
     timeout_s: float = STATUS_TIMEOUT_S,
 ) -> ledger_pb2.GetStatusResponse | None:
-    """Returns the status of the node at an address; None if it does not answer."""
+    """Requests a node's status. Returns None if the node does not respond."""
     request = ledger_pb2.GetStatusRequest(with_state_digest=with_digest).SerializeToString()
     metadata = ((METADATA_KEY, _token(layout, request)),) if with_digest else None
     return ask_node(layout.ca_pem, address, request, timeout_s, metadata)
 
 
 def _token(layout: ClusterLayout, request: bytes) -> bytes:
-    """Proves to a node that the cluster's operator asks."""
+    """Signs a status request with the operator's key, as state digests require."""
     expires_at_ns = TimestampNs(time.time_ns() + TOKEN_LIFETIME_NS)
     return sign(
         layout.operator_key, layout.ledger_id, STATUS_METHOD, request, expires_at_ns
@@ -275,14 +262,13 @@ def _token(layout: ClusterLayout, request: bytes) -> bytes:
 
 
 def wait_ready(layout: ClusterLayout, timeout_s: float = 30.0, *, nodes: int | None = None) -> int:
-    """Waits until ``nodes`` nodes (default: all) answer and agree on a leader.
+    """Waits until the nodes agree on a leader, and returns the leader's Raft ID.
 
-    Returns:
-        The leader's Raft id.
+    `nodes` is the number of nodes that must respond, and defaults to all.
 
     Raises:
-        NodeFailedError: A node's process ended.
-        NotReadyError: It took longer.
+        NodeFailedError: A node's process exited.
+        NotReadyError: The timeout expired.
     """
     wanted = len(layout.nodes) if nodes is None else nodes
     deadline_s = time.monotonic() + timeout_s
@@ -300,7 +286,10 @@ def wait_ready(layout: ClusterLayout, timeout_s: float = 30.0, *, nodes: int | N
 
 
 def start_all(layout: ClusterLayout, timeout_s: float = 30.0) -> int:
-    """Starts stopped nodes; returns the leader. Raises what `wait_ready` does."""
+    """Starts all stopped nodes, waits for a leader and returns its Raft ID.
+
+    Raises the same errors as `wait_ready`.
+    """
     for node in layout.nodes:
         if process_of(layout, node.raft_id) is None:
             start_node(layout, node.raft_id)
@@ -308,7 +297,7 @@ def start_all(layout: ClusterLayout, timeout_s: float = 30.0) -> int:
 
 
 def _expired(layout: ClusterLayout) -> str:
-    """The certificates of nodes that are not valid any more."""
+    """Returns the paths of any expired node certificates, separated by commas."""
     directories = [layout.node_directory(node.raft_id) for node in layout.nodes]
     paths = [directory / IDENTITY_DIRECTORY / CERTIFICATE_FILE for directory in directories]
     now = datetime.now(UTC)
@@ -320,10 +309,10 @@ def _expired(layout: ClusterLayout) -> str:
 
 
 def wait_answer(layout: ClusterLayout, raft_id: int, timeout_s: float = START_TIMEOUT_S) -> bool:
-    """Waits until a node that was just started answers; False if it is not ready by then.
+    """Waits until a node responds to status requests. Returns False on timeout.
 
     Raises:
-        NodeFailedError: Its process ended.
+        NodeFailedError: The node's process exited.
     """
     deadline_s = time.monotonic() + timeout_s
     address = next(node.client for node in layout.nodes if node.raft_id == raft_id)
@@ -337,11 +326,7 @@ def wait_answer(layout: ClusterLayout, raft_id: int, timeout_s: float = START_TI
 
 
 def _running(layout: ClusterLayout, wanted: int) -> list[NodeAddress]:
-    """The nodes whose processes run.
-
-    Raises:
-        NodeFailedError: They are fewer than `wanted`.
-    """
+    """Returns the running nodes, or raises `NodeFailedError` if fewer than `wanted`."""
     running = [node for node in layout.nodes if process_of(layout, node.raft_id) is not None]
     if len(running) < wanted:
         tails = (
@@ -356,9 +341,10 @@ def _running(layout: ClusterLayout, wanted: int) -> list[NodeAddress]:
 def _who_know_a_leader(
     layout: ClusterLayout, nodes: Sequence[NodeAddress], wanted: int
 ) -> list[ledger_pb2.GetStatusResponse]:
-    """Asks one node after the other, and stops when fewer than `wanted` can still know a leader.
+    """Returns the status of each node that knows of a leader.
 
-    Each question costs a handshake, and nodes that start need the processor.
+    Stops early once `wanted` can no longer be reached, because each request costs a TLS handshake
+    and starting nodes need the CPU.
     """
     statuses: list[ledger_pb2.GetStatusResponse] = []
     for place, node in enumerate(nodes):
@@ -371,7 +357,7 @@ def _who_know_a_leader(
 
 
 def log_tail(layout: ClusterLayout, raft_id: int) -> str:
-    """Why a node ended, if the last line of its log says so; else the last lines."""
+    """Returns a node's exit reason from its log, or else the log's last lines."""
     path = layout.node_directory(raft_id) / LOG_FILE
     if not path.exists():
         return "(no log)"
@@ -379,12 +365,12 @@ def log_tail(layout: ClusterLayout, raft_id: int) -> str:
         log.seek(0, os.SEEK_END)
         log.seek(max(0, log.tell() - LOG_TAIL_BYTES))
         if log.tell():
-            log.readline()  # the rest of a line
+            log.readline()  # skip the partial first line
         tail = log.read().decode(errors="replace").strip()
     reason = _REASON.fullmatch(tail.rpartition("\n")[2])
     return reason["why"] if reason else tail
 
 
 def cluster_directory(given: Path | None) -> Path:
-    """The cluster directory of a command: as given, or ./tallystick-cluster."""
+    """Returns the given cluster directory, or the default one."""
     return Path("tallystick-cluster") if given is None else given

@@ -1,13 +1,11 @@
-"""Nodes join and leave a ledger that runs on this machine.
+"""Adds, removes and replaces the nodes of a running local cluster.
 
-The ledger itself knows who its nodes are. The cluster's operator orders a change here, the leader
-carries it out step by step (tallystick_node/writing/membership_changes.py), and this waits for
-that.
+Membership is stored in the ledger. These functions submit a change as the cluster's operator and
+wait while the leader carries it out (tallystick_node/writing/membership_changes.py).
 
-A change that was interrupted anywhere is finished by the same call. So each step first looks at
-what the ledger and the directories have already, and a new node's keys and settings are on the disk
-before the ledger hears of it. Until a new node votes, Ctrl-C or an order to remove it calls it off,
-and nothing is left of it.
+Repeating a call completes an interrupted change. Each step therefore checks the ledger and the
+directories first, and a new node's keys and settings are saved before the ledger learns of it.
+Until the new node votes, Ctrl-C or a removal cancels the addition and deletes its files.
 """
 
 import json
@@ -65,28 +63,24 @@ from tallystick_node.peers.identity import (
 from tallystick_proto.v1.ledger_pb2 import GetStatusResponse
 
 STEP_TIMEOUT_S: Final = 60.0
-# In the directory of a new node until the call that adds it is through.
+# Marker file in a new node's directory, present until the addition completes.
 _UNFINISHED_FILE: Final = "unfinished"
 
 OnCopied = Callable[[int, int], None]
-"""Hears now and then how many entries a newcomer has copied, and how many there are."""
+"""A progress callback that receives the copied and the total number of entries."""
 
 
 def add_node(layout: ClusterLayout, on_copied: OnCopied = lambda _, __: None) -> ClusterLayout:
-    """Makes, invites and starts a node; returns the cluster once the node votes.
+    """Adds a node, waits until it is a voter, and returns the new layout.
 
-    A node that an interrupted call has begun to add is taken instead of a new one.
-    Ctrl-C calls it off.
-
-    Args:
-        layout: The cluster; a majority of its nodes has to run.
-        on_copied: See there.
+    Resumes an interrupted addition if there is one. Ctrl-C cancels the addition. A majority of the
+    nodes must be running.
 
     Raises:
-        CalledOffError: Somebody has called it off; the ledger has the nodes that it had.
-        ClusterError: The ledger does not take it, or its process ended.
-        NodeError, OSError: Its directory cannot be made.
-        TallystickError: The order was refused.
+        CalledOffError: The addition was cancelled, and the membership is unchanged.
+        ClusterError: The ledger did not admit the node, or its process exited.
+        NodeError, OSError: The node's directory cannot be created.
+        TallystickError: The ledger rejected the change.
     """
     with _alone(layout):
         larger = _join(layout, on_copied)
@@ -97,15 +91,10 @@ def add_node(layout: ClusterLayout, on_copied: OnCopied = lambda _, __: None) ->
 def replace_node(
     layout: ClusterLayout, raft_id: int, on_copied: OnCopied = lambda _, __: None
 ) -> ClusterLayout:
-    """Adds a node, and has another one leave once the new one votes.
+    """Adds a new node, removes node `raft_id`, and returns the new layout.
 
-    Args:
-        layout: The cluster; a majority of its nodes has to run.
-        raft_id: The node that leaves; it need not run.
-        on_copied: See there.
-
-    Raises:
-        ClusterError, NodeError, OSError, TallystickError: As `add_node` and `remove_node`.
+    The old node need not be running, but a majority must be. Raises the same errors as `add_node`
+    and `remove_node`.
     """
     with _alone(layout):
         larger = _join(layout, on_copied)
@@ -115,15 +104,13 @@ def replace_node(
 
 
 def remove_node(layout: ClusterLayout, raft_id: int) -> ClusterLayout:
-    """Has a node leave the ledger; returns the cluster without it. Its directory stays.
+    """Removes a node, waits for its process to exit, and returns the new layout.
 
-    Args:
-        layout: The cluster; a majority of its other nodes has to run.
-        raft_id: Which node; it need not run.
+    The node need not be running, but a majority of the others must be. Its directory is kept.
 
     Raises:
-        ClusterError: The ledger does not let it go.
-        TallystickError: The order was refused.
+        ClusterError: The removal did not complete.
+        TallystickError: The ledger rejected the change.
     """
     smaller = replace(layout, nodes=tuple(e for e in layout.nodes if e.raft_id != raft_id))
     membership = _membership(smaller, _newest(smaller))
@@ -136,7 +123,8 @@ def remove_node(layout: ClusterLayout, raft_id: int) -> ClusterLayout:
         _order(smaller, Node(NodeOperation.REMOVE, raft_id))
     _wait(smaller, f"node {raft_id} is gone", lambda membership: raft_id in membership.gone)
     deadline_s = time.monotonic() + STEP_TIMEOUT_S
-    while process_of(layout, raft_id) is not None:  # it ends itself once nobody needs its vote
+    # the node exits once its vote is no longer needed
+    while process_of(layout, raft_id) is not None:
         if time.monotonic() > deadline_s:
             raise NotReadyError(f"node {raft_id} is gone from the ledger, and still runs")
         time.sleep(POLL_S)
@@ -145,12 +133,15 @@ def remove_node(layout: ClusterLayout, raft_id: int) -> ClusterLayout:
 
 
 def _alone(layout: ClusterLayout) -> AbstractContextManager[None]:
-    """Lets a second call wait, which would take up what the first one is about."""
+    """Returns the lock that prevents two nodes from being added concurrently.
+
+    A second call would otherwise treat the first one's node as an interrupted addition.
+    """
     return locked(layout.directory / "add")
 
 
 def _join(layout: ClusterLayout, on_copied: OnCopied) -> ClusterLayout:
-    """Has a node join, or calls it off; returns the cluster with it, as the last one."""
+    """Adds one node, rolling the addition back if it is interrupted."""
     membership = _membership(layout, _newest(layout))
     larger, address = _prepare(layout, _next_id(layout, membership))
     try:
@@ -163,7 +154,7 @@ def _join(layout: ClusterLayout, on_copied: OnCopied) -> ClusterLayout:
 
 
 def _call_off(layout: ClusterLayout, raft_id: int) -> None:
-    """Removes a newcomer from the ledger, and all that there is of it here."""
+    """Rolls back an unfinished node addition and deletes the node's files."""
     if raft_id in _membership(layout, _newest(layout)).known:
         remove_node(layout, raft_id)
     directory = layout.node_directory(raft_id)
@@ -178,7 +169,7 @@ def _bring_in(
     membership: Membership,
     on_copied: OnCopied,
 ) -> None:
-    """Invites and starts a node, unless that is done; returns once it votes."""
+    """Invites and starts a prepared node, and waits until it becomes a voter."""
     raft_id = address.raft_id
     if raft_id not in membership.known:
         details = _details(larger, address)
@@ -199,13 +190,13 @@ def _bring_in(
 
 
 def _finish(layout: ClusterLayout) -> None:
-    """Notes that nothing is left to do for the newest node."""
+    """Marks the addition of the newest node as complete."""
     newest = layout.nodes[-1].raft_id
     (layout.node_directory(newest) / _UNFINISHED_FILE).unlink(missing_ok=True)
 
 
 def _next_id(layout: ClusterLayout, membership: Membership) -> int:
-    """The node that an interrupted call has begun to add, or else a new one."""
+    """Returns the Raft ID of an unfinished addition, or else the next unused ID."""
     begun = [
         raft_id
         for raft_id in membership.known.keys() - membership.gone.keys()
@@ -215,7 +206,7 @@ def _next_id(layout: ClusterLayout, membership: Membership) -> int:
 
 
 def _prepare(layout: ClusterLayout, raft_id: int) -> tuple[ClusterLayout, NodeAddress]:
-    """Makes a node's keys and settings unless they are there; returns the cluster with it."""
+    """Creates a new node's directory, keys and settings, or reuses existing ones."""
     directory = layout.node_directory(raft_id)
     others = tuple(node for node in layout.nodes if node.raft_id != raft_id)
     if (directory / CONFIG_FILE).exists():
@@ -227,7 +218,7 @@ def _prepare(layout: ClusterLayout, raft_id: int) -> tuple[ClusterLayout, NodeAd
     directory.mkdir(mode=0o700, exist_ok=True)
     (directory / _UNFINISHED_FILE).touch()
     if (directory / IDENTITY_DIRECTORY).exists():
-        shutil.rmtree(directory / IDENTITY_DIRECTORY)  # nobody has heard of these keys yet
+        shutil.rmtree(directory / IDENTITY_DIRECTORY)  # the ledger does not know these keys yet
     address = NodeAddress(raft_id, *free_addresses(3))
     larger = replace(layout, nodes=(*others, address))
     prepare_node(
@@ -238,7 +229,7 @@ def _prepare(layout: ClusterLayout, raft_id: int) -> tuple[ClusterLayout, NodeAd
 
 
 def _details(layout: ClusterLayout, address: NodeAddress) -> NodeDetails:
-    """What operators have to know of a node."""
+    """Returns a node's keys and addresses with proofs of possession, for its invitation."""
     keys = layout.node_directory(address.raft_id) / IDENTITY_DIRECTORY
     return NodeDetails.prove(
         layout.ledger_id,
@@ -253,20 +244,20 @@ def _details(layout: ClusterLayout, address: NodeAddress) -> NodeDetails:
 
 
 def _initialise(layout: ClusterLayout, raft_id: int) -> None:
-    """Makes a node of its directory unless it is one."""
+    """Initialises a new node's database and key backup, unless already done."""
     directory = layout.node_directory(raft_id)
     if (directory / INCARNATION_FILE).exists():
         return
     for name in (GENESIS_FILE, NODES_FILE):
         (directory / name).unlink(missing_ok=True)
     if (directory / DATABASE_DIRECTORY).exists():
-        shutil.rmtree(directory / DATABASE_DIRECTORY)  # half of one: no node has run on it
+        shutil.rmtree(directory / DATABASE_DIRECTORY)  # partly initialised; no node has used it
     initialise(directory, layout.genesis, raft_id, nodes=_newest(layout).nodes)
     keep(directory)
 
 
 def _order(layout: ClusterLayout, order: Node) -> None:
-    """Signs an order as the cluster's operator."""
+    """Submits a membership change, signed with the operator's key."""
     with Client(
         layout.endpoints, layout.genesis, tls=layout.ca_pem, signer=layout.operator_key
     ) as client:
@@ -274,10 +265,10 @@ def _order(layout: ClusterLayout, order: Node) -> None:
 
 
 def _newest(layout: ClusterLayout) -> GetStatusResponse:
-    """What the node says that has applied most.
+    """Returns the status of the most up-to-date node.
 
     Raises:
-        ClusterError: None answers, or their ledger cannot change its nodes.
+        ClusterError: No node is reachable, or the rules do not support membership changes.
     """
     return who_runs(layout.ca_pem, layout.endpoints)
 
@@ -298,9 +289,9 @@ def _wait(layout: ClusterLayout, what: str, condition: Callable[[Membership], bo
 
 
 def _save(former: ClusterLayout, layout: ClusterLayout) -> None:
-    """Writes down which nodes there are, also for clients, and for these first.
+    """Saves the new layout and updates the endpoints in the cluster's profile.
 
-    Who reads the former layout again then finds the profile as it is to be, and leaves it.
+    The profile is written first, so a retry with the old layout finds it already updated.
     """
     profile = layout.directory / FILE_NAME
     if profile.exists():

@@ -1,4 +1,4 @@
-"""What nodes say of themselves, asked one by one, without a key."""
+"""Requests each node's status over gRPC, without needing a key."""
 
 from collections.abc import Sequence
 from typing import Final
@@ -8,16 +8,19 @@ import grpc
 from tallystick_proto.transport import wire
 from tallystick_proto.v1 import ledger_pb2
 
-# Between two questions, for whoever waits until a node has done something.
+# Polling interval when waiting for a node.
 POLL_S: Final = 0.05
 STATUS_METHOD: Final = f"/{wire.SERVICE}/GetStatus"
 STATUS_TIMEOUT_S: Final = 2.0
-# Nodes are asked directly, whatever proxy the environment names.
+# Connect directly, ignoring any proxy in the environment.
 DIRECT: Final = (("grpc.enable_http_proxy", 0),)
 
 
 def all_statuses(ca_pem: bytes, endpoints: Sequence[str]) -> list[ledger_pb2.GetStatusResponse]:
-    """Returns the status of each node that answers, with all nodes; the most advanced one first."""
+    """Returns the status of each reachable node, most up-to-date first.
+
+    Each status includes the membership table.
+    """
     request = ledger_pb2.GetStatusRequest(with_nodes=True).SerializeToString()
     answers = [ask_node(ca_pem, each, request, STATUS_TIMEOUT_S) for each in endpoints]
     found = [each for each in answers if each is not None]
@@ -31,14 +34,14 @@ def ask_node(
     timeout_s: float,
     metadata: tuple[tuple[str, bytes]] | None = None,
 ) -> ledger_pb2.GetStatusResponse | None:
-    """Returns the status of the node at an address; None if it does not answer.
+    """Sends an encoded GetStatus request to a node. Returns None if the call fails.
 
     Args:
-        ca_pem: The authorities that its certificate may be signed by.
-        address: `host:port` for clients.
-        request: A GetStatusRequest.
-        timeout_s: When to give up.
-        metadata: A read token, for what not everybody may ask.
+        ca_pem: The trusted CA certificates.
+        address: The node's client address, as `host:port`.
+        request: An encoded GetStatusRequest.
+        timeout_s: The call's timeout.
+        metadata: A read token, for requests that need authorization.
     """
     credentials = grpc.ssl_channel_credentials(ca_pem)
     with grpc.secure_channel(address, credentials, options=DIRECT) as channel:

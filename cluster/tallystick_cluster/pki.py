@@ -1,24 +1,22 @@
-"""A private certificate authority for the mutual TLS between the nodes of one cluster.
+"""A private certificate authority for mutual TLS between a cluster's nodes.
 
-Theory of operation
--------------------
-Each cluster has its own authority, made when the cluster is made. It signs one certificate per
-node, good for both ends of a connection, because every node is server and client of every other.
-A peer is accepted when two independent checks agree:
+Each cluster has its own CA, which signs one certificate per node. The certificate is valid for both
+server and client authentication, because nodes connect to each other in both directions. A peer
+must pass two independent checks:
 
-1. TLS: the certificate chains to this cluster's authority and names the host dialled, or the
-   node itself (`node_name`), which lets a dialling node insist on *that* peer.
-2. The genesis: the peer's `transport_identity`, a hash of its public key, is pinned there. An
-   authority that was stolen can therefore still not add a node.
+1. TLS: the certificate chains to the cluster's CA and names the dialled host or the node itself
+   (`node_name`), which lets the caller require a specific peer.
+2. The genesis: it pins the peer's `transport_identity`, a hash of its public key. A stolen CA key
+   is therefore not enough to add a node.
 
-The identity covers the public key alone (SHA-256 of the DER SubjectPublicKeyInfo, the pin of
-RFC 7469 section 2.4), so a certificate is renewed for the same key, without a change to the ledger.
+The identity covers only the public key (SHA-256 of the DER SubjectPublicKeyInfo, as in RFC 7469
+section 2.4), so renewing a certificate for the same key needs no ledger change.
 
-Keys are ECDSA on P-256: every TLS stack offers it, while the BoringSSL inside gRPC does not accept
-Ed25519 certificates by default. These keys protect connections only; ledger signatures are
-Ed25519 and have nothing to do with this module.
+Keys are ECDSA P-256, which every TLS stack supports; gRPC's BoringSSL rejects Ed25519 certificates
+by default. These keys protect only connections and are unrelated to the ledger's Ed25519
+signatures.
 
-No clock is read here: the caller passes `now_ns`, and validity follows from it.
+This module never reads the clock. Validity periods are based on the caller's `now_ns`.
 """
 
 import hashlib
@@ -53,13 +51,13 @@ NODE_KEY_FILE: Final = "node-key.pem"
 
 DEFAULT_NAMES: Final = ("localhost", "127.0.0.1")
 
-# A certificate starts this much before `now_ns`, for peers whose clocks are behind.
+# Certificates are backdated by this much, to allow for clock skew.
 CLOCK_ALLOWANCE: Final = timedelta(hours=1)
-# The authority outlives each certificate that it signs.
+# The CA outlives every certificate that it signs.
 CA_LIFETIME: Final = timedelta(days=3650)
 NODE_LIFETIME: Final = timedelta(days=825)
 
-# Raft ids are u64 and 0 means "nobody" in Raft.
+# Raft IDs are u64, and 0 means "no node".
 MAX_RAFT_ID: Final = 2**64 - 1
 
 _FILE_MODE: Final = 0o600
@@ -68,11 +66,9 @@ _DIRECTORY_MODE: Final = 0o700
 
 @dataclass(frozen=True, slots=True)
 class CertificateAuthority:
-    """The authority of one cluster. `key_pem` can sign node certificates.
+    """A certificate authority's certificate and private key, as PEM.
 
-    Attributes:
-        certificate_pem: self-signed X.509 certificate, PEM.
-        key_pem: its P-256 private key, PKCS #8 PEM, not encrypted.
+    The certificate is self-signed X.509. The key is P-256, in unencrypted PKCS #8.
     """
 
     certificate_pem: bytes
@@ -81,12 +77,9 @@ class CertificateAuthority:
 
 @dataclass(frozen=True, slots=True)
 class NodeCredentials:
-    """What one node needs to speak mutual TLS.
+    """A node's TLS certificate and private key, and the CA certificate, as PEM.
 
-    Attributes:
-        ca_certificate_pem: the authority that its peers must be signed by, PEM.
-        certificate_pem: the node's own certificate, PEM.
-        key_pem: its P-256 private key, PKCS #8 PEM, not encrypted.
+    The key is P-256, in unencrypted PKCS #8.
     """
 
     ca_certificate_pem: bytes
@@ -95,15 +88,15 @@ class NodeCredentials:
 
     @property
     def transport_identity(self) -> bytes:
-        """The 32 bytes by which the genesis pins this node."""
+        """The public key hash (32 bytes) by which the genesis pins this node."""
         return transport_identity(self.certificate_pem)
 
 
 def node_name(raft_id: int) -> str:
-    """The DNS name in each certificate that says which node it is, for example `node-3`.
+    """Returns the DNS name that identifies a node in its certificate, such as `node-3`.
 
     Raises:
-        ValueError: `raft_id` is not in 1 … 2^64 - 1.
+        ValueError: `raft_id` is not in the range 1 to 2^64 - 1.
     """
     if not 1 <= raft_id <= MAX_RAFT_ID:
         raise ValueError(f"a Raft id lies in 1 … 2^64 - 1, not {raft_id}")
@@ -111,11 +104,9 @@ def node_name(raft_id: int) -> str:
 
 
 def make_ca(*, now_ns: int, cluster_name: str = "tallystick") -> CertificateAuthority:
-    """Make a new authority with a new key.
+    """Creates a self-signed certificate authority with a new P-256 key.
 
-    Args:
-        now_ns: the present, ns since the epoch.
-        cluster_name: shown in the certificates; means nothing to TLS.
+    `cluster_name` appears in the certificate for information only.
     """
     name = x509.Name(
         [
@@ -153,16 +144,12 @@ def issue_node_certificate(
     now_ns: int,
     names: Sequence[str] = DEFAULT_NAMES,
 ) -> NodeCredentials:
-    """Make a new key for a node and have the authority sign a certificate for it.
+    """Creates a node's TLS key and a CA-signed certificate that also covers `names`.
 
-    Args:
-        ca: the cluster's authority.
-        raft_id: the node's id, 1 … 2^64 - 1; the certificate also names `node_name(raft_id)`.
-        now_ns: the present, ns since the epoch.
-        names: host names and IP addresses under which the node is dialled.
+    The certificate always includes `node_name(raft_id)`. `names` adds host names and IP addresses.
 
     Raises:
-        ValueError: bad `raft_id`, or `ca` holds no usable certificate and key.
+        ValueError: `raft_id` is invalid, or `ca` has an invalid certificate or key.
     """
     key = ec.generate_private_key(ec.SECP256R1())
     own_name = node_name(raft_id)
@@ -175,16 +162,10 @@ def issue_node_certificate(
 
 
 def ask_for_certificate(raft_id: int, *, authorities: bytes, now_ns: int) -> NodeCredentials:
-    """Make a new key for a node whose authority is elsewhere.
+    """Creates a node's TLS key and a self-signed certificate, as a signing request.
 
-    Args:
-        raft_id: the node's id.
-        authorities: those that its peers must be signed by, PEM.
-        now_ns: the present, ns since the epoch.
-
-    Returns:
-        Credentials with a certificate that the key itself has signed. `grant_certificate` makes one
-        of it that others trust.
+    Use this when the CA is on another machine, where `grant_certificate` issues the trusted
+    certificate. `authorities` holds the CA certificates that peers must chain to, as PEM.
     """
     key, own_name = ec.generate_private_key(ec.SECP256R1()), node_name(raft_id)
     itself = _authority(key, _common_name(own_name), now_ns)
@@ -202,20 +183,13 @@ def grant_certificate(
     now_ns: int,
     names: Sequence[str],
 ) -> bytes:
-    """Have the authority sign the key of a node that was made elsewhere.
+    """Issues a CA-signed certificate for the key in a self-signed certificate.
 
-    Args:
-        ca: the cluster's authority.
-        raft_id: the node's id.
-        certificate_pem: what `ask_for_certificate` made. Only its key counts.
-        now_ns: the present, ns since the epoch.
-        names: host names and IP addresses under which the node is dialled.
-
-    Returns:
-        The certificate, PEM.
+    `certificate_pem` comes from `ask_for_certificate`, and only its key is used. `names` lists the
+    node's host names and IP addresses. Returns PEM.
 
     Raises:
-        ValueError: nobody shows that they hold the key.
+        ValueError: The certificate is not self-signed, so possession of the key is unproven.
     """
     asked = _load_certificate(certificate_pem)
     try:
@@ -234,19 +208,13 @@ def renew_node_certificate(
     now_ns: int,
     names: Sequence[str] | None = None,
 ) -> bytes:
-    """Have the authority sign a node's public key again, for a new lifetime.
+    """Reissues a certificate of this CA for the same key, with a new validity period.
 
-    Args:
-        ca: the authority that signed the node's certificate.
-        certificate_pem: that certificate, valid or expired.
-        now_ns: the present, ns since the epoch.
-        names: host names and IP addresses under which the node is dialled; None for the same.
-
-    Returns:
-        The new certificate, PEM. The node's private key stays as it is.
+    The old certificate may have expired. `names` replaces its host names and IP addresses, or None
+    keeps them. Returns PEM.
 
     Raises:
-        ValueError: it is no certificate of a node, or another authority signed it.
+        ValueError: The certificate is not a node certificate, or another CA signed it.
     """
     old = _load_certificate(certificate_pem)
     try:
@@ -265,18 +233,12 @@ def renew_node_certificate(
 def replace_certificate(
     ca: CertificateAuthority, certificate_pem: bytes, raft_id: int, *, now_ns: int
 ) -> bytes:
-    """Have the authority sign a node's public key, whoever has signed it before.
+    """Reissues a node's certificate under `ca`, whichever CA signed the old one.
 
-    The caller knows that the key is the node's.
-
-    Args:
-        ca: the authority.
-        certificate_pem: the node's certificate.
-        raft_id: the node's id.
-        now_ns: the present, ns since the epoch.
+    The caller must already have verified that the key belongs to the node.
 
     Raises:
-        ValueError: it is no certificate of this node.
+        ValueError: The certificate does not belong to this node.
     """
     old = _load_certificate(certificate_pem)
     try:
@@ -305,7 +267,7 @@ def _sign(
     alternatives: x509.SubjectAlternativeName,
     now_ns: int,
 ) -> bytes:
-    """A certificate of a node, PEM."""
+    """Signs a node certificate for TLS server and client authentication."""
     ca_certificate = _load_certificate(ca.certificate_pem)
     ca_key = _load_key(ca.key_pem)
     now = _datetime_of(now_ns)
@@ -335,12 +297,14 @@ def _sign(
 
 
 def expires_on(certificate_pem: bytes) -> date:
-    """The last day, in UTC, on which a certificate is valid."""
+    """Returns the UTC date on which a certificate expires."""
     return _load_certificate(certificate_pem).not_valid_after_utc.date()
 
 
 def transport_identity(certificate_pem: bytes) -> bytes:
-    """The 32 bytes by which the genesis pins a node: SHA-256 of its DER SubjectPublicKeyInfo.
+    """Returns the SHA-256 hash of a certificate's DER-encoded SubjectPublicKeyInfo.
+
+    The genesis pins each node by this value.
 
     Raises:
         ValueError: `certificate_pem` is not a PEM certificate with a supported key.
@@ -355,11 +319,11 @@ def transport_identity(certificate_pem: bytes) -> bytes:
 
 
 def write_ca(directory: Path, ca: CertificateAuthority) -> None:
-    """Write the authority into `directory` (mode 0700), each file with mode 0600.
+    """Writes a CA's key and certificate (mode 0600) into `directory` (mode 0700).
 
     Raises:
-        FileExistsError: there is an authority already; an existing key is never overwritten.
-        OSError: the directory or a file cannot be written.
+        FileExistsError: A CA already exists there. Keys are never overwritten.
+        OSError: The directory or a file cannot be written.
     """
     _write_private(directory / CA_KEY_FILE, ca.key_pem)
     _write_private(directory / CA_CERTIFICATE_FILE, ca.certificate_pem)
@@ -367,10 +331,10 @@ def write_ca(directory: Path, ca: CertificateAuthority) -> None:
 
 
 def read_ca(directory: Path) -> CertificateAuthority:
-    """Read what `write_ca` wrote.
+    """Reads a CA's key and certificate from a directory.
 
     Raises:
-        OSError: a file is missing or cannot be read.
+        OSError: A file is missing or unreadable.
     """
     return CertificateAuthority(
         certificate_pem=(directory / CA_CERTIFICATE_FILE).read_bytes(),
@@ -379,13 +343,13 @@ def read_ca(directory: Path) -> CertificateAuthority:
 
 
 def write_node_credentials(directory: Path, credentials: NodeCredentials) -> None:
-    """Write a node's credentials into `directory` (mode 0700), each file with mode 0600.
+    """Writes a node's TLS credentials (mode 0600) into `directory` (mode 0700).
 
-    The authority's key is not among them: a node cannot sign certificates.
+    The CA's key is not included, so a node cannot sign certificates.
 
     Raises:
-        FileExistsError: there are credentials already; an existing key is never overwritten.
-        OSError: the directory or a file cannot be written.
+        FileExistsError: Credentials already exist there. Keys are never overwritten.
+        OSError: The directory or a file cannot be written.
     """
     _write_private(directory / NODE_KEY_FILE, credentials.key_pem)
     _write_private(directory / NODE_CERTIFICATE_FILE, credentials.certificate_pem)
@@ -395,7 +359,7 @@ def write_node_credentials(directory: Path, credentials: NodeCredentials) -> Non
 
 def _write_private(path: Path, content: bytes) -> None:
     path.parent.mkdir(mode=_DIRECTORY_MODE, parents=True, exist_ok=True)
-    # The mode is set at creation: there is no moment at which others could read the key.
+    # Set the mode at creation, so that the key is never readable by others.
     descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, _FILE_MODE)
     with os.fdopen(descriptor, "wb") as file:
         file.write(content)

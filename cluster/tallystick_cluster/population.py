@@ -1,7 +1,8 @@
-"""The payers of a load test: principals with keys, accounts of one unit, and money in them.
+"""Generates principals with funded accounts for load tests and demos.
 
-A population is made of envelopes in groups; each group needs those before it. It can be written to
-a file, so that other processes can sign for it. Its keys guard no value.
+A population is created by groups of envelopes, where each group depends on the previous ones. It
+can be saved to a file so that other processes can sign with its keys, which protect nothing of
+value.
 """
 
 import json
@@ -37,19 +38,16 @@ from tallystick_ledger.records import (
 )
 from tallystick_ledger.signing.keys import SigningKey, prove_possession
 
-# Ten seconds below what a genesis allows by default.
+# Ten seconds below the default maximum envelope lifetime.
 LIFETIME_NS: Final = 590_000_000_000
 FUNDS: Final = 1 << 60
 
 
 @dataclass(frozen=True, slots=True)
 class Party:
-    """One payer.
+    """A generated principal with its key seed and concatenated account IDs.
 
-    Attributes:
-        seed: 32 bytes of its key.
-        principal: Its id.
-        accounts: 16 bytes for each of its accounts.
+    The seed is 32 bytes, and each account ID is 16.
     """
 
     seed: bytes
@@ -57,13 +55,12 @@ class Party:
     accounts: bytes
 
     def draft(self, ledger_id: LedgerId) -> Draft:
-        """Begins an envelope of its own, which is valid for nearly ten minutes."""
+        """Starts an envelope that the party signs, valid for nearly ten minutes."""
         signer = Signer(SigningKey(self.seed), self.principal)
         return Draft(ledger_id, signer, LIFETIME_NS / 1e9, MACHINE)
 
     @property
     def account_ids(self) -> list[AccountId]:
-        """Its accounts, one by one."""
         return [
             AccountId(self.accounts[at : at + ID_BYTES])
             for at in range(0, len(self.accounts), ID_BYTES)
@@ -72,12 +69,9 @@ class Party:
 
 @dataclass(frozen=True, slots=True)
 class Payee:
-    """A payee that redeems vouchers.
+    """A payee's key seed, with the concatenated IDs and key seeds of its channels.
 
-    Attributes:
-        seed: 32 bytes of its key.
-        channels: 16 bytes for the id of each channel that pays it.
-        channel_seeds: 32 bytes for the key of each of these, which is the payer's.
+    Each seed is 32 bytes, and each channel ID is 16. The channel keys belong to the payers.
     """
 
     seed: bytes
@@ -87,13 +81,13 @@ class Payee:
 
 @dataclass(frozen=True, slots=True)
 class Offers:
-    """What the payees sell by cards.
+    """The model, meters and rate cards used to generate metered traffic.
 
     Attributes:
-        model: 16 bytes of its name.
-        meters: Likewise, of tokens in and of tokens out.
-        cards: 16 bytes for the card of each payee.
-        priced_from_ns: When all of them are in force.
+        model: The model's name ID (16 bytes).
+        meters: The name IDs of the input and output token meters.
+        cards: The concatenated IDs of each payee's rate card (16 bytes each).
+        priced_from_ns: When all of the cards are in effect.
     """
 
     model: bytes
@@ -104,13 +98,9 @@ class Offers:
 
 @dataclass(frozen=True, slots=True)
 class Population:
-    """All payers of one load test.
+    """The generated parties on one ledger, with optional channels and rate cards.
 
-    Attributes:
-        ledger_id: The ledger's id, 32 bytes.
-        parties: The payers, each with equally many accounts.
-        payees: Payees of channels, if there are any; they are not written to a file.
-        offers: What is sold by cards, if anything; likewise.
+    All parties have the same number of accounts. `write` does not save `payees` or `offers`.
     """
 
     ledger_id: LedgerId
@@ -119,7 +109,7 @@ class Population:
     offers: Offers | None = None
 
     def write(self, path: Path) -> None:
-        """Writes a JSON file that only its owner can read."""
+        """Saves the ledger ID and the parties to a file that only the owner can read."""
         content = {
             "ledger_id": self.ledger_id.hex(),
             "parties": [
@@ -136,7 +126,7 @@ class Population:
 
     @classmethod
     def read(cls, path: Path) -> Self:
-        """Reads what `write` wrote."""
+        """Loads a population saved by `write`."""
         content = json.loads(path.read_text())
         parties = tuple(
             Party(
@@ -151,12 +141,9 @@ class Population:
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """A population and the envelopes that make it.
+    """A population and the signed envelopes that create it.
 
-    Attributes:
-        population: The payers.
-        groups: Envelopes that register everybody; each group needs the ones before.
-        unit: What all accounts are of.
+    Each group of envelopes depends on the previous groups. All accounts are in `unit`.
     """
 
     population: Population
@@ -165,12 +152,12 @@ class Plan:
 
 
 def fresh_id() -> EnvelopeId:
-    """An envelope id made now."""
+    """Returns a new envelope ID based on the current time."""
     return new_envelope_id(time.time_ns() // 1_000_000, os.urandom(ID_RANDOM_BYTES))
 
 
 def sealed(ledger_id: LedgerId, key: SigningKey, envelope_id: EnvelopeId, records: bytes) -> bytes:
-    """A signed envelope that is valid for nearly ten minutes."""
+    """Signs encoded records into an envelope that is valid for `LIFETIME_NS`."""
     return seal(key, ledger_id, envelope_id, TimestampNs(time.time_ns() + LIFETIME_NS), records)
 
 
@@ -182,20 +169,20 @@ def plan_population(
     accounts_each: int,
     funds: int = FUNDS,
 ) -> Plan:
-    """Makes principals, a unit, accounts and money.
+    """Signs the envelopes that create a unit, principals and their funded accounts.
 
     Args:
-        ledger_id: The ledger's id.
-        operator: The only operator key of its genesis.
-        parties: How many principals pay.
-        accounts_each: Accounts of each.
-        funds: What is issued to each account.
+        ledger_id: The ledger's ID.
+        operator: The only operator key in the genesis.
+        parties: The number of paying principals.
+        accounts_each: The number of accounts per principal.
+        funds: The amount issued to each account.
     """
     owner = Party(operator.seed, operator_principal(ledger_id, 0), b"")
     registration, making = owner.draft(ledger_id), owner.draft(ledger_id)
     registered = [_register(registration) for _ in range(parties + 1)]
     issuer = registered.pop()
-    # Symbols are taken once for all; a ledger may be loaded more than once.
+    # Symbols must be unique, and a ledger may be load-tested more than once.
     record = Unit(exponent=0, issuer=issuer.principal, symbol=f"L{os.urandom(4).hex().upper()}")
     unit = UnitId(making.add_creating(record))
     openings: list[Draft] = []
@@ -223,7 +210,7 @@ def plan_population(
 
 
 def _register(registration: Draft) -> Party:
-    """Somebody new, without accounts."""
+    """Adds a new principal with a random key to the `registration` draft."""
     key, principal = SigningKey(os.urandom(32)), PrincipalId(registration.next_id())
     possession = prove_possession(key, registration.ledger_id, principal)
     registration.add(Principal(PrincipalType.ORGANISATION, key.public_key, possession, principal))

@@ -1,4 +1,4 @@
-"""Gives a stopped cluster new ports in place of those that other programs have taken."""
+"""Moves a stopped local cluster off ports that other programs now use."""
 
 import json
 import socket
@@ -16,15 +16,12 @@ _ADDRESSES: Final = ("client", "peer", "metrics")
 
 
 def leave_taken_ports(layout: ClusterLayout) -> dict[str, str]:
-    """Write free addresses into all files of the cluster in place of those that are taken.
+    """Replaces occupied ports in a stopped cluster, and maps old addresses to new.
 
-    While one of its nodes runs nothing changes: that one would not learn of it.
-
-    Returns:
-        The new address of each that was taken.
+    Does nothing while any node is running, because that node would not see the change.
 
     Raises:
-        ClusterError: There are not so many free ports.
+        ClusterError: There are not enough free ports.
         OSError: A file cannot be read or written.
     """
     if any(process_of(layout, node.raft_id) is not None for node in layout.nodes):
@@ -34,7 +31,7 @@ def leave_taken_ports(layout: ClusterLayout) -> dict[str, str]:
     moved = dict(zip(taken, free_addresses(len(taken)), strict=True))
     directories = [layout.node_directory(node.raft_id) for node in layout.nodes]
     nodes = [each / CONFIG_FILE for node in directories for each in (node, keep_of(node))]
-    # The list of all comes last: after an interruption, the next call finds the same ports taken.
+    # Write cluster.json last, so that a retry after an interruption finds the same ports in use.
     for path in (*nodes, layout.directory / FILE_NAME, layout.directory / CLUSTER_FILE):
         if moved and path.exists():
             text = path.read_text(encoding="utf-8")
@@ -45,10 +42,10 @@ def leave_taken_ports(layout: ClusterLayout) -> dict[str, str]:
 
 
 def is_taken(address: str) -> bool:
-    """Whether another program listens there."""
+    """Returns whether an address is in use, by trying to bind to it."""
     host, _, port = address.rpartition(":")
     with socket.socket() as probe:
-        # As nodes do: what is left of their own former connections is not in the way.
+        # Use SO_REUSEADDR as nodes do, so that their old connections do not block the port.
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
             probe.bind((host, int(port)))

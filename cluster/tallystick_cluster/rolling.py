@@ -1,9 +1,8 @@
-"""Restart the nodes of a cluster one after another, while the ledger goes on.
+"""Rolling restarts of a local cluster.
 
-A node is stopped only when all nodes are connected with each other and have caught up: then the
-others are a majority without it. The leader comes last; as it stops, it hands leadership over. If
-a node does not come back, the rest stay as they are. Two such restarts at a time could each stop a
-node, and leave no majority: the second one waits for the first.
+A node is stopped only when all nodes are connected and caught up, so the others always form a
+majority. The leader goes last and transfers leadership as it stops. If a node does not come back,
+the rest are not restarted. A lock serialises restarts, since two at once could stop a majority.
 """
 
 import time
@@ -28,19 +27,14 @@ CATCH_UP_TIMEOUT_S: Final = 60.0
 
 
 def restart_nodes(layout: ClusterLayout, timeout_s: float = CATCH_UP_TIMEOUT_S) -> list[int]:
-    """Restarts all nodes, each after the one before it has caught up.
+    """Restarts the nodes one at a time, the leader last, and returns their order.
 
-    Args:
-        layout: The cluster. All of its nodes have to run.
-        timeout_s: How long one node may take to come back and catch up.
-
-    Returns:
-        Raft ids in the order in which they were restarted.
+    All nodes must be running. `timeout_s` is the time that each node has to restart and catch up.
 
     Raises:
-        NodeStateError: A node does not run; nothing was stopped.
-        NodeFailedError: A node ended after its start; the rest were left alone.
-        NotReadyError: A node has not caught up in time; the rest were left alone.
+        NodeStateError: A node is not running. Nothing was stopped.
+        NodeFailedError: A restarted node exited. The rest were not restarted.
+        NotReadyError: A node did not catch up in time. The rest were not restarted.
     """
     with locked(layout.directory / "restart"):
         return _restart_nodes(layout, timeout_s)
@@ -66,7 +60,7 @@ def _restart_nodes(layout: ClusterLayout, timeout_s: float) -> list[int]:
 
 
 def _wait_whole(layout: ClusterLayout, timeout_s: float, restarted: Sequence[int]) -> int:
-    """Waits until every node is connected with all others and has caught up; returns the leader."""
+    """Waits until all nodes are connected and caught up, and returns the leader's ID."""
     deadline_s, committed = time.monotonic() + timeout_s, None
     rest = _rest(layout, restarted)
     while True:
@@ -77,7 +71,7 @@ def _wait_whole(layout: ClusterLayout, timeout_s: float, restarted: Sequence[int
                 raise NodeFailedError(f"node {state.raft_id} ended{rest}\n{tail}")
         statuses = [state.status for state in states if state.status is not None]
         leaders = [status.raft_id for status in statuses if status.role == "leader"]
-        # What was committed a round ago: under load there is always something newer.
+        # Compare with the previous poll's commit index: under load, the latest one is always ahead.
         missing = [state.raft_id for state in states if not _is_whole(state.status, committed)]
         if not missing and len(leaders) == 1:
             return leaders[0]
@@ -97,7 +91,7 @@ def _is_whole(status: GetStatusResponse | None, committed: int | None) -> bool:
 
 
 def _why(states: Sequence[NodeState], missing: Sequence[int], timeout_s: float) -> str:
-    """What a node did not reach in time."""
+    """Describes why the cluster did not become healthy within the timeout."""
     silent = [state.raft_id for state in states if state.status is None]
     if silent:
         return f"node {silent[0]} does not answer after {timeout_s:.0f} s"
@@ -107,6 +101,6 @@ def _why(states: Sequence[NodeState], missing: Sequence[int], timeout_s: float) 
 
 
 def _rest(layout: ClusterLayout, restarted: Sequence[int]) -> str:
-    """Names the nodes that were not restarted."""
+    """Describes the nodes that have not been restarted yet, or returns ""."""
     rest = [str(node.raft_id) for node in layout.nodes if node.raft_id not in restarted]
     return f"; not restarted: node {', '.join(rest)}" if rest else ""

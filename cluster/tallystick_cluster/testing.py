@@ -1,13 +1,15 @@
-"""Lets the tests of your programs pay: a real ledger, and a gateway with a small model on it.
+"""A pytest fixture that provides a running ledger and gateway.
 
-    def test_an_answer_is_paid(tallystick_ledger):
+Example:
+
+    def test_request_is_billed(tallystick_ledger):
         client = OpenAI(base_url=tallystick_ledger.base_url, api_key=tallystick_ledger.api_key)
         ...
         with tallystick_ledger.client() as ledger:  # signs as the customer, acme
             assert ledger.accounts.balance("acme.USD") < 100 * 10**9
 
-pytest finds the fixture by itself. Elsewhere, use `running`. Each is `tallystick dev` in a process
-of its own.
+pytest discovers the fixture automatically. Outside pytest, use `running`. Both run `tallystick dev`
+in a subprocess.
 """
 
 import json
@@ -21,7 +23,7 @@ from typing import TYPE_CHECKING, Final
 
 import pytest
 
-if TYPE_CHECKING:  # pytest reads this module at each start, also where nobody uses it
+if TYPE_CHECKING:  # pytest imports this module on every run, even if the fixture is unused
     from tallystick import Client
 
 _PROGRAM: Final = "from tallystick.cli import main; main()"
@@ -30,13 +32,15 @@ _STOP_TIMEOUT_S: Final = 60.0
 
 @dataclass(frozen=True, slots=True)
 class DevLedger:
-    """A ledger that runs, with a seller `shop` and a customer `acme` with 100 USD.
+    """A running ledger and gateway, with a seller `shop` and a customer `acme`.
+
+    The customer starts with 100 USD.
 
     Attributes:
-        base_url: The API of the paid model, up to `/v1`.
-        api_key: The customer's API key for it.
+        base_url: The gateway's base URL, ending in `/v1`.
+        api_key: The customer's API key.
         model: The model's name.
-        directory: Where the ledger is: a profile for commands and clients.
+        directory: The ledger's directory, usable as a profile for commands and clients.
     """
 
     base_url: str
@@ -45,7 +49,7 @@ class DevLedger:
     directory: Path
 
     def client(self, key: str = "acme") -> "Client":
-        """Returns a client that signs with a key of the ledger's: `acme`, `shop`, `operator`."""
+        """Creates a client that signs with the key `acme`, `shop` or `operator`."""
         from tallystick import Client  # noqa: PLC0415 - see above
 
         return Client.from_profile(self.directory, key=key)
@@ -53,14 +57,14 @@ class DevLedger:
 
 @contextmanager
 def running(directory: Path | str, *options: str) -> Iterator[DevLedger]:
-    """Runs `tallystick dev` within the block.
+    """Runs `tallystick dev` in a subprocess for the duration of the block.
 
     Args:
-        directory: Where the ledger is kept.
-        options: More of the command's, such as `--prices`, `prices.csv`.
+        directory: The directory for the ledger's data.
+        options: Additional command-line arguments, such as `--prices`, `prices.csv`.
 
     Raises:
-        RuntimeError: It did not start; standard error has the reason.
+        RuntimeError: The command failed to start. The reason is on standard error.
     """
     command = ["dev", "--json", "--port", "0", "--dir", str(directory), *options]
     with subprocess.Popen(
@@ -82,6 +86,6 @@ def running(directory: Path | str, *options: str) -> Iterator[DevLedger]:
 
 @pytest.fixture(scope="session")
 def tallystick_ledger(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DevLedger]:
-    """A real ledger with a paid model, for all tests of a run."""
+    """Provides one running ledger and gateway for the whole test session."""
     with running(tmp_path_factory.mktemp("tallystick")) as ledger:
         yield ledger

@@ -1,8 +1,8 @@
-"""Small signed traffic for campaigns, and what all programs that send traffic share.
+"""Generates random transfers against a local cluster, for demos and tests.
 
-`setup_traffic` registers principals on a running cluster that pay each other, and
-`Traffic.envelope` makes one envelope of one transfer at a time. Choices come from the generator
-that is passed in; ids and nonces are random bytes of the system, because they must never repeat.
+`setup_traffic` registers funded principals on a running cluster, and `Traffic.envelope` creates one
+transfer at a time. Parties and amounts come from the caller's random generator. IDs and nonces use
+system randomness, because they must never repeat.
 """
 
 import os
@@ -47,7 +47,7 @@ _CODECS: Final = (wire.encode_submit_request, wire.decode_submit_response)
 
 SETUP_TIMEOUT_S: Final = 30.0
 LEADER_POLL_S: Final = 0.1
-# Nothing is decided yet: the same bytes are sent again, to the leader at that time.
+# Codes with no final outcome: resend the same bytes to the current leader.
 UNDECIDED: Final = frozenset({Code.NOT_LEADER, Code.UNAVAILABLE, Code.OVERLOADED})
 OUTCOME_BYTES: Final = 32
 # The signer's public key in an envelope's header.
@@ -56,7 +56,7 @@ SIGNER: Final = HEADER.slice_of("signer")
 
 @dataclass(frozen=True, slots=True)
 class Party:
-    """A principal with one key and one account."""
+    """A generated principal with its signing key and one account."""
 
     key: SigningKey
     principal: PrincipalId
@@ -65,23 +65,23 @@ class Party:
 
 @dataclass(frozen=True, slots=True)
 class Traffic:
-    """Payers and payees of one ledger."""
+    """A set of funded parties that make random transfers to each other."""
 
     ledger_id: LedgerId
     unit: UnitId
     parties: tuple[Party, ...]
 
     def party_of(self, key: bytes) -> Party:
-        """The owner of a public key."""
+        """Returns the party with the given public key."""
         return next(party for party in self.parties if party.key.public_key == key)
 
     def signer_of(self, envelope: bytes) -> Signer:
-        """The signer of an envelope."""
+        """Returns the signer of an encoded envelope."""
         party = self.party_of(envelope[SIGNER])
         return Signer(party.key, party.principal)
 
     def envelope(self, generator: random.Random) -> bytes:
-        """One signed transfer between two parties."""
+        """Returns a signed envelope with one random transfer between two parties."""
         payer, payee = generator.sample(self.parties, 2)
         amount = Amount(generator.randint(1, MAX_TRANSFER))
         record = Transfer(payer.account, payee.account, amount).encode(os.urandom(NONCE_BYTES))
@@ -89,10 +89,10 @@ class Traffic:
 
 
 def setup_traffic(layout: ClusterLayout) -> Traffic:
-    """Registers parties, a unit, accounts and money on a running cluster.
+    """Creates a unit and `PARTIES` funded parties on the cluster.
 
     Raises:
-        ClusterError: Something was refused, or nobody leads.
+        ClusterError: A record was rejected, or there is no leader.
     """
     ledger_id = layout.ledger_id
     plan = plan_population(ledger_id, layout.operator_key, parties=PARTIES, accounts_each=1)
@@ -105,24 +105,24 @@ def setup_traffic(layout: ClusterLayout) -> Traffic:
 
 
 def submitter(channel: grpc.Channel) -> Submit:
-    """Submit on a channel."""
+    """Returns a blocking stub for the Submit RPC."""
     return channel.unary_unary(wire.SUBMIT_METHOD, *_CODECS)
 
 
 def async_submitter(channel: aio.Channel) -> AsyncSubmit:
-    """Submit on a channel of an event loop."""
+    """Returns an async stub for the Submit RPC."""
     call: AsyncSubmit = channel.unary_unary(wire.SUBMIT_METHOD, *_CODECS)
     return call
 
 
 def submit_all(layout: ClusterLayout, messages: Iterable[bytes]) -> None:
-    """Submits one message after the other to the leader, and insists that every record is OK.
+    """Submits messages to the leader in order, and raises unless all succeed.
 
-    When leadership moves, the same bytes go to the next leader.
+    If the leader changes, the same bytes are resent to the new leader.
 
     Raises:
-        ClusterError: Something was refused, or nobody leads for long.
-        grpc.RpcError: The leader does not answer.
+        ClusterError: A record was rejected, or no leader was found in time.
+        grpc.RpcError: The leader did not respond.
     """
     with ExitStack() as channels:
         submit: Submit | None = None
@@ -137,7 +137,7 @@ def submit_all(layout: ClusterLayout, messages: Iterable[bytes]) -> None:
                 if time.monotonic() > deadline_s:
                     raise ClusterError("nobody leads")
                 submit = None
-                success = {Code.OK, Code.DUPLICATE}  # the former leader may have ordered it
+                success = {Code.OK, Code.DUPLICATE}  # the previous leader may have committed it
                 time.sleep(LEADER_POLL_S)
             if not codes <= success or any(answer.results):
                 names = ", ".join(sorted(code.name for code in codes))
@@ -146,14 +146,14 @@ def submit_all(layout: ClusterLayout, messages: Iterable[bytes]) -> None:
 
 
 def codes_of(answer: wire.SubmitResponse) -> set[Code]:
-    """The codes of an answer's envelopes."""
+    """Returns the distinct outcome codes in a Submit response."""
     outcomes = answer.outcomes
     found = {outcomes[at : at + 2] for at in range(0, len(outcomes), OUTCOME_BYTES)}
     return {Code(int.from_bytes(code, "little")) for code in found}
 
 
 def _submit_of_leader(layout: ClusterLayout, channels: ExitStack) -> "Submit | None":
-    """Submit of the node that leads; None if none does."""
+    """Returns a Submit stub for the current leader, or None if there is no leader."""
     for state in node_states(layout):
         if state.status is not None and state.status.role == "leader":
             credentials = grpc.ssl_channel_credentials(layout.ca_pem)
@@ -163,7 +163,10 @@ def _submit_of_leader(layout: ClusterLayout, channels: ExitStack) -> "Submit | N
 
 
 def quantiles(latencies_ms: list[float]) -> dict[str, float]:
-    """p50, p99, p99.9 and the largest; zeros of nothing."""
+    """Returns the p50, p99, p99.9 and maximum of the latencies, in milliseconds.
+
+    All values are 0 if the list is empty.
+    """
     if len(latencies_ms) < 2:
         only = latencies_ms[0] if latencies_ms else 0.0
         return dict.fromkeys(("p50", "p99", "p99_9", "max"), round(only, 2))

@@ -1,19 +1,19 @@
-"""The demo: three nodes settle real usage, lose their leader on the way, and prove what is left.
+"""Demo: three nodes settle real LLM usage, survive a leader crash and verify it.
 
-| module | what |
+| module | purpose |
 |---|---|
-| plan.py | who asks whom for which request, at which price; a pure function |
-| population.py | registers principals, keys, units, accounts and money |
-| settle.py | reserves and captures each request through the SDK, and keeps what was acknowledged |
-| outage.py | kills the leader by SIGKILL, starts it again, and measures |
-| replay.py | reads one stopped node's own directory and replays it |
+| plan.py | assigns each request a consumer, provider and price; a pure function |
+| population.py | registers principals, keys, units and accounts, and issues deposits |
+| settle.py | reserves and captures each request through the SDK, and records the receipts |
+| outage.py | kills the leader with SIGKILL, restarts it and measures the outage |
+| replay.py | replays the log in a stopped node's data directory |
 | checks.py | the result of a check |
-| proofs.py | compares what the nodes hold with what was acknowledged and with the trace |
-| report.py | the figures, for people and for programs |
+| proofs.py | compares the nodes' data with the receipts and the trace |
+| report.py | prints the results |
 | app.py | `tallystick demo` |
 
-The requests, their sizes and the skew between consumers are real. Consumers, providers, prices, and
-who asks whom are made up. The output says so.
+The requests, their sizes and the skew between consumers are real. Consumers, providers, prices and
+the assignment of requests are synthetic, as the output states.
 """
 
 import tallystick_ledger  # noqa: F401 - installs the aliases of moved modules

@@ -1,10 +1,10 @@
-"""The answers that clients received, kept outside all nodes.
+"""Records the acknowledgements that clients receive and detects contradictions.
 
-The witness gets every answer. It remembers the first one for each envelope, compares all later
-ones with it, and checks that the ledger's order agrees with the order of events: an envelope that
-was sent after another one was acknowledged has the higher sequence number.
+The log stores the first acknowledgement of each envelope, independently of the nodes, and compares
+later ones with it. It also checks real-time order: an envelope sent after another was acknowledged
+must have a higher sequence number.
 
-It belongs to one event loop.
+Not thread-safe: use it from one event loop.
 """
 
 import asyncio
@@ -19,12 +19,12 @@ from tallystick_ledger.limits import ENVELOPE_HEADER_BYTES
 
 @dataclass(frozen=True, slots=True)
 class Acknowledgement:
-    """The outcome of one envelope, as a client received it or as a node's log has it.
+    """The outcome of one envelope, as reported to a client or found in a node's log.
 
     Attributes:
-        first_sequence: Sequence number of its first record.
-        timestamp_ns: Timestamp of its first record.
-        results: 16 bytes a record; empty when all are OK.
+        first_sequence: Sequence number of the envelope's first record.
+        timestamp_ns: Timestamp of the envelope's first record.
+        results: 16 bytes per record, or empty if all results are OK.
     """
 
     first_sequence: int
@@ -33,18 +33,18 @@ class Acknowledgement:
 
 
 def header_digest(envelope: bytes | memoryview) -> bytes:
-    """SHA-256 of an envelope's header: the same header is the same envelope."""
+    """Returns the SHA-256 hash of the envelope's header, which identifies it."""
     return hashlib.sha256(envelope[:ENVELOPE_HEADER_BYTES]).digest()
 
 
 class AcknowledgementLog:
-    """All answers that clients received.
+    """Collects the acknowledgements of all clients and checks their consistency.
 
     Attributes:
-        told: The first answer, by header digest.
-        repeats: Answers about envelopes that had been answered before.
-        refused: Refusals before ordering, by code.
-        contradictions: Sentences about answers that contradict each other.
+        told: The first acknowledgement of each envelope, by header digest.
+        repeats: Number of repeated acknowledgements.
+        refused: Number of envelopes rejected before sequencing, by code.
+        contradictions: A description of each inconsistency found.
     """
 
     def __init__(self) -> None:
@@ -58,21 +58,18 @@ class AcknowledgementLog:
 
     @property
     def count(self) -> int:
-        """Envelopes that were acknowledged."""
+        """The number of distinct envelopes acknowledged so far."""
         return len(self.told)
 
     @property
     def newest(self) -> int:
-        """Highest sequence number in any answer. Read it before sending."""
+        """The highest `first_sequence` acknowledged so far. Read it before sending."""
         return self._newest
 
     def tell(self, envelope: bytes, told: Acknowledgement, sent_after: int) -> None:
-        """Notes an acknowledgement.
+        """Records an acknowledgement and checks it against earlier ones.
 
-        Args:
-            envelope: Its bytes.
-            told: The answer.
-            sent_after: `newest` before the envelope was first sent.
+        `sent_after` is the value of `newest` before the envelope was first sent.
         """
         digest = header_digest(envelope)
         before = self.told.get(digest)
@@ -91,14 +88,14 @@ class AcknowledgementLog:
                 future.set_result(None)
 
     def refuse(self, envelope: bytes, code: Code) -> None:
-        """Notes that an envelope was refused for good."""
+        """Records a permanent rejection and flags it if the envelope was acknowledged."""
         self.refused[code.name] += 1
         digest = header_digest(envelope)
         if digest in self.told:
             self._contradict(digest, f"told {self.told[digest]}, then refused: {code.name}")
 
     async def until(self, count: int) -> None:
-        """Returns once `count` envelopes have been acknowledged, since the beginning."""
+        """Waits until `count` envelopes have been acknowledged in total."""
         if len(self.told) >= count:
             return
         future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -107,7 +104,7 @@ class AcknowledgementLog:
         await future
 
     async def more(self, count: int) -> None:
-        """Returns once `count` envelopes more than now have been acknowledged."""
+        """Waits until `count` more envelopes have been acknowledged."""
         await self.until(len(self.told) + count)
 
     def _contradict(self, digest: bytes, what: str) -> None:

@@ -1,4 +1,4 @@
-"""`tallystick demo`, and `economy` below it."""
+"""The `tallystick demo` command."""
 
 from typing import Annotated
 
@@ -24,7 +24,7 @@ def demo(
     keep: place.Keep = None,
     as_json: place.AsJson = False,
 ) -> None:
-    """Settle real usage on three nodes, kill their leader, and prove that nothing was lost."""
+    """Settle real usage on three nodes, kill the leader, and verify that nothing was lost."""
     if context.invoked_subcommand is not None:
         return
     reporter = Reporter(to_stderr=as_json)

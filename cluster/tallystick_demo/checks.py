@@ -1,4 +1,4 @@
-"""The result of a check. A check that compared nothing fails."""
+"""The pass or fail results that the demos print at the end of a run."""
 
 from collections.abc import Iterable
 from dataclasses import dataclass
@@ -9,12 +9,12 @@ SHOWN_PROBLEMS: Final = 3
 
 @dataclass(frozen=True, slots=True)
 class Check:
-    """The result of a check.
+    """The result of one end-of-run check.
 
     Attributes:
-        name: A word for programs.
-        ok: Whether it passed.
-        text: What was compared, and what is wrong if it failed.
+        name: Machine-readable identifier.
+        ok: Whether the check passed.
+        text: Description of the check, followed by any problems found.
     """
 
     name: str
@@ -23,13 +23,9 @@ class Check:
 
 
 def check(name: str, text: str, problems: Iterable[str], *, count: int = 1) -> Check:
-    """Returns the result of a check.
+    """Builds a `Check` that fails if there are problems or `count` is zero.
 
-    Args:
-        name: A word for programs.
-        text: What was compared.
-        problems: What is wrong, if anything.
-        count: How much was compared; the check fails if that is nothing.
+    `count` is the number of items compared, so a check cannot pass vacuously.
     """
     found = list(problems)
     if not count:

@@ -1,4 +1,4 @@
-"""The subcommand of `tallystick` that runs the demos."""
+"""Registers the demo command with the `tallystick` CLI."""
 
 from typing import Final
 

@@ -1,4 +1,4 @@
-"""What a demo writes to: lines, steps and tables, a bar on a terminal and a line elsewhere."""
+"""Console output for the demos: progress bars, tables and check results."""
 
 import sys
 from collections.abc import Callable, Iterator
@@ -10,16 +10,15 @@ from rich.markup import escape
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
 from rich.table import Table
 
-# Without a terminal: number of progress lines, and their width.
+# Number and width of the progress lines when the output is not a terminal.
 PLAIN_STEPS: Final = 4
 PLAIN_WIDTH: Final = 100
 
 
 class Screen:
-    """Prints the progress of a demo."""
+    """Prints a demo's output to a terminal, or as plain text to a pipe or file."""
 
     def __init__(self, *, to_stderr: bool) -> None:
-        """Prints to standard output, or to standard error where that is for programs."""
         stream = sys.stderr if to_stderr else sys.stdout
         self._is_terminal = stream.isatty()
         self._console = Console(
@@ -27,20 +26,18 @@ class Screen:
         )
 
     def title(self, text: str) -> None:
-        """Prints a title."""
         self._console.print(f"[bold]{text}[/bold]\n")
 
     def line(self, text: str = "") -> None:
-        """Prints a line."""
         self._console.print(text, soft_wrap=not self._is_terminal)
 
     def step(self, text: str, seconds: float) -> None:
-        """Prints a finished step with its duration."""
+        """Prints a completed step with its duration."""
         self._console.print(f"{text} [dim]({seconds:.1f} s)[/dim]")
 
     @contextmanager
     def progress(self, total: int) -> Iterator[Callable[[int], None]]:
-        """A bar on a terminal, a line now and then elsewhere; told how many are done."""
+        """Shows a progress bar and yields a callback that accepts the completed count."""
         if not self._is_terminal:
             shown = 0
 
@@ -65,22 +62,21 @@ class Screen:
             yield lambda done: progress.update(task, completed=done)
 
     def table(self, table: Table) -> None:
-        """Prints a table, and a line of space before it."""
         self._console.print()
         self._console.print(table)
 
     def verdict(self, text: str, *, ok: bool) -> None:
-        """Prints the result of a check."""
+        """Prints a check's result with a pass or fail mark."""
         mark = "[green]✓[/green]" if ok else "[bold red]✗[/bold red]"
         self._console.print(f"{mark} {escape(text)}", soft_wrap=True)
 
     def summary(self, text: str) -> None:
-        """Prints the last line, after an empty one."""
+        """Prints the closing summary in bold."""
         self._console.print(f"\n[bold]{text}[/bold]", soft_wrap=True)
 
 
 def plain_table(first: str, *numbers: str) -> Table:
-    """A table without lines: names on the left, numbers on the right."""
+    """Creates a borderless table with one text column and right-aligned numbers."""
     table = Table(box=None, padding=(0, 3, 0, 0), header_style="bold")
     table.add_column(first, no_wrap=True)
     for column in numbers:

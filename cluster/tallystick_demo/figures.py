@@ -1,6 +1,6 @@
-"""The demo's figures, computed from the evidence: what `--json` prints and the report shows.
+"""The statistics that the failover demo reports.
 
-Money and tokens are the balances that the replayed logs give, never sums that the client kept.
+Money and token totals are balances from the replayed logs, never sums kept by the client.
 """
 
 from collections import Counter
@@ -17,13 +17,9 @@ from tallystick_demo.settle import Settlement
 
 @dataclass(frozen=True, slots=True)
 class ProviderFigures:
-    """What a provider sold.
+    """The request, token and revenue totals of one provider.
 
-    Attributes:
-        name: Its name.
-        requests: Requests that were captured.
-        tokens: Balance of tokens.
-        money_nano_usd: Balance.
+    `requests` counts captured requests. `tokens` and `money_nano_usd` are closing balances.
     """
 
     name: str
@@ -34,14 +30,10 @@ class ProviderFigures:
 
 @dataclass(frozen=True, slots=True)
 class ConsumerFigures:
-    """What a consumer bought.
+    """The request counts, deposit and remaining balance of one consumer.
 
-    Attributes:
-        name: Its name.
-        settled: Requests that it paid.
-        refused: Requests that it could not pay.
-        deposit_nano_usd: Money at the start.
-        left_nano_usd: Money at the end.
+    `settled` counts the requests that the consumer paid for, and `refused` those that it could not
+    afford.
     """
 
     name: str
@@ -53,14 +45,14 @@ class ConsumerFigures:
 
 @dataclass(frozen=True, slots=True)
 class OutageFigures:
-    """The effects of the kill.
+    """Measurements of the failover after the leader was killed.
 
     Attributes:
         node: Raft id of the leader that was killed.
-        successor: The leader afterwards.
-        silent_s: Longest time without an answer to anybody from the kill on.
-        back_s: From the start of its new process until it had caught up.
-        repeated_answers: Envelopes that were sent twice and answered with their first ordering.
+        successor: Raft id of the new leader.
+        silent_s: The longest gap between acknowledgements after the kill.
+        back_s: Time from the node's restart until it caught up.
+        repeated_answers: Number of resent envelopes that returned their original result.
     """
 
     node: int
@@ -72,22 +64,22 @@ class OutageFigures:
 
 @dataclass(frozen=True, slots=True)
 class Figures:
-    """The outcome of a demo; `as_json` is the object that `--json` prints.
+    """The statistics and check results of one run of the demo.
 
     Attributes:
-        requests: Requests of the trace.
-        settled: Of these, captured.
-        envelopes: Envelopes that were acknowledged while requests ran.
-        input_tokens: Tokens in, of settled requests.
-        output_tokens: Tokens out, of settled requests.
-        money_nano: Captured, nano-USD.
-        seconds: From the first request to the last.
-        latency_ms: Of an envelope, from sending to its receipt: p50, p99, max.
-        refusals: How often a RESERVE was refused, by code.
-        outage: The kill.
-        providers: In the plan's order.
-        consumers: In the plan's order.
-        proofs: What was checked.
+        requests: Number of requests replayed from the trace.
+        settled: Number of requests captured.
+        envelopes: Number of envelopes acknowledged while settling.
+        input_tokens: Input tokens of the settled requests.
+        output_tokens: Output tokens of the settled requests.
+        money_nano: Total captured, in nano-USD.
+        seconds: Time from the first request to the last.
+        latency_ms: Time from sending an envelope to its receipt: p50, p99 and max.
+        refusals: Number of rejected RESERVE records, by result code.
+        outage: Measurements of the failover.
+        providers: Totals per provider, in the plan's order.
+        consumers: Totals per consumer, in the plan's order.
+        proofs: The check results.
     """
 
     requests: int
@@ -106,16 +98,16 @@ class Figures:
 
     @property
     def holds(self) -> bool:
-        """Whether every proof does."""
+        """Whether at least one check ran and all checks passed."""
         return bool(self.proofs) and all(proof.ok for proof in self.proofs)
 
     @property
     def requests_per_s(self) -> float:
-        """Settled requests in each second, the outage included."""
+        """The number of requests settled per second, including the outage."""
         return self.settled / self.seconds
 
     def as_json(self) -> dict[str, Any]:
-        """The object that `--json` prints; amounts are whole numbers of the smallest step."""
+        """Returns the object that `--json` prints, with amounts in minor units."""
         return {
             "ok": self.holds,
             "requests": self.requests,
@@ -137,13 +129,9 @@ class Figures:
 def figures_of(
     evidence: Evidence, settlement: Settlement, outage: Outage, silent_s: float
 ) -> Figures:
-    """Runs all checks and computes the figures.
+    """Computes a run's statistics and runs its checks.
 
-    Args:
-        evidence: What the nodes hold, and what was acknowledged.
-        settlement: What the client measured.
-        outage: The kill.
-        silent_s: Longest time without an acknowledgement from then on.
+    `silent_s` is the longest gap between acknowledgements after the leader was killed.
     """
     plan, population = evidence.plan, evidence.population
     accounts = evidence.nodes[0].accounts

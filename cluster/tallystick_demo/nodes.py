@@ -1,7 +1,7 @@
-"""Starts the nodes of a demo, waits until they agree, and stops them in any case.
+"""Starts, monitors and stops the local nodes of a demo.
 
-Blocking calls run in threads, which the event loop waits for when it is interrupted. So no node is
-started after the nodes were stopped.
+Blocking calls run in threads that the event loop joins when it is interrupted, so no node can start
+after the nodes have been stopped.
 """
 
 import asyncio
@@ -29,7 +29,7 @@ from tallystick_demo.console import Screen
 from tallystick_demo.proofs import ReportedState
 
 READY_TIMEOUT_S: Final = 60.0
-# Waiting is cut into pieces, so that Ctrl-C is not kept waiting.
+# Wait in short intervals so that Ctrl-C takes effect promptly.
 READY_PIECE_S: Final = 1.0
 AGREE_TIMEOUT_S: Final = 60.0
 POLL_S: Final = 0.1
@@ -37,11 +37,11 @@ POLL_S: Final = 0.1
 
 @asynccontextmanager
 async def led(layout: ClusterLayout, screen: Screen) -> AsyncIterator[AsyncClient]:
-    """Starts all nodes; when they have a leader, yields a client that signs as the operator.
+    """Starts the nodes, waits for a leader and yields an operator client.
 
     Raises:
-        NotReadyError: They have none within `READY_TIMEOUT_S`.
-        NodeFailedError: One of them ended.
+        NotReadyError: No leader was elected within `READY_TIMEOUT_S`.
+        NodeFailedError: A node exited.
     """
     with timed(screen, f"{len(layout.nodes)} nodes with mutual TLS run and have a leader"):
         for node in layout.nodes:
@@ -63,7 +63,7 @@ async def led(layout: ClusterLayout, screen: Screen) -> AsyncIterator[AsyncClien
 
 @contextmanager
 def first_failure() -> Iterator[None]:
-    """Raises the first error of a group of tasks by itself: the others follow from it."""
+    """Re-raises only the first exception of a task group, which caused the others."""
     try:
         yield
     except ExceptionGroup as failed:
@@ -74,11 +74,11 @@ def first_failure() -> Iterator[None]:
 
 
 async def agreed(layout: ClusterLayout) -> list[ReportedState]:
-    """Waits until all nodes report one sequence number; returns what each says of its state then.
+    """Waits until all nodes reach the same sequence number and returns their states.
 
     Raises:
-        DemoError: They do not within `AGREE_TIMEOUT_S`.
-        NodeFailedError: One of them does not run.
+        DemoError: The nodes did not converge within `AGREE_TIMEOUT_S`.
+        NodeFailedError: A node is not running.
     """
     deadline_s = time.monotonic() + AGREE_TIMEOUT_S
     while time.monotonic() < deadline_s:
@@ -99,7 +99,7 @@ async def agreed(layout: ClusterLayout) -> list[ReportedState]:
 
 @contextmanager
 def timed(screen: Screen, text: str) -> Iterator[None]:
-    """Prints what a block did and how long it took, when it ends."""
+    """Prints `text` with the elapsed time when the block completes."""
     started_s = time.monotonic()
     yield
     screen.step(text, time.monotonic() - started_s)
@@ -107,9 +107,9 @@ def timed(screen: Screen, text: str) -> Iterator[None]:
 
 @contextmanager
 def nodes_stopped(layout: ClusterLayout, screen: Screen) -> Iterator[None]:
-    """Stops the nodes at the end, also when a demo is interrupted, and not to be interrupted.
+    """Stops the nodes on exit. After an error, first prints the logs of dead nodes.
 
-    If it fails, the ends of the logs of nodes that died say why.
+    Signals are ignored while the nodes are being stopped.
     """
     try:
         yield

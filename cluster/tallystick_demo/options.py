@@ -1,7 +1,7 @@
-"""What the commands of both demos share: options, where the cluster lives, and the exit code.
+"""Command-line options, working directory and exit handling shared by the demos.
 
-Exit codes: 0 all checks are ok; 1 one is not, or the demo could not be carried through;
-130 interrupted. The nodes are stopped in every case.
+Exit codes: 0 if all checks passed, 1 if a check or the demo failed, 130 if interrupted. The nodes
+are always stopped.
 """
 
 import json
@@ -22,8 +22,8 @@ from tallystick_cluster.interrupts import ended_by_signals
 from tallystick_demo.console import Screen
 from tallystick_node.errors import NodeError
 
-# Outlives a restart of the machine by convention, so it is a disk nearly everywhere: in memory,
-# a sync would mean nothing.
+# /var/tmp survives reboots by convention, so it is almost always on disk. On a memory file system,
+# fsync would be meaningless.
 DISK_FOR_TEMPORARY_FILES: Final = Path("/var/tmp")  # noqa: S108 - mkdtemp makes a private one
 DEFAULT_IN_FLIGHT: Final = 64
 DEFAULT_SEED: Final = 1
@@ -44,14 +44,14 @@ AsJson: TypeAlias = Annotated[
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    """What to do.
+    """The options that both demos accept.
 
     Attributes:
-        directory: Where the cluster is made.
-        requests: How many requests of the trace.
-        in_flight: How many of them at a time.
-        seed: Decides who asks whom.
-        keep: Whether the directory stays, so that keys and names are written into it.
+        directory: The directory in which the cluster is created.
+        requests: Number of requests to replay from the trace.
+        in_flight: Maximum number of concurrent requests.
+        seed: Random seed for assigning requests to consumers and providers.
+        keep: Whether to keep the directory and write key files and an address book to it.
     """
 
     directory: Path
@@ -63,10 +63,12 @@ class Options:
 
 @contextmanager
 def playing(command: str, keep: Path | None, screen: Screen) -> Iterator[Path]:
-    """Yields the directory for the cluster: `keep`, or one that is removed afterwards.
+    """Yields the cluster directory and converts errors and signals to exit codes.
+
+    The directory is `keep`, or else a temporary one that is removed afterwards.
 
     Raises:
-        typer.Exit: The demo was interrupted or failed; stderr says so.
+        typer.Exit: The demo was interrupted or failed. The reason is printed to stderr.
     """
     try:
         with ended_by_signals(), _directory(keep) as directory:
@@ -82,7 +84,7 @@ def playing(command: str, keep: Path | None, screen: Screen) -> Iterator[Path]:
 
 
 def end(figures: dict[str, object], *, ok: bool, as_json: bool) -> None:
-    """Prints the figures for programs, and raises typer.Exit unless all checks are ok."""
+    """Prints the results as JSON if requested, and exits with 1 if a check failed."""
     if as_json:
         typer.echo(json.dumps(figures))
     if not ok:

@@ -1,7 +1,7 @@
-"""Kills the leader by SIGKILL while requests run, starts it again, and waits until it caught up.
+"""Kills the leader during the demo, restarts it and measures the outage.
 
-Blocking calls run in threads, a short piece at a time, so that the requests go on meanwhile and the
-whole can be cancelled at any moment.
+The leader is killed with SIGKILL while requests are in flight. Blocking calls are short and run in
+threads, so requests continue and the task can be cancelled at any time.
 """
 
 import asyncio
@@ -18,20 +18,20 @@ from tallystick_cluster.manage import NodeState, kill_node, node_states, start_n
 LEADER_TIMEOUT_S: Final = 10.0
 CATCH_UP_TIMEOUT_S: Final = 60.0
 POLL_S: Final = 0.05
-# How long the leader stays away: long enough that the others elect, and go on without it.
+# The leader's downtime: long enough for the others to elect a new leader and continue.
 AWAY_S: Final = 2.0
 
 
 @dataclass(frozen=True, slots=True)
 class Outage:
-    """One death and return. Times are by the monotonic clock, in seconds.
+    """The nodes involved in a leader failover and its monotonic timestamps.
 
     Attributes:
-        node: The Raft id of the leader that was killed.
-        successor: The leader when it was back.
-        killed_at_s: When it was gone.
-        started_at_s: When it was started again.
-        back_at_s: When it had applied all that was committed when it first answered.
+        node: Raft id of the leader that was killed.
+        successor: Raft id of the leader after the node caught up.
+        killed_at_s: The time at which the process was gone.
+        started_at_s: The time at which the node was restarted.
+        back_at_s: The time at which the node had caught up.
     """
 
     node: int
@@ -42,15 +42,13 @@ class Outage:
 
 
 async def kill_and_restart(layout: ClusterLayout, tell: Callable[[str], None]) -> Outage:
-    """Kills the leader, leaves it away for `AWAY_S`, starts it again and waits until it caught up.
+    """Kills the leader, restarts it after a pause and waits until it has caught up.
 
-    Args:
-        layout: The cluster.
-        tell: Called with a sentence about each step.
+    `tell` is called with a progress message for each step.
 
     Raises:
-        NotReadyError: There is no leader to kill, or the node did not catch up in time.
-        NodeStateError: The leader's process is gone already.
+        NotReadyError: There is no leader, or the node did not catch up in time.
+        NodeStateError: The leader's process had already exited.
     """
     node = await _leader(layout, time.monotonic() + LEADER_TIMEOUT_S)
     await asyncio.to_thread(kill_node, layout, node)
@@ -66,10 +64,10 @@ async def kill_and_restart(layout: ClusterLayout, tell: Callable[[str], None]) -
 
 
 def leader_among(states: Sequence[NodeState]) -> int:
-    """Returns the Raft id of the node that says it leads.
+    """Returns the Raft id of the node that reports itself as leader.
 
     Raises:
-        NotReadyError: None does, or two do.
+        NotReadyError: There is not exactly one leader.
     """
     leaders = [each.raft_id for each in states if each.status and each.status.role == "leader"]
     if len(leaders) != 1:
@@ -78,18 +76,16 @@ def leader_among(states: Sequence[NodeState]) -> int:
 
 
 def longest_silence_s(acknowledged_at_s: Sequence[float], killed_at_s: float) -> float:
-    """Longest time without an acknowledgement from the moment of the kill on, seconds.
+    """Returns the longest gap between acknowledgements after the kill, in seconds.
 
-    Args:
-        acknowledged_at_s: When acknowledgements came, ascending.
-        killed_at_s: When the leader was gone, by the same clock.
+    `acknowledged_at_s` must be ascending and use the same clock as `killed_at_s`.
     """
     after = [killed_at_s, *(at_s for at_s in acknowledged_at_s if at_s > killed_at_s)]
     return max((later - earlier for earlier, later in pairwise(after)), default=0.0)
 
 
 async def _leader(layout: ClusterLayout, deadline_s: float) -> int:
-    """Raft id of the leader; waits for one where an election is just going on."""
+    """Polls until exactly one node is leader and returns its Raft id."""
     while True:
         try:
             return leader_among(await asyncio.to_thread(node_states, layout))
@@ -100,10 +96,10 @@ async def _leader(layout: ClusterLayout, deadline_s: float) -> int:
 
 
 async def _caught_up(layout: ClusterLayout, node: int, deadline_s: float) -> int:
-    """Waits until `node` has applied what was committed when it first answered.
+    """Waits until `node` has caught up and returns the Raft id of its leader.
 
-    Returns:
-        The leader at that time.
+    The node has caught up once it has applied everything that was committed when it first
+    responded.
     """
     target_index: int | None = None
     while time.monotonic() < deadline_s:

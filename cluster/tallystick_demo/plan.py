@@ -1,11 +1,11 @@
-"""Plans the requests: consumer, provider, reserved amount, price, and each consumer's money.
+"""Assigns each traced request a consumer and a provider, and sizes the deposits.
 
-A pure function of the usage, the weights, the offers and a seed. Prices are whole nano-USD a token
-(1 nano-USD a token is 0.001 USD a million), so a charge is exact and nothing is rounded.
+The plan is a pure function of the usage, weights, offers and a seed. Prices are whole nano-USD per
+token (1 nano-USD per token is 0.001 USD per million), so charges need no rounding.
 
-Each request reserves its worst case before it runs, when nobody knows its size: the whole context
-window and the longest answer at the provider's price, and as many tokens. It then captures what it
-used. Every sixth consumer gets half the money it would need: its later requests are refused.
+A request's size is unknown in advance, so it reserves money and tokens for the worst case, a full
+context window and the longest response, and then captures what it used. Every sixth consumer gets
+half the money it needs, so its later requests are rejected.
 """
 
 import random
@@ -18,26 +18,19 @@ from tallystick_demo.data import ClientWeight, Usage
 
 NANO_PER_USD: Final = 1_000_000_000
 CENT_NANO: Final = NANO_PER_USD // 100
-# Limits of the made-up models; the trace's largest request has 14,050 and 1,000 tokens.
+# Limits of the fictional models. The trace's maxima are 14,050 and 1,000 tokens.
 CONTEXT_LIMIT_TOKENS: Final = 16_384
 OUTPUT_LIMIT_TOKENS: Final = 1_024
 WORST_CASE_TOKENS: Final = CONTEXT_LIMIT_TOKENS + OUTPUT_LIMIT_TOKENS
-# The consumers at these places in the order of their weights get half of what they need: from the
-# fourth largest on, so that most requests are paid.
+# Every sixth consumer by weight is underfunded, starting with the fourth largest so that most
+# requests are still paid.
 SHORT_EVERY: Final = 6
 SHORT_FIRST: Final = 3
 
 
 @dataclass(frozen=True, slots=True)
 class Offer:
-    """What a provider sells.
-
-    Attributes:
-        provider: Its name.
-        input_nano: Price of a token that goes in, nano-USD.
-        output_nano: Price of a token that comes out, nano-USD.
-        share: Its part of all requests, relative to the others'.
-    """
+    """A provider's per-token prices in nano-USD and its relative share of requests."""
 
     provider: str
     input_nano: int
@@ -45,12 +38,12 @@ class Offer:
     share: int
 
     def charge_nano(self, context_tokens: int, generated_tokens: int) -> int:
-        """Price of a request, nano-USD."""
+        """Returns the price of a request in nano-USD."""
         return self.input_nano * context_tokens + self.output_nano * generated_tokens
 
     @property
     def worst_case_nano(self) -> int:
-        """The most that a request can cost, nano-USD."""
+        """The price of the largest allowed request, in nano-USD."""
         return self.charge_nano(CONTEXT_LIMIT_TOKENS, OUTPUT_LIMIT_TOKENS)
 
 
@@ -64,13 +57,7 @@ OFFERS: Final = (
 
 @dataclass(frozen=True, slots=True)
 class Job:
-    """One request of the trace with the parts that are made up.
-
-    Attributes:
-        usage: The request.
-        consumer: Position in the plan's consumers.
-        provider: Position in the plan's offers.
-    """
+    """One request, with the indexes of its consumer and provider in the plan."""
 
     usage: Usage
     consumer: int
@@ -79,13 +66,13 @@ class Job:
 
 @dataclass(frozen=True, slots=True)
 class Consumer:
-    """A consumer.
+    """A consumer and its initial deposits of money and tokens.
 
     Attributes:
-        name: Says which of ServeGen's clients lends its weight.
-        deposit_nano: Money at the start, nano-USD, at least a cent.
-        deposit_tokens: Tokens that it may use.
-        is_short: Whether it gets half of what its requests cost, and a cent at least.
+        name: Named after the ServeGen client whose weight it uses.
+        deposit_nano: Initial money in nano-USD, at least one cent.
+        deposit_tokens: Initial token allowance.
+        is_short: Whether the deposit covers only half of the consumer's requests.
     """
 
     name: str
@@ -96,12 +83,10 @@ class Consumer:
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """Everything that is decided before the first node starts.
+    """The jobs, consumers and offers of one demo run.
 
-    Attributes:
-        jobs: In the order of the trace.
-        consumers: The largest weight first.
-        offers: One for each provider.
+    Jobs are in trace order, consumers are in descending order of weight, and there is one offer per
+    provider.
     """
 
     jobs: tuple[Job, ...]
@@ -109,12 +94,12 @@ class Plan:
     offers: tuple[Offer, ...]
 
     def cost_nano(self, job: Job) -> int:
-        """What a job's usage costs, nano-USD."""
+        """Returns a job's actual cost in nano-USD."""
         offer = self.offers[job.provider]
         return offer.charge_nano(job.usage.context_tokens, job.usage.generated_tokens)
 
     def worst_case_nano(self, job: Job) -> int:
-        """What a job reserves, nano-USD."""
+        """Returns the amount in nano-USD to reserve before a job's usage is known."""
         return self.offers[job.provider].worst_case_nano
 
 
@@ -126,17 +111,17 @@ def make_plan(
     seed: int,
     offers: tuple[Offer, ...] = OFFERS,
 ) -> Plan:
-    """Draws consumers and providers, and computes what everybody needs.
+    """Randomly assigns requests to consumers and providers, and sizes the deposits.
 
     Args:
         usage: The requests to settle.
-        weights: One consumer each, the largest first.
-        in_flight: How many requests may hold their worst case at a time.
-        seed: Decides the draws; the same arguments always give the same plan.
-        offers: What the providers sell.
+        weights: One weight per consumer, largest first.
+        in_flight: Maximum number of requests with an open hold at once.
+        seed: Random seed. The same arguments always produce the same plan.
+        offers: The providers' prices and shares.
 
     Raises:
-        DemoError: A request is larger than the models' limits, so no hold would cover it.
+        DemoError: A request exceeds the models' token limits, so no hold would cover it.
     """
     for each in usage:
         if (
@@ -154,7 +139,7 @@ def make_plan(
 def _endow(
     jobs: Sequence[Job], weights: Sequence[ClientWeight], offers: Sequence[Offer], in_flight: int
 ) -> tuple[Consumer, ...]:
-    """Gives each consumer its deposit."""
+    """Computes each consumer's deposits, deliberately underfunding every sixth one."""
     cost_nano = [0] * len(weights)
     tokens = [0] * len(weights)
     for job in jobs:

@@ -1,11 +1,13 @@
-"""Registers the demo's principals, units and accounts through the SDK.
+"""Registers and funds the demo's issuer, consumers and providers.
+
+The steps, all performed through the SDK:
 
     operator (of the genesis) ── registers ──▶ issuer, providers, consumers; units USD and TOKEN
-    each party (OWNER key)    ── opens ──────▶ an account of each unit; adds the key that works
+    each party (OWNER key)    ── opens ──────▶ an account in each unit; adds its working key
     issuer                    ── issues ─────▶ each consumer's deposit of money and of tokens
 
-The keys that work every day are not the OWNER keys: a consumer reserves with a SPEND key, a
-provider captures with a METER key. USD counts in nano-USD (exponent 9), TOKEN in whole tokens.
+OWNER keys are not used for payments: a consumer reserves with a SPEND key, and a provider captures
+with a METER key. USD is counted in nano-USD (exponent 9) and TOKEN in whole tokens.
 """
 
 import asyncio
@@ -30,14 +32,14 @@ Entropy = Callable[[int], bytes]
 
 @dataclass(frozen=True, slots=True)
 class Party:
-    """A provider or consumer.
+    """A consumer or provider with its keys and its money and token accounts.
 
     Attributes:
-        name: As in the plan.
-        owner: Its OWNER key.
-        worker: Its SPEND or METER key.
-        money: Its account of nano-USD.
-        tokens: Its account of tokens.
+        name: The name in the plan.
+        owner: The OWNER key.
+        worker: A consumer's SPEND key or a provider's METER key.
+        money: The USD account.
+        tokens: The TOKEN account.
     """
 
     name: str
@@ -49,14 +51,10 @@ class Party:
 
 @dataclass(frozen=True, slots=True)
 class Population:
-    """The registered parties.
+    """The registered issuer, units, consumers and providers of the demo.
 
-    Attributes:
-        issuer: Issues both units.
-        money_unit: USD; also its issuance account.
-        token_unit: TOKEN; also its issuance account.
-        consumers: In the plan's order.
-        providers: In the plan's order.
+    Consumers and providers are in the plan's order. Each unit's id is also the id of its issuance
+    account.
     """
 
     issuer: Signer
@@ -67,52 +65,46 @@ class Population:
 
     @property
     def signers(self) -> list[Signer]:
-        """All keys that were made here; a party's two have different names."""
+        """The keys of the issuer and of all consumers and providers."""
         parties = (*self.consumers, *self.providers)
         return [self.issuer, *(key for party in parties for key in (party.owner, party.worker))]
 
 
 @dataclass(frozen=True, slots=True)
 class Registrar:
-    """Registers parties, as the operator that the client signs for.
+    """Creates keys and registers principals through the SDK.
 
-    Attributes:
-        client: Signs as the operator.
-        entropy: Returns so many random bytes, for seeds.
+    `client` must sign as the operator. `entropy` supplies the random bytes for key seeds.
     """
 
     client: AsyncClient
     entropy: Entropy
 
     def new_key(self) -> SigningKey:
-        """Makes a new key."""
         return SigningKey(self.entropy(SEED_BYTES))
 
     async def principal(
         self, name: str, kind: PrincipalType = PrincipalType.ORGANISATION
     ) -> Signer:
-        """Registers somebody; returns the OWNER key."""
+        """Registers a principal and returns a signer for its OWNER key."""
         key = self.new_key()
         made = await self.client.principals.register(key, kind)
         return Signer(key, made.id, name)
 
     async def worker(self, owner: Signer, name: str, scope: Scope) -> Signer:
-        """Adds a key of a scope to a principal."""
+        """Adds a new key with `scope` to the owner's principal and returns its signer."""
         key = self.new_key()
         await self.client.keys.add(key, scope, signer=owner)
         return Signer(key, owner.principal, name)
 
 
 async def populate(client: AsyncClient, plan: Plan, entropy: Entropy) -> Population:
-    """Registers everybody and pays the deposits.
+    """Registers the units, principals and accounts of the plan and issues deposits.
 
-    Args:
-        client: Signs as the operator.
-        plan: Who there is, and what each consumer gets.
-        entropy: Returns so many random bytes, for seeds.
+    `client` must sign as the operator. `entropy` supplies the random bytes for key seeds.
 
     Raises:
-        TallystickError: The ledger refused something, or could not be reached.
+        TallystickError: The ledger rejected a request or was unreachable.
     """
     registrar = Registrar(client, entropy)
     issuer = await registrar.principal("issuer")

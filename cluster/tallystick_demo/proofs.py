@@ -1,8 +1,7 @@
-"""Compares what the nodes' directories hold with what was acknowledged and with the trace.
+"""End-of-run checks that compare the nodes' logs with the receipts and the trace.
 
-Pure functions over replays (`replay.py`), what the client kept (`settle.py`), the plan, and the
-trace read anew from its file. Each gives a proof: whether it holds, and what was compared, or else
-where it failed. A proof over nothing does not hold.
+Each check is a pure function of the replays (`replay.py`), the client's receipts (`settle.py`), the
+plan and a fresh copy of the trace. A check with no data to compare fails.
 """
 
 from collections import defaultdict
@@ -25,13 +24,7 @@ from tallystick_ledger.state_rows import AccountRow
 
 @dataclass(frozen=True, slots=True)
 class ReportedState:
-    """The state that a running node reported.
-
-    Attributes:
-        raft_id: The node.
-        next_sequence: Sequence number of its next record.
-        state_digest: 32 bytes.
-    """
+    """The sequence number and state digest that a running node reported."""
 
     raft_id: int
     next_sequence: int
@@ -40,19 +33,19 @@ class ReportedState:
 
 @dataclass(frozen=True, slots=True)
 class Evidence:
-    """The input of the proofs.
+    """The data that the end-of-run checks compare.
 
     Attributes:
-        nodes: One replay of each node's directory.
-        acknowledged: SHA-256 of an envelope's bytes to its receipt.
+        nodes: The replay of each node's data directory.
+        acknowledged: Receipts, by the SHA-256 hash of the envelope.
         settled: Numbers of the requests whose capture was acknowledged.
-        told: The last report of each node.
-        balances: Accounts as the client read them, through a quorum, at the end.
-        usage: The trace, read anew.
+        told: The last state that each node reported.
+        balances: The final accounts, from a linearizable read by the client.
+        usage: The trace, reloaded from its file.
         plan: The planned requests and prices.
-        population: The accounts.
-        genesis: What the ledger began with.
-        receipt: Proves the last payment to a provider; None if no node returned one.
+        population: The participants and their accounts.
+        genesis: The ledger's genesis.
+        receipt: A signed receipt for the last payment to a provider, or None if unavailable.
     """
 
     nodes: Sequence[NodeReplay]
@@ -68,7 +61,7 @@ class Evidence:
 
 
 def prove(evidence: Evidence) -> list[Check]:
-    """Checks everything; the order is that of the report."""
+    """Runs all end-of-run checks."""
     checks: tuple[Callable[[Evidence], Check], ...] = (
         exactly_once,
         same_log,
@@ -83,7 +76,10 @@ def prove(evidence: Evidence) -> list[Check]:
 
 
 def exactly_once(evidence: Evidence) -> Check:
-    """Each acknowledged envelope is executed once on every node, with the answered results."""
+    """Checks that every node executed each acknowledged envelope exactly once.
+
+    The sequence number and results must also match the receipt.
+    """
     problems = []
     for node in evidence.nodes:
         missing = repeated = different = 0
@@ -112,7 +108,7 @@ def exactly_once(evidence: Evidence) -> Check:
 
 
 def same_log(evidence: Evidence) -> Check:
-    """All logs are the same, entry by entry, and give the same tree."""
+    """Checks that all nodes have identical log entries and Merkle roots."""
     first = evidence.nodes[0]
     problems = [
         f"node {node.raft_id} differs from node {first.raft_id}"
@@ -131,7 +127,7 @@ def same_log(evidence: Evidence) -> Check:
 
 
 def same_state(evidence: Evidence) -> Check:
-    """Each log replayed gives the same state, which is what each node said and checkpointed."""
+    """Checks that replayed, reported and snapshotted state digests all match."""
     first = evidence.nodes[0]
     problems = [
         f"the replay of node {node.raft_id} differs from that of node {first.raft_id}"
@@ -161,7 +157,10 @@ def same_state(evidence: Evidence) -> Check:
 
 
 def debits_equal_credits(evidence: Evidence) -> Check:
-    """Per unit Σ debits = Σ credits, nothing is pending, and no invariant is broken."""
+    """Checks that debits equal credits in each unit and that no holds remain open.
+
+    Also checks that no amounts are pending and that all invariants hold.
+    """
     population = evidence.population
     problems = []
     for node in evidence.nodes:
@@ -188,7 +187,7 @@ def debits_equal_credits(evidence: Evidence) -> Check:
 
 
 def tokens_as_in_the_trace(evidence: Evidence) -> Check:
-    """Captured tokens are the trace's, request by request and in sum."""
+    """Checks that the tokens captured for each settled request match the trace."""
     expected = {usage.number: usage.tokens for usage in _settled_usage(evidence)}
     problems = _compare_captures(evidence, expected, lambda party: party.tokens)
     total = sum(expected.values())
@@ -201,7 +200,7 @@ def tokens_as_in_the_trace(evidence: Evidence) -> Check:
 
 
 def money_as_priced(evidence: Evidence) -> Check:
-    """Captured money is the trace's tokens at the providers' prices."""
+    """Checks that the money captured for each settled request matches its price."""
     plan = evidence.plan
     expected = {
         usage.number: plan.offers[plan.jobs[usage.number - 1].provider].charge_nano(
@@ -219,7 +218,7 @@ def money_as_priced(evidence: Evidence) -> Check:
 
 
 def balances_as_paid(evidence: Evidence) -> Check:
-    """Each consumer has its deposit less what it paid, on every node and as the client read it."""
+    """Checks that each consumer's balance equals its deposit minus its spending."""
     plan, population = evidence.plan, evidence.population
     spent_nano: dict[int, int] = defaultdict(int)
     spent_tokens: dict[int, int] = defaultdict(int)
@@ -253,7 +252,7 @@ def balances_as_paid(evidence: Evidence) -> Check:
 
 
 def receipt_by_itself(evidence: Evidence) -> Check:
-    """The receipt of a capture proves it to somebody who has the genesis and nothing else."""
+    """Checks that a signed receipt verifies offline against the genesis alone."""
     receipt = evidence.receipt
     if receipt is None:
         return check("receipt_by_itself", "a receipt of a capture", ["no node gave one"])
@@ -280,7 +279,7 @@ def _settled_usage(evidence: Evidence) -> list[Usage]:
 def _compare_captures(
     evidence: Evidence, expected: Mapping[int, int], account_of: Callable[[Party], AccountId]
 ) -> list[str]:
-    """Problems with what each log captures into the providers' accounts of one unit."""
+    """Compares each node's captures with `expected` and returns the mismatches."""
     plan, population = evidence.plan, evidence.population
     payees = {account_of(party): party for party in population.providers}
     problems = [] if expected else ["no request was settled"]
@@ -317,7 +316,7 @@ def _turnover(node: NodeReplay, unit: UnitId) -> int:
 
 
 def usd(nano: int) -> str:
-    """Writes an amount of nano-USD with all its digits."""
+    """Formats nano-USD as USD with nine decimal places."""
     sign = "-" if nano < 0 else ""
     whole, rest = divmod(abs(nano), NANO_PER_USD)
     return f"{sign}{whole:,}.{rest:09d}"

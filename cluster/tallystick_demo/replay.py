@@ -1,8 +1,8 @@
-"""Reads a stopped node's directory, and replays its log in a kernel of this process.
+"""Replays the logs of stopped nodes and collects the data for the checks.
 
-This code uses nothing that the running node said. It opens the store as the node itself would open
-it, checks each entry against its digest, and starts the kernel from the genesis. The node's
-checkpoints are compared with the replay.
+The replay trusts nothing that a running node reported. It opens the store as the node would, checks
+each entry against its digest, and starts a kernel from the genesis. The node's snapshots are
+compared with the replayed state.
 """
 
 import hashlib
@@ -25,22 +25,22 @@ from tallystick_node.storage.store import Store
 
 @dataclass(slots=True)
 class NodeReplay:
-    """The content of one node's directory.
+    """The result of replaying one node's log from the genesis.
 
     Attributes:
-        raft_id: The node.
-        entries: SHA-256 of the payload of each log entry up to the index that all nodes have.
-        executed: SHA-256 of an envelope's bytes to each time that the log executes it.
-        reserved: Holds by the RESERVE that made each.
-        captured: Holds by the amount captured in all.
-        accounts: Every account of the ledger.
-        state_digest: At the end of `entries`.
-        tree_root: At the end of `entries`.
-        tree_size: Envelopes up to there.
-        digest_at: State digests at the sequence numbers that were asked for, where reached.
-        checkpoints: (log index, digest of the node's checkpoint, digest of the replay there).
-        violations: Invariants that do not hold.
-        open_holds: How many.
+        raft_id: The node's Raft id.
+        entries: SHA-256 of each log entry's payload, up to the last index common to all nodes.
+        executed: Every execution of each envelope, by the SHA-256 hash of the envelope.
+        reserved: The RESERVE that created each hold.
+        captured: The total amount captured from each hold.
+        accounts: All accounts in the ledger.
+        state_digest: The state digest after `entries`.
+        tree_root: The Merkle root after `entries`.
+        tree_size: The number of envelopes in `entries`.
+        digest_at: State digests at the requested sequence numbers that were reached.
+        checkpoints: (log index, snapshot digest, replayed digest) for each snapshot.
+        violations: The violated invariants.
+        open_holds: The number of open holds.
     """
 
     raft_id: int
@@ -59,15 +59,11 @@ class NodeReplay:
 
 
 def replay_nodes(layout: ClusterLayout, sequences: Iterable[int]) -> list[NodeReplay]:
-    """Replays every node of a stopped cluster.
-
-    Args:
-        layout: Its directory.
-        sequences: The next sequence numbers at which the nodes reported their state digests.
+    """Replays each stopped node's log, recording state digests at `sequences`.
 
     Raises:
-        NodeError: A directory is not whole, or a node still has it open.
-        ValueError: An entry is no block that fits where it stands.
+        NodeError: A data directory is damaged or still in use.
+        ValueError: A log entry is not a valid block for its position.
     """
     wanted = frozenset(sequences)
     with all_stores(layout) as (stores, common):
@@ -78,10 +74,9 @@ def replay_nodes(layout: ClusterLayout, sequences: Iterable[int]) -> list[NodeRe
 
 
 def account_rows(state_rows: bytes) -> Iterator[AccountRow]:
-    """Yields the accounts among the rows of a state.
+    """Yields the account rows in a state dump.
 
-    Args:
-        state_rows: All rows as the state digest is over them (format.md section 10).
+    `state_rows` is the input of the state digest (format.md section 10).
     """
     for table, row in split_rows(state_rows):
         if table == Table.ACCOUNT:
@@ -89,7 +84,7 @@ def account_rows(state_rows: bytes) -> Iterator[AccountRow]:
 
 
 class _Replay:
-    """The replay of one node."""
+    """Replays one node's log on a fresh kernel."""
 
     def __init__(
         self, raft_id: int, genesis: bytes, store: Store, common: int, wanted: frozenset[int]
@@ -132,13 +127,13 @@ class _Replay:
         found.accounts = {row.account: row for row in account_rows(kernel.state_rows())}
 
     def _read(self, payload: bytes, applied: Applied) -> None:
-        """Notes what a block's envelopes did."""
+        """Records the executed envelopes of one block."""
         for envelope, told in executed_by(payload, applied):
             self._found.executed[hashlib.sha256(envelope.data).digest()].append(told)
             self._read_records(envelope, told.results)
 
     def _read_records(self, envelope: Envelope, results: bytes) -> None:
-        """Notes the holds that successful records made or billed."""
+        """Records an envelope's successful RESERVE and CAPTURE records."""
         header = envelope.header
         for head in envelope.heads():
             start = head.index * limits.RESULT_BYTES

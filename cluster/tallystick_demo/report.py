@@ -1,4 +1,4 @@
-"""Prints the progress and the results of the demo."""
+"""Prints the failover demo's final report."""
 
 from typing import Final
 
@@ -10,10 +10,10 @@ LARGEST_SHOWN: Final = 5
 
 
 class Reporter(Screen):
-    """Prints the progress of a demo."""
+    """A `Screen` that can also print the failover demo's final report."""
 
     def figures(self, figures: Figures) -> None:
-        """Prints everything; the last line is a summary."""
+        """Prints the balances, statistics, check results and summary."""
         self._balances(figures)
         self._facts(figures)
         self.line()

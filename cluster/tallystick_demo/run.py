@@ -1,8 +1,8 @@
-"""The demo from an empty directory to its figures.
+"""Runs the failover demo from cluster startup to the final checks.
 
-make the cluster → start three nodes → register everybody → settle, and half-way kill the leader →
-read balances and state digests → stop the nodes → replay each node's own directory → prove.
-Whatever happens, the nodes are stopped.
+Steps: create the cluster → start three nodes → register the participants → settle, killing the
+leader halfway → read balances and state digests → stop the nodes → replay each node's data
+directory → run the checks. The nodes are always stopped, even after an error.
 """
 
 import asyncio
@@ -41,13 +41,13 @@ from tallystick_ledger.proofs.receipts import SignedReceipt
 from tallystick_ledger.state_rows import AccountRow
 
 NODES: Final = 3
-# All nodes sign; one of them was started again a moment ago.
+# The receipt needs all nodes' signatures, and one node has just restarted.
 RECEIPT_DEADLINE_S: Final = 60.0
 
 
 @dataclass(frozen=True, slots=True)
 class Observed:
-    """What the client observed while the nodes ran."""
+    """The data collected while the nodes were running."""
 
     population: Population
     settlement: Settlement
@@ -58,11 +58,11 @@ class Observed:
 
 
 def run_demo(options: Options, reporter: Reporter) -> Figures:
-    """Runs everything.
+    """Runs the failover demo and returns its statistics and check results.
 
     Raises:
-        ClusterError: The cluster could not be made, or did not do what it should.
-        TallystickError: The ledger refused what it should not.
+        ClusterError: The cluster could not be created, or failed during the run.
+        TallystickError: The ledger rejected a request unexpectedly.
     """
     plan = make_plan(
         load_usage(options.requests),
@@ -94,10 +94,10 @@ def run_demo(options: Options, reporter: Reporter) -> Figures:
 async def _observe(
     layout: ClusterLayout, plan: Plan, options: Options, reporter: Reporter
 ) -> Observed:
-    """Everything that needs running nodes.
+    """Starts the nodes, settles the requests and reads the resulting state.
 
-    What blocks runs in threads, for which the event loop waits when it is interrupted: so no node
-    is started after the nodes were stopped.
+    Blocking calls run in threads that the event loop joins when it is interrupted, so no node can
+    start after the nodes have been stopped.
     """
     async with led(layout, reporter) as client:
         with timed(reporter, "principals, keys, units and accounts registered, deposits paid"):
@@ -108,7 +108,7 @@ async def _observe(
         with timed(reporter, "all nodes have the same sequence number"):
             told = await agreed(layout)
         parties = (*population.consumers, *population.providers)
-        # Nodes show balances to their owners only: each party asks for its own.
+        # Only an account's owner may read its balance, so each party reads its own.
         rows = await asyncio.gather(
             *(
                 client.accounts.get_many([each.money, each.tokens], signer=each.owner)
@@ -121,7 +121,7 @@ async def _observe(
 
 
 async def _last_receipt(client: AsyncClient, population: Population) -> SignedReceipt | None:
-    """Returns a receipt for the last payment to a provider."""
+    """Fetches a signed receipt for the first provider's latest record, if any."""
     provider = population.providers[0]
     page = await client.history.page(provider.money, page_size=1, signer=provider.owner)
     if not page.records:
@@ -140,7 +140,7 @@ async def _settle(
     options: Options,
     reporter: Reporter,
 ) -> tuple[Settlement, Outage]:
-    """Settles all requests; kills the leader when half of them are done."""
+    """Settles all requests, killing the leader when half of them are done."""
     half = asyncio.Event()
     with reporter.progress(len(plan.jobs)) as advance:
 
@@ -184,7 +184,7 @@ def _introduce(plan: Plan, reporter: Reporter) -> None:
 
 
 def write_names(layout: ClusterLayout, population: Population) -> None:
-    """Writes all keys, and an address book, so that the command line can look around later."""
+    """Writes the participants' key files and an address book for use with the CLI."""
     for signer in population.signers:
         key_file = KeyFile(signer.key, signer.principal, signer.name)
         write_key_file(layout.directory / KEYS_DIRECTORY / f"{signer.name}.key", key_file)

@@ -1,13 +1,13 @@
-"""Settles each planned request through the SDK, and keeps what the ledger acknowledged.
+"""Settles each request with a RESERVE and a CAPTURE, and records the receipts.
 
-One request is two envelopes, each ATOMIC with a record for the money and one for the tokens: the
-consumer RESERVEs the worst case, the provider CAPTUREs what was used and ends the hold. So many
-requests run at the same time; the SDK packs their envelopes into messages, finds the leader, and
-sends the same bytes again when an answer does not come.
+Each request takes two ATOMIC envelopes, each with one record for money and one for tokens. The
+consumer reserves the worst case, and the provider captures the actual usage and closes the hold.
+Requests run concurrently. The SDK batches their envelopes, finds the leader and resends after a
+timeout.
 
-What was acknowledged is kept here, outside the nodes: the digest of the very bytes that were sent,
-and the receipt. FUNDS_HELD means that the money is there but pinned by other requests, so the
-request waits a moment and tries again; every other refusal ends it.
+Receipts are stored outside the nodes, keyed by the hash of the exact bytes sent. FUNDS_HELD means
+that other requests have reserved the money, so the request is retried after a short delay. Any
+other rejection is final.
 """
 
 import asyncio
@@ -27,27 +27,27 @@ from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import HoldId, TimestampNs
 from tallystick_ledger.records import Capture, CaptureSource, Reserve
 
-# Longer than the whole demo: no hold may expire while its request is under way.
+# Longer than the whole demo, so that no hold expires while its request is in flight.
 HOLD_NS: Final = 600 * 1_000_000_000
-# How often a request that found its consumer's money pinned tries again, and after what time.
+# Attempts and retry delay for a request rejected with FUNDS_HELD.
 FUNDS_HELD_ATTEMPTS: Final = 5
 FUNDS_HELD_WAIT_S: Final = 0.1
-# After OutcomeUnknown (about 70 s) the stored bytes are sent once more; then the demo has failed.
+# After OutcomeUnknown (about 70 s), resend the same bytes once before the demo fails.
 UNKNOWN_ATTEMPTS: Final = 2
 
 
 @dataclass(slots=True)
 class Settlement:
-    """The results of the requests, as this process received them.
+    """The receipts and measurements that the client collected while settling.
 
     Attributes:
-        acknowledged: SHA-256 of an envelope's bytes to its receipt, refused ones included.
-        settled: Numbers of the requests that were captured.
-        refusals: Number of refused RESERVEs, by code.
-        latencies_s: From sending an envelope to its receipt, resends included.
-        acknowledged_at_s: When each receipt came, by the monotonic clock.
-        repeated_answers: Receipts of an earlier ordering: the bytes had been sent twice.
-        elapsed_s: From the first request to the last.
+        acknowledged: Receipts by the SHA-256 hash of the envelope, including rejected ones.
+        settled: Numbers of the captured requests.
+        refusals: Number of rejected RESERVE records, by result code.
+        latencies_s: Time from sending each envelope to its receipt, including resends.
+        acknowledged_at_s: The monotonic arrival time of each receipt.
+        repeated_answers: Number of receipts for envelopes that had already been executed.
+        elapsed_s: Time from the first request to the last.
     """
 
     acknowledged: dict[bytes, Receipt] = field(default_factory=dict)
@@ -61,13 +61,13 @@ class Settlement:
 
 @dataclass(slots=True)
 class Settler:
-    """Settles the jobs of one plan.
+    """Settles the plan's jobs concurrently through the SDK.
 
     Attributes:
-        client: Whose connections are used; every envelope names its own signer.
-        plan: What to settle.
-        population: Keys and accounts.
-        on_done: Called after each request with the number that are done, refused ones included.
+        client: Provides the connections. Each envelope has its own signer.
+        plan: The jobs to settle.
+        population: The keys and accounts.
+        on_done: Called after each request with the number completed, including rejected ones.
         settlement: The results so far.
     """
 
@@ -79,11 +79,11 @@ class Settler:
     _done: int = 0
 
     async def run(self, in_flight: int) -> Settlement:
-        """Settles all jobs, `in_flight` at a time.
+        """Settles all jobs, with at most `in_flight` running concurrently.
 
         Raises:
-            DemoError: A capture was refused, or an outcome stayed unknown.
-            TallystickError: An envelope was not executed.
+            DemoError: A capture was rejected.
+            TallystickError: An envelope was not executed, or its outcome remained unknown.
         """
         started_s = time.monotonic()
         jobs = iter(self.plan.jobs)
@@ -112,7 +112,7 @@ class Settler:
             await asyncio.sleep(FUNDS_HELD_WAIT_S)
 
     async def _reserve(self, job: Job) -> tuple[HoldId, HoldId] | Code:
-        """Pins the worst case; returns the holds of money and tokens, or why there are none."""
+        """Atomically reserves money and tokens, and returns both holds or an error code."""
         payer = self.population.consumers[job.consumer]
         payee = self.population.providers[job.provider]
         expires_at_ns = TimestampNs(time.time_ns() + HOLD_NS)
@@ -138,7 +138,7 @@ class Settler:
         return refusal.refusal
 
     async def _capture(self, job: Job, holds: tuple[HoldId, HoldId]) -> None:
-        """Bills what was used and ends the holds."""
+        """Atomically captures the actual cost and token count from a job's two holds."""
         draft = self.client.draft(self.population.providers[job.provider].worker)
         used = self.plan.cost_nano(job), job.usage.tokens
         for hold, amount in zip(holds, used, strict=True):
@@ -149,7 +149,7 @@ class Settler:
             raise DemoError(f"the capture of request {job.usage.number} was refused: {refusal}")
 
     async def _submit(self, stored: Stored) -> Receipt:
-        """Sends an envelope until its outcome is known, and keeps it."""
+        """Submits an envelope, resending it if the outcome is unknown, and times it."""
         started_s = time.monotonic()
         for attempt in range(1, UNKNOWN_ATTEMPTS + 1):
             try:

@@ -1,8 +1,7 @@
-"""Reads the directories of stopped nodes.
+"""Replays the stores of stopped nodes and compares them with acknowledgements.
 
-This code trusts nothing that a running node said. It opens the store with all the checks of a
-start, compares each entry with its digest, and replays the log from the genesis in a kernel
-of this process.
+The replay trusts nothing that a running node reported. It opens each store with all startup checks,
+verifies each entry's digest, and replays the log from the genesis in a local kernel.
 """
 
 import hashlib
@@ -26,15 +25,14 @@ from tallystick_node.storage import Store
 
 @dataclass(slots=True)
 class Holding:
-    """The log of one node, up to the index that all nodes have.
+    """The log entries, executed envelopes and final state of one replayed store.
 
     Attributes:
-        raft_id: The node.
-        entries: SHA-256 of each entry's payload.
-        executed: By header digest, each time that the log executes the envelope. One that was
-            ordered again and answered DUPLICATE was executed once.
-        state_digest: Of the state that the replay ends with.
-        violations: Invariants that do not hold in it.
+        raft_id: The node's Raft id.
+        entries: SHA-256 of each entry's payload, up to the last index common to all nodes.
+        executed: Every execution of each envelope, by header digest. A DUPLICATE does not count.
+        state_digest: The state digest at the end of the replay.
+        violations: The invariants that the final state violates.
     """
 
     raft_id: int
@@ -45,10 +43,10 @@ class Holding:
 
 
 def open_store(layout: ClusterLayout, raft_id: int) -> Store:
-    """Opens the store of a node that does not run, with all the checks of a start.
+    """Opens the log store of a stopped node.
 
     Raises:
-        StartRefusedError: The node itself would not start.
+        StartRefusedError: The store fails the node's startup checks.
     """
     directory = layout.node_directory(raft_id)
     identity = NodeIdentity.load(directory, NodeConfig.load(directory).raft_id)
@@ -57,12 +55,12 @@ def open_store(layout: ClusterLayout, raft_id: int) -> Store:
 
 @contextmanager
 def all_stores(layout: ClusterLayout) -> Iterator[tuple[dict[int, Store], int]]:
-    """The stores of a stopped cluster by Raft id, and the last index that all of them have.
+    """Opens every node's store and yields the stores with their last common log index.
 
-    Entries that all nodes hold are committed, even if a node did not know it when it stopped.
+    Entries that all nodes have are committed, even if a node stopped before learning so.
 
     Raises:
-        StartRefusedError: A node itself would not start.
+        StartRefusedError: A store fails the node's startup checks.
     """
     with ExitStack() as stack:
         stores = {}
@@ -73,10 +71,10 @@ def all_stores(layout: ClusterLayout) -> Iterator[tuple[dict[int, Store], int]]:
 
 
 def read_holdings(layout: ClusterLayout) -> list[Holding]:
-    """Replays the log of every node of a stopped cluster.
+    """Replays every stopped node's log up to the last index that all nodes have.
 
     Raises:
-        StartRefusedError: A node itself would not start.
+        StartRefusedError: A store fails the node's startup checks.
         DamagedLogError: An entry does not match its digest.
     """
     with all_stores(layout) as (stores, common):
@@ -99,7 +97,7 @@ def _replay(raft_id: int, store: Store, last_index: int, genesis: bytes) -> Hold
 
 
 def executed_by(payload: bytes, applied: Applied) -> Iterator[tuple[Envelope, Acknowledgement]]:
-    """The envelopes that a block executes, and what it did; not those that it repeats."""
+    """Yields each envelope that a block executed with its outcome, skipping duplicates."""
     at, results = 0, applied.results
     for envelope, (code, _, count, sequence, timestamp_ns) in zip(
         Block.parse(payload).envelopes, OUTCOME.iter_unpack(applied.outcomes), strict=True
@@ -112,12 +110,12 @@ def executed_by(payload: bytes, applied: Applied) -> Iterator[tuple[Envelope, Ac
 def compare(
     holdings: list[Holding], witness: AcknowledgementLog, told_digest: bytes | None = None
 ) -> list[str]:
-    """Returns what is wrong with the stores, in sentences; nothing if all is well.
+    """Returns all inconsistencies among the nodes and the clients' acknowledgements.
 
     Args:
-        holdings: Of all nodes.
-        witness: The answers that clients received.
-        told_digest: The state digest that the running nodes reported at the end, if asked.
+        holdings: The replays of all nodes.
+        witness: The acknowledgements that clients received.
+        told_digest: The final state digest that the running nodes reported, if known.
     """
     faults: list[str] = []
     first = holdings[0]

@@ -1,8 +1,8 @@
-//! Costs of the history index: `cargo bench --no-default-features --bench history`.
+//! Benchmarks the history index: `cargo bench --no-default-features --bench history`.
 //!
-//! Two kernels apply the same blocks, one of them gathering, in turns: the machine is never quiet,
-//! and the best of many turns is the cost. Figures for people, never a pass or fail. Account
-//! counts as arguments: `-- 10000 1000000`.
+//! Two kernels take turns applying the same blocks, and only one collects history. The best of many
+//! runs is reported, to filter out noise. There is no pass or fail. Pass account counts as
+//! arguments: `-- 10000 1000000`.
 
 #[path = "../tests/kernel/ledger.rs"]
 mod ledger;
@@ -20,7 +20,7 @@ use tallystick_core::kernel::Kernel;
 const BLOCKS: usize = 64;
 const CHUNKS: usize = 8;
 
-/// A ledger whose one owner has so many accounts with money.
+/// Creates a ledger in which one owner has the given number of funded accounts.
 fn populated(account_count: usize) -> (Ledger, Vec<Id16>) {
     let mut ledger = Ledger::with_caps(u32::MAX);
     let (alice, bank, usd) = (ledger.alice, ledger.bank, ledger.usd);
@@ -39,7 +39,7 @@ fn populated(account_count: usize) -> (Ledger, Vec<Id16>) {
     (ledger, accounts)
 }
 
-/// A block of bulk transfers between any of the accounts.
+/// Builds a block of bulk transfers between random accounts.
 fn block(ledger: &mut Ledger, accounts: &[Id16], seed: &mut u64) -> Vec<u8> {
     let mut below = |n: usize| {
         *seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
@@ -85,7 +85,7 @@ fn main() {
     }
 }
 
-/// Applies a chunk of blocks to both kernels, packs it, and says what each step costs.
+/// Applies a chunk of blocks to both kernels, packs it, and reports the cost of each step.
 fn chunk(ledger: &mut Ledger, plain: &mut Kernel, accounts: &[Id16], seed: &mut u64) -> Vec<Page> {
     let (mut with, mut without) = (Vec::new(), Vec::new());
     for number in 0..BLOCKS {

@@ -1,6 +1,6 @@
-//! Costs of the kernel: `cargo bench --no-default-features --bench kernel`.
+//! Benchmarks the kernel: `cargo bench --no-default-features --bench kernel`.
 //!
-//! Prints figures for people, never a pass or fail. `ACCOUNTS` as arguments: `-- 10000 1000000`.
+//! Prints timings, with no pass or fail. Pass account counts as arguments: `-- 10000 1000000`.
 
 #[path = "../tests/kernel/ledger.rs"]
 mod ledger;
@@ -21,7 +21,7 @@ const BULK_BLOCKS: u64 = 60;
 const SMALL_BLOCKS: u64 = 480;
 const VOUCHER_BLOCKS: u64 = 5;
 
-/// The smallest generator that is good enough here (Steele and others, SplitMix64).
+/// A minimal random number generator (Steele et al., SplitMix64).
 struct Numbers(u64);
 
 impl Numbers {
@@ -87,7 +87,7 @@ impl Bench {
         (0..count).map(one).collect()
     }
 
-    /// RESERVE and its final CAPTURE, as many as fit.
+    /// Builds a full envelope of RESERVE and final CAPTURE pairs.
     fn holds(&mut self, numbers: &mut Numbers) -> Envelope {
         let mut envelope = self.envelope(&[]);
         let expires = self.ledger.now_ns + 3_600 * SECOND_NS;
@@ -101,7 +101,7 @@ impl Bench {
         envelope
     }
 
-    /// A channel of Alice that outlasts the bench.
+    /// Opens a channel from Alice that outlasts the benchmark.
     fn channel(&mut self) -> Id16 {
         let (bank, alice, usd) = (self.ledger.bank, self.ledger.alice, self.ledger.usd);
         let deposit = u128::from(u64::MAX);
@@ -109,7 +109,7 @@ impl Bench {
         self.ledger.channel(deposit, SECOND_NS)
     }
 
-    /// Bob redeems as many vouchers as fit, each of them higher; `spoil` makes of them what comes.
+    /// Builds a full envelope of increasing vouchers for Bob to redeem. `spoil` may alter each.
     fn vouchers(
         &mut self,
         channel: &Id16,
@@ -124,7 +124,7 @@ impl Bench {
         self.ledger.envelope(&key, &vouchers)
     }
 
-    /// `ns` for each record of blocks that `make` writes one by one.
+    /// Applies the blocks that `make` builds, and prints the nanoseconds per record.
     fn time(&mut self, name: &str, blocks: u64, mut make: impl FnMut(&mut Self) -> Vec<Envelope>) {
         let (mut each, mut effects, mut failed) = (Vec::new(), 0, 0);
         for _ in 0..blocks {

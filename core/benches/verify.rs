@@ -1,6 +1,6 @@
-//! Costs of tree, admission and block check: `cargo bench --no-default-features --bench verify`.
+//! Benchmarks tree, admission and block check: `cargo bench --no-default-features --bench verify`.
 //!
-//! Prints the best and the median of several runs; a figure for people, never a pass or fail.
+//! Prints the best and the median of several runs, with no pass or fail.
 
 #[path = "../tests/support/mod.rs"]
 mod support;
@@ -19,7 +19,7 @@ const RUNS: usize = 15;
 
 static GENESIS: LazyLock<Genesis> = LazyLock::new(genesis);
 
-/// Knows everybody and has seen nothing.
+/// A stub that knows every signer and has seen no envelope.
 struct Open;
 
 impl AdmissionState for Open {
@@ -44,8 +44,8 @@ impl AdmissionState for Open {
     }
 }
 
-/// Nanoseconds that this thread was on a processor, where the system tells; a busy machine then
-/// does not show. Work of helper threads is not in it.
+/// Returns this thread's CPU time in nanoseconds, if available. It excludes other load on the
+/// machine, and also helper threads.
 fn on_cpu() -> Option<Duration> {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
     let nanoseconds = text.split_whitespace().next()?.parse().ok()?;
@@ -67,7 +67,7 @@ fn measure(name: &str, per: u32, mut run: impl FnMut()) {
     walls.sort();
     processor.sort();
     let (best, median) = (walls[0], walls[RUNS / 2]);
-    // The system counts in ticks of some milliseconds.
+    // The system counts CPU time in ticks of a few milliseconds.
     let own = processor
         .get(RUNS / 2)
         .copied()
@@ -123,7 +123,7 @@ fn bench_good(name: &str, envelopes: &[Vec<u8>]) {
     }
 }
 
-/// Every `step`-th envelope has another S than it should.
+/// Corrupts the S of the signature in every `step`-th envelope.
 fn bench_bad(step: usize) {
     let mut envelopes = small_envelopes(256);
     for envelope in envelopes.iter_mut().step_by(step) {

@@ -1,13 +1,12 @@
-//! `tallystick_core`: the parts of a Tallystick node that Python cannot run at speed.
+//! `tallystick_core`: the performance-critical parts of a Tallystick node.
 //!
-//! Bytes in, bytes out. Nothing here opens a file or a socket, reads a clock, or draws a random
-//! number; whatever depends on one of these is passed in by the caller. The same code therefore
-//! runs in a node and under the deterministic simulator.
+//! The crate does no I/O and uses no clock or randomness; the caller passes in whatever depends on
+//! them. The same code therefore runs in a node and in the deterministic simulator.
 //!
-//! Each module is plain Rust and is tested by `cargo test --no-default-features`. Its Python
-//! face is the module's `register` function, compiled only with the feature `python`.
+//! Each module is plain Rust, tested by `cargo test --no-default-features`. Its Python bindings are
+//! added by its `register` function, which is compiled only with the `python` feature.
 
-// `tree/lanes.rs` alone allows it, and says why.
+// The only exception is the SIMD code in `tree`, which explains why.
 #![deny(unsafe_code)]
 
 pub mod admission;
@@ -24,7 +23,7 @@ pub mod verify;
 mod python {
     use pyo3::prelude::*;
 
-    /// The extension module `tallystick_core._core`; `tallystick_core/__init__.py` re-exports it.
+    /// The extension module `tallystick_core._core`, re-exported by `tallystick_core`.
     #[pymodule]
     fn _core(m: &Bound<'_, PyModule>) -> PyResult<()> {
         crate::raft::register(m)?;

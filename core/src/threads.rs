@@ -1,16 +1,16 @@
-//! Running independent tasks on a few threads, for the length of one call.
+//! Runs independent tasks on scoped threads.
 //!
-//! The tasks have no effects but their results, and these come back in order: how many threads
-//! ran them shows in the time taken and nowhere else.
+//! Tasks have no side effects and results are returned in order, so the thread count affects only
+//! the run time.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Most threads of one call, whatever it asked for.
+/// Maximum number of threads for one call.
 pub const MAX_THREADS: usize = 64;
 
-/// `task(0), task(1), …, task(count - 1)`, on up to `threads` threads (0 and 1: the caller's own).
+/// Runs `task(0..count)` on up to `threads` threads and returns the results in order.
 ///
-/// A panic of a task reaches the caller.
+/// With `threads` of 0 or 1, the tasks run on the calling thread. A task's panic is propagated.
 pub fn run_tasks<T: Send>(
     count: usize,
     threads: usize,

@@ -1,8 +1,8 @@
-"""What the ledger *is*: formats, signing, result codes and the executable specification.
+"""The ledger's data formats, signatures and executable specification.
 
-Pure Python without I/O. Nothing in this package reads a clock, draws randomness, opens a file or
-starts a thread: the same bytes go in and the same bytes come out on every machine, which is what
-lets nodes, clients and auditors check one another.
+Pure, deterministic Python without I/O. Nothing in this package reads a clock, uses randomness,
+opens a file or starts a thread. The same input gives the same output on every machine, so nodes,
+clients and auditors can check one another.
 """
 
 from tallystick_ledger import _aliases

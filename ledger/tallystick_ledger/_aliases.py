@@ -1,4 +1,4 @@
-"""Import hook that keeps moved modules, classes and functions available at their old paths.
+"""Keeps the old import paths of moved modules and names working.
 
 `_aliases.txt` lists the moves. An alias is the same object as its target, so `isinstance`,
 `mock.patch` and unpickling work through either path. Targets are imported on first use.
@@ -19,7 +19,7 @@ from typing import Any
 
 
 class AliasFinder:
-    """A `sys.meta_path` finder for one alias table.
+    """An import hook that redirects old module paths and names to their new locations.
 
     Attributes:
         modules: New path of each moved module or package.
@@ -27,7 +27,7 @@ class AliasFinder:
     """
 
     def __init__(self, table: str) -> None:
-        """Parses a table in the format of `_aliases.txt`."""
+        """Parses the alias table, which has one `old new` pair per line."""
         rows = [row for line in table.splitlines() if (row := line.partition("#")[0].split())]
         self.modules = {old: new for old, new in rows if ":" not in old}
         self.names: dict[str, dict[str, str]] = {}
@@ -37,7 +37,7 @@ class AliasFinder:
                 self.names.setdefault(self.resolve(module), {})[name] = new
 
     def resolve(self, module: str) -> str:
-        """Returns the current path of a module, following moves of it and of its packages."""
+        """Returns the current name of a module that may have moved."""
         prefix = module
         while prefix and prefix not in self.modules:
             prefix = prefix.rpartition(".")[0]
@@ -46,7 +46,7 @@ class AliasFinder:
     def find_spec(
         self, name: str, path: Sequence[str] | None, target: ModuleType | None = None
     ) -> ModuleSpec | None:
-        """Returns a spec for a moved module or a module with moved names, otherwise None."""
+        """Returns a spec for a moved module or one with moved names, or else None."""
         if (current := self.resolve(name)) != name:
             found = find_spec(current)
             if found is None:
@@ -64,26 +64,26 @@ class AliasFinder:
 
 
 class _MovedModule:
-    """Loader that registers an existing module under a second name."""
+    """A loader that registers a moved module under its old name."""
 
     def __init__(self, target: ModuleSpec) -> None:
         self._name = target.name
         self._loader: Any = target.loader
 
     def create_module(self, _spec: ModuleSpec) -> None:
-        """Leaves it to Python to create the placeholder that `exec_module` replaces."""
+        """Returns None to request the default module creation."""
 
     def exec_module(self, module: ModuleType) -> None:
         sys.modules[module.__name__] = import_module(self._name)
 
     def get_code(self, _name: str) -> CodeType | None:
-        """Supports `python -m` with the old path."""
+        """Returns the target module's code, so that `python -m` accepts the old name."""
         code: CodeType | None = self._loader.get_code(self._name)
         return code
 
 
 class _MovedNames:
-    """Loader that gives a module a `__getattr__` (PEP 562) for the names that it has lost."""
+    """A loader that adds a module `__getattr__` to resolve names that have moved."""
 
     def __init__(self, spec: ModuleSpec, names: dict[str, str]) -> None:
         self._spec, self._names = spec, names
@@ -108,7 +108,7 @@ class _MovedNames:
 
 
 def install() -> AliasFinder:
-    """Installs the project's table.
+    """Loads `_aliases.txt` and adds the alias finder to `sys.meta_path`.
 
     It goes first: otherwise Python would find the submodules of a moved package through the
     package's `__path__`, and execute them a second time under their old names.

@@ -1,16 +1,16 @@
-"""What corrections cite: what an earlier record moved, as found in the log.
+"""Citations: the earlier payments that refunds, disputes and reprices refer to.
 
-The state does not keep what every record moved. To apply a block, look up in the log what its cited
-records moved, and pass that with the block:
+The state does not store every past payment. To apply a block, the caller looks up the cited
+payments in the log and passes them along with the block:
 
-    cited_sequences(block)     which records: from the block's bytes alone, at most 256
-    posting_of(record, …)      what a record moved, from its bytes, its result and its effects
-    Citation                   sequence number, time, payer, payee, amount, the parts of it that
-                               grants paid, and what priced it: 208 bytes
-    Citations                  those of a block, checked to be exactly those that it needs
+    cited_sequences(block)     the records to look up, from the block's bytes alone; at most 256
+    posting_of(record, …)      a record's payment, from its bytes, result and effects
+    Citation                   sequence number, time, payer, payee, amount, the parts paid by
+                               grants, and the rate card or quote: 208 bytes
+    Citations                  a block's citations, validated to be exactly the required ones
 
-`Postings` has those of a whole log, in memory, for programs that replay one: specification,
-auditors, tests. A node reads its store. Source: format.md section 8, semantics.md 1.
+`Postings` indexes a whole log in memory for the specification, auditors and tests. A node reads its
+store instead. Source: format.md section 8, semantics.md 1.
 """
 
 import struct
@@ -36,15 +36,15 @@ from tallystick_ledger.records.kinds import Kind
 from tallystick_ledger.results import Cause
 
 CITING_KINDS: Final = frozenset({Kind.REFUND, Kind.DISPUTE, Kind.DISPUTE_ANSWER, Kind.REPRICE})
-# Effects that are payments. A record has at most one of them, and one more for each grant that
-# paid a part of it, behind it.
+# Effects that are payments. A record has at most one, followed by one more for each grant that paid
+# part of it.
 PAYING_CAUSES: Final = frozenset({Cause.CAPTURE, Cause.VOUCHER, Cause.METER, Cause.PAY_CLAIM})
-# Of these, those that grants pay parts of.
+# The payments that a grant can subsidize.
 _GRANTED_CAUSES: Final = frozenset({Cause.CAPTURE, Cause.METER})
 
 _CITATION: Final = struct.Struct(f"<QQ16s16s16s{32 * limits.MAX_SHARES}s16s")
 _LEG: Final = struct.Struct("<16s16s")  # grant; amount
-_HEAD: Final = struct.Struct("<H6xQ")  # kind; what it cites, where it cites
+_HEAD: Final = struct.Struct("<H6xQ")  # kind; cited sequence number, for the kinds that have one
 _CONT_COUNT: Final = slice(4, 6)
 _TRANSFER: Final = struct.Struct("<8x16s16s16s")  # debit; credit; amount
 # cause, flags, index; debit; credit; amount; origin; card; grant
@@ -52,16 +52,14 @@ _EFFECT: Final = struct.Struct("<HHI16s16s16s16x16s16s")
 
 
 class CitationError(LedgerError, ValueError):
-    """The citations are not those of the block: the state would not be that of the ledger."""
+    """The citations are malformed or do not match the records that the block cites."""
 
 
 @dataclass(frozen=True, slots=True)
 class Leg:
-    """The part of what a record moved that a grant paid.
+    """The part of a cited payment that one grant paid.
 
-    Attributes:
-        grant: The grant.
-        amount: At least 1, in the unit's smallest step.
+    `amount` is in minor units and is at least 1.
     """
 
     grant: GrantId
@@ -70,18 +68,17 @@ class Leg:
 
 @dataclass(frozen=True, slots=True)
 class Citation:
-    """What a record of the log moved.
+    """The accounts and amounts of an earlier payment that a correction cites.
 
     Attributes:
-        sequence_number: The record's.
-        timestamp_ns: The record's. This and all that follow are zero if it moved nothing that can
-            be given back.
-        payer_account: Its debit account.
-        payee_account: Its credit account.
-        amount: In the unit's smallest step, with all parts.
-        legs: The parts of it that grants paid, at most 4, in the order in which they pay; the
-            payer paid the rest, perhaps nothing.
-        card: The card or quote that priced it; zero for none.
+        sequence_number: The cited record's sequence number.
+        timestamp_ns: The cited record's timestamp. This and all later fields are zero if the record
+            made no refundable payment.
+        payer_account: The debited account.
+        payee_account: The credited account.
+        amount: The total in minor units, including the parts paid by grants.
+        legs: Up to 4 parts paid by grants, in payment order. The payer paid the remainder, if any.
+        card: The rate card or quote that priced the payment, or zero.
     """
 
     sequence_number: SequenceNumber
@@ -93,7 +90,6 @@ class Citation:
     card: CardId = CardId(NO_ID)  # noqa: RUF009 - bytes
 
     def encode(self) -> bytes:
-        """Returns 208 bytes."""
         legs = b"".join(
             _LEG.pack(leg.grant, leg.amount.to_bytes(16, "little")) for leg in self.legs
         )
@@ -109,11 +105,7 @@ class Citation:
 
     @classmethod
     def decode(cls, data: BytesLike) -> Self:
-        """Reads 208 bytes.
-
-        Raises:
-            CitationError: Another length.
-        """
+        """Decodes a citation, raising `CitationError` if its length is wrong."""
         if len(data) != limits.CITATION_BYTES:
             raise CitationError(f"a citation has {limits.CITATION_BYTES} bytes, not {len(data)}")
         sequence, timestamp, payer, payee, amount, packed, card = _CITATION.unpack(data)
@@ -134,17 +126,17 @@ class Citation:
 
 
 class Citations:
-    """What a block cites, each record found by its sequence number.
+    """The citations supplied with one block, indexed by sequence number.
 
     Attributes:
-        first_sequence: Of the block: nothing from there on can be cited in it.
+        first_sequence: The block's first sequence number. Only earlier records can be cited.
     """
 
     def __init__(self, block: Block, data: bytes) -> None:
-        """Reads citations back to back, ascending: exactly those of `cited_sequences`.
+        """Decodes `data` and checks that it covers exactly the records that `block` cites.
 
         Raises:
-            CitationError: They are others.
+            CitationError: The citations differ from `cited_sequences(block)` or are out of order.
         """
         size = limits.CITATION_BYTES
         parts = [data[at : at + size] for at in range(0, len(data), size)]
@@ -157,15 +149,15 @@ class Citations:
         self._by_number = {each.sequence_number: each for each in given}
 
     def get(self, sequence_number: SequenceNumber) -> Citation | None:
-        """Returns what an earlier record moved; None if it was not looked up."""
+        """Returns the citation for a sequence number, or None if none was supplied."""
         return self._by_number.get(sequence_number)
 
 
 def cited_sequences(block: Block) -> tuple[SequenceNumber, ...]:
-    """Returns the earlier records that have to be looked up for a block, ascending.
+    """Returns the sorted sequence numbers of the earlier records that a block cites.
 
-    They are the first 256 different ones that its corrections (`CITING_KINDS`) name, whatever else
-    is right or wrong about these.
+    These are the first 256 distinct records named by the block's corrections (`CITING_KINDS`),
+    whether or not the corrections are valid.
     """
     numbers: set[int] = set()
     for envelope in block.envelopes:
@@ -185,19 +177,15 @@ def posting_of(
     result: bytes,
     effects: Iterable[bytes],
 ) -> Citation:
-    """Returns what a record moved that can be given back.
+    """Builds the citation of an executed record from its result and effects.
 
-    Args:
-        sequence_number: The record's.
-        timestamp_ns: The record's.
-        record: Its 128 bytes.
-        result: Its 16 bytes.
-        effects: The 128 bytes of each of its effects.
+    The citation is empty if the record made no refundable payment. `record` and each effect are 128
+    bytes, and `result` is 16 bytes.
     """
     found: tuple[bytes, bytes] | None = None
     total, legs, priced_by = 0, [], NO_ID
     if _HEAD.unpack_from(record)[0] == Kind.TRANSFER:
-        # What was exchanged is not given back: it would take both halves.
+        # An exchange is not refundable, since both of its legs would have to be reversed.
         is_exchange = any(record[_CONT_COUNT])
         if int.from_bytes(result[:2], "little") == Code.OK and not is_exchange:
             *accounts, moved = _TRANSFER.unpack_from(record)
@@ -227,7 +215,7 @@ def posting_of(
 
 
 class Postings:
-    """What each record of a log moved, kept from its first block on."""
+    """An in-memory index of past payments that supplies the citations for new blocks."""
 
     def __init__(self) -> None:
         self._moved: dict[int, Citation] = {}
@@ -235,13 +223,13 @@ class Postings:
     def add(
         self, block: bytes, results: bytes, effects: bytes, effect_counts: Iterable[int]
     ) -> None:
-        """Keeps what the next block moved.
+        """Indexes the payments of an applied block.
 
         Args:
-            block: Its bytes.
-            results: 16 bytes for each record.
-            effects: 128 bytes for each effect.
-            effect_counts: Of each envelope.
+            block: The encoded block.
+            results: 16 bytes per record.
+            effects: 128 bytes per effect.
+            effect_counts: The number of effects of each envelope.
         """
         parsed = Block.parse(block)
         first, timestamp_ns = parsed.header.first_sequence, parsed.header.timestamp_ns
@@ -262,11 +250,10 @@ class Postings:
             effects_before += effect_count
 
     def __iter__(self) -> Iterator[Citation]:
-        """Yields what was moved, in the order of the log."""
         return iter(self._moved.values())
 
     def of(self, block: bytes) -> bytes:
-        """Returns the citations of a block that comes after all that were added."""
+        """Returns the encoded citations needed to apply `block`."""
         return b"".join(
             self._moved.get(number, Citation(number)).encode()
             for number in cited_sequences(Block.parse(block))
@@ -274,7 +261,7 @@ class Postings:
 
 
 def _effects_by_index(effects: bytes, first: int, count: int) -> dict[int, list[bytes]]:
-    """The effects of one envelope, by the index of the record that they belong to."""
+    """Groups one envelope's effects by the index of the record that caused them."""
     by_index: dict[int, list[bytes]] = {}
     for number in range(first, first + count):
         effect = effects[limits.EFFECT_BYTES * number :][: limits.EFFECT_BYTES]

@@ -1,6 +1,6 @@
-"""What each code says to people: what happened, and what the caller can do about it.
+"""The user-facing description and suggested action for each result code.
 
-`make layouts` writes the first sentences to format.md, section 11.
+`make layouts` copies the descriptions to format.md, section 11.
 """
 
 from typing import Final

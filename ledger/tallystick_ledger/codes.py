@@ -1,7 +1,8 @@
-"""Result and refusal codes: number, meaning, and what the caller can do.
+"""The codes with which the ledger accepts or rejects envelopes and records.
 
-Codes 1 to 63 refuse an attempt before ordering and never stand in the ledger; 0 and 64 up are
-results of ordered records. `make layouts` writes them to format.md, section 11.
+Codes 1 to 63 reject a submission before it is sequenced and never appear in the ledger. Code 0 and
+codes from 64 up are results of sequenced records. `make layouts` copies them to format.md, section
+11.
 """
 
 from enum import IntEnum
@@ -13,7 +14,10 @@ FIRST_RESULT_CODE: Final = 64
 
 
 class Code(IntEnum):
-    """One code. The number is the format, the name is for people."""
+    """The result code of an envelope or record.
+
+    The number is part of the wire format. The name is for display.
+    """
 
     OK = 0
 
@@ -168,15 +172,15 @@ class Code(IntEnum):
 
     @property
     def is_refusal(self) -> bool:
-        """Whether the attempt was refused before ordering and left no trace in the ledger."""
+        """Whether the code rejects an envelope before it is written to the log."""
         return 0 < self < FIRST_RESULT_CODE
 
     @property
     def meaning(self) -> str:
-        """What happened, in a sentence."""
+        """A one-sentence description of the code."""
         return TEXTS[self.name][0]
 
     @property
     def advice(self) -> str:
-        """What the caller can do about it, in a sentence."""
+        """The suggested action for a caller that receives the code."""
         return TEXTS[self.name][1]

@@ -1,33 +1,35 @@
-"""What can go wrong with bytes and values of the format.
+"""The exceptions that `tallystick_ledger` raises.
+
+The hierarchy:
 
     LedgerError
-    ├── FieldError (ValueError)        an argument that no layout can hold: wrong length or type
-    ├── RecordError (ValueError)       a head that the kernel answers with `code` (70 and up)
-    ├── RefusedError (ValueError)      bytes that are refused before ordering; `code` is 1 to 63
+    ├── FieldError (ValueError)        an argument has the wrong length, range or type
+    ├── RecordError (ValueError)       a record that the kernel rejects with `code` (70 and up)
+    ├── RefusedError (ValueError)      input rejected before sequencing; `code` is 1 to 63
     │   └── MalformedError             `code` is MALFORMED
-    ├── GenesisError (ValueError)      no valid genesis
-    ├── RowError (ValueError)          no valid state row, result, effect or leaf
-    ├── ProofError (ValueError)        a proof, note, checkpoint or receipt that proves nothing
-    │   └── UnknownNodesError          signed by nodes of which this reader does not know
-    ├── TokenError (ValueError)        a read token that is not good for its call
-    └── SavedTextError (ValueError)    a file that a person saved; `line` and `column` say where
+    ├── GenesisError (ValueError)      invalid genesis
+    ├── RowError (ValueError)          invalid state row, result, effect or leaf
+    ├── ProofError (ValueError)        invalid proof, note, checkpoint or receipt
+    │   └── UnknownNodesError          signed by nodes that the verifier does not know
+    ├── TokenError (ValueError)        a read token that is invalid for its call
+    └── SavedTextError (ValueError)    invalid user-supplied file; has `line` and `column`
 
-`RecordError` and `RefusedError` carry a `Code`, whose `advice` says what the caller can do.
+`RecordError` and `RefusedError` carry a `Code`, whose `advice` suggests what to do.
 """
 
 from tallystick_ledger.codes import Code
 
 
 class LedgerError(Exception):
-    """Anything this package raises on purpose."""
+    """Base class for all exceptions in this package."""
 
 
 class FieldError(LedgerError, ValueError):
-    """An argument that no layout can hold: bytes of another length, a number out of range."""
+    """A value has the wrong type, length or range for its field."""
 
 
 class CodedError(LedgerError, ValueError):
-    """An error with the code that a node would give."""
+    """Base class for errors that carry a ledger result code and a detail message."""
 
     def __init__(self, code: Code, detail: str) -> None:
         super().__init__(f"{code.name}: {detail}")
@@ -36,47 +38,53 @@ class CodedError(LedgerError, ValueError):
 
 
 class RecordError(CodedError):
-    """A head that would be ordered and then refused: stage 1 of semantics.md section 3."""
+    """A record is invalid regardless of the ledger's state.
+
+    The ledger would sequence it and then reject it in stage 1 of semantics.md section 3.
+    """
 
 
 class RefusedError(CodedError):
-    """Bytes that are refused before ordering."""
+    """An envelope or block was rejected before being added to the log."""
 
 
 class MalformedError(RefusedError):
-    """Bytes whose shape is wrong: `MALFORMED`."""
+    """An envelope or block does not follow the binary format."""
 
     def __init__(self, detail: str) -> None:
         super().__init__(Code.MALFORMED, detail)
 
 
 class GenesisError(LedgerError, ValueError):
-    """Bytes or values that make no valid genesis."""
+    """A genesis is malformed or inconsistent."""
 
 
 class RowError(LedgerError, ValueError):
-    """Bytes that are no state row, result, effect or leaf."""
+    """A state row, result, effect or log leaf is malformed."""
 
 
 class ProofError(LedgerError, ValueError):
-    """A Merkle proof, note, checkpoint or receipt that does not prove what it claims."""
+    """A proof, receipt or checkpoint is malformed or fails verification."""
 
 
 class UnknownNodesError(ProofError):
-    """Nodes have signed that may have joined: a newer members file of the ledger tells."""
+    """A checkpoint lacks enough known signatures but is signed by unknown nodes.
+
+    The nodes may have joined recently. Retry with a newer members file.
+    """
 
 
 class TokenError(LedgerError, ValueError):
-    """A read token that is not good for the call it came with."""
+    """A read token is malformed, or is not valid for the call that it came with."""
 
 
 class SavedTextError(LedgerError, ValueError):
-    """A file that a person saved cannot be read as what it should be.
+    """A user-supplied text file could not be parsed.
 
     Attributes:
-        reason: What is wrong, and how to mend it.
-        line: Where, from 1; 0 if it is no single place.
-        column: Where in the line, from 1; 0 for the whole line.
+        reason: What is wrong and how to fix it.
+        line: The 1-based line number, or 0 if the error has no single location.
+        column: The 1-based column, or 0 for the whole line.
     """
 
     def __init__(self, reason: str, line: int = 0, column: int = 0) -> None:

@@ -1,7 +1,7 @@
-"""The genesis: what a ledger is, before its first block. Its hash is the ledger's id.
+"""The genesis: a ledger's initial configuration, whose hash is the ledger id.
 
-A genesis has one encoding, so that the id is a function of its content: `decode` accepts only
-what `encode` makes. Source: format.md section 3.
+The encoding is canonical, so the id depends only on the content: `decode` accepts only what
+`encode` produces. Source: format.md section 3.
 """
 
 import hashlib
@@ -35,15 +35,15 @@ _NO_HASH: Final = bytes(limits.HASH_BYTES)
 
 @dataclass(frozen=True, slots=True)
 class Caps:
-    """What one principal may have at a time. Each is 1 to 2**32 - 1; together they bound the state.
+    """Per-principal quotas, each from 1 to 2**32 - 1, that bound the state's size.
 
     Attributes:
-        live_ids: Envelope ids that are still remembered.
-        accounts: Accounts, closed ones included.
-        open_holds: Open holds that it pays.
-        keys: Keys; since rules version 2 the OWNER adds more where others have ended.
-        names: Names.
-        references: UNIQUE references that are still remembered.
+        live_ids: Envelope ids retained for deduplication.
+        accounts: Accounts, including closed ones.
+        open_holds: Open holds on which the principal is the payer.
+        keys: Keys. Since rules version 2, an OWNER key can add more as others become inactive.
+        names: Registered names.
+        references: Retained idempotency keys (UNIQUE references).
     """
 
     live_ids: int = 1_000_000
@@ -54,20 +54,19 @@ class Caps:
     references: int = 1_000_000
 
     def __post_init__(self) -> None:
-        """Raises FieldError for a cap out of range."""
         for name in self.__slots__:
             require_uint(f"cap on {name}", getattr(self, name), limits.MAX_U32, 1)
 
 
 @dataclass(frozen=True, slots=True)
 class Predecessor:
-    """The ledger that this one continues, where it ended.
+    """The identity and final state of an earlier ledger that this ledger succeeds.
 
     Attributes:
-        ledger_id: 32 bytes, not zero.
-        tree_size: Leaves of its log.
-        tree_root: 32 bytes.
-        state_digest: 32 bytes.
+        ledger_id: The earlier ledger's id: 32 bytes, not all zero.
+        tree_size: The final number of leaves in its log.
+        tree_root: The final Merkle root of its log, 32 bytes.
+        state_digest: Its final state digest, 32 bytes.
     """
 
     ledger_id: LedgerId
@@ -76,7 +75,6 @@ class Predecessor:
     state_digest: bytes
 
     def __post_init__(self) -> None:
-        """Raises FieldError for a value out of range."""
         require_length("predecessor's ledger id", self.ledger_id, limits.HASH_BYTES)
         require_uint("predecessor's tree size", self.tree_size, limits.MAX_U64)
         require_length("predecessor's tree root", self.tree_root, limits.HASH_BYTES)
@@ -87,13 +85,13 @@ class Predecessor:
 
 @dataclass(frozen=True, slots=True)
 class GenesisNode:
-    """A node that the ledger starts with.
+    """The Raft id and public keys of a node listed in the genesis.
 
     Attributes:
-        raft_id: 1 to 65,535.
-        transport_identity: SHA-256 of its TLS certificate's DER SubjectPublicKeyInfo.
-        ledger_key: Signs system records.
-        cosigner_key: Cosigns checkpoints.
+        raft_id: The node id, from 1 to 65,535.
+        transport_identity: SHA-256 of the DER SubjectPublicKeyInfo of its TLS certificate.
+        ledger_key: The key that signs system records.
+        cosigner_key: The key that cosigns checkpoints.
     """
 
     raft_id: int
@@ -102,7 +100,6 @@ class GenesisNode:
     cosigner_key: PublicKey
 
     def __post_init__(self) -> None:
-        """Raises FieldError for a value out of range."""
         require_uint("Raft id", self.raft_id, limits.MAX_RAFT_ID, 1)
         require_length("transport identity", self.transport_identity, limits.HASH_BYTES)
         require_length("ledger key", self.ledger_key, limits.KEY_BYTES)
@@ -111,27 +108,27 @@ class GenesisNode:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Genesis:
-    """A ledger's fixed facts. Making one checks them all.
+    """A ledger's initial configuration: its operators, nodes and limits.
 
     Attributes:
-        random_bytes: 32 bytes that make the ledger's id its own.
-        origin: Its public name, such as `example.org/ledger`: 1 to 63 of `a-z 0-9 . - /`.
-        operators: Operator keys; sorted on making.
-        operator_quorum: How many of them must agree.
-        nodes: The first nodes; sorted by Raft id on making.
-        max_lifetime_ns: Longest life of an envelope.
-        reference_window_ns: How long a UNIQUE reference is remembered. Commands that make a ledger
-            give it 100 days, and the cap that `reference_cap` says.
-        hold_max_lifetime_ns: Longest life of a hold.
-        hold_retention_ns: How long an ended hold is remembered.
-        caps: Bounds for each principal.
-        predecessor: What it continues, if anything.
-        rules_version: Rules that the first block follows.
-        ledger_id: SHA-256 of the encoding.
+        random_bytes: 32 random bytes that make the ledger id unique.
+        origin: The public name, such as `example.org/ledger`: 1 to 63 of `a-z 0-9 . - /`.
+        operators: The operators' public keys. Sorted on construction.
+        operator_quorum: Number of operators that must approve a proposal.
+        nodes: The initial nodes. Sorted by Raft id on construction.
+        max_lifetime_ns: Maximum lifetime of an envelope.
+        reference_window_ns: How long idempotency keys are retained. The CLI creates ledgers with
+            100 days and the quota from `reference_cap`.
+        hold_max_lifetime_ns: Maximum lifetime of a hold.
+        hold_retention_ns: How long a closed hold is retained.
+        caps: Per-principal quotas.
+        predecessor: The ledger that this one succeeds, if any.
+        rules_version: The rules version of the first block.
+        ledger_id: SHA-256 of the encoded genesis.
 
     Raises:
-        GenesisError: A fact that no genesis may have.
-        FieldError: A value that its field cannot hold.
+        GenesisError: The configuration is invalid.
+        FieldError: A value is out of range for its field.
     """
 
     random_bytes: bytes
@@ -149,7 +146,7 @@ class Genesis:
     ledger_id: LedgerId = field(init=False, compare=False)
 
     def __post_init__(self) -> None:
-        """Sorts the lists, checks everything and computes the id."""
+        """Sorts the operators and nodes, validates all fields and computes `ledger_id`."""
         set_field = object.__setattr__  # the dataclass is frozen for everybody else
         set_field(self, "operators", tuple(sorted(self.operators)))
         set_field(self, "nodes", tuple(sorted(self.nodes, key=lambda node: node.raft_id)))
@@ -158,7 +155,10 @@ class Genesis:
         set_field(self, "ledger_id", LedgerId(hashlib.sha256(self.encode()).digest()))
 
     def encode(self) -> bytes:
-        """Returns the genesis file: 320 bytes, 32 for each operator, 128 for each node."""
+        """Returns the canonical encoding, whose SHA-256 hash is the ledger id.
+
+        The encoding has 320 bytes, plus 32 per operator and 128 per node.
+        """
         predecessor = self.predecessor
         before = (
             (_NO_HASH, 0, _NO_HASH, _NO_HASH)
@@ -199,11 +199,7 @@ class Genesis:
 
     @classmethod
     def decode(cls, data: bytes) -> Self:
-        """Reads a genesis file.
-
-        Raises:
-            GenesisError: The bytes are not what `encode` makes.
-        """
+        """Decodes a genesis, raising `GenesisError` if it is invalid or not canonical."""
         if len(data) < limits.GENESIS_HEADER_BYTES:
             raise GenesisError(f"{len(data)} bytes are no genesis")
         try:
@@ -294,7 +290,7 @@ class Genesis:
 
 
 def reference_cap(window_ns: int) -> int:
-    """Returns the usual cap on the references of a principal that are remembered so long."""
+    """Returns the default quota of idempotency keys for a given retention window."""
     days = -(-window_ns // _DAY_NS)
     return min(days * limits.REFERENCES_PER_DAY, limits.MAX_U32)
 

@@ -1,6 +1,7 @@
-"""The native core, where it is installed: this package works without it.
+"""Imports the optional Rust extension `tallystick_core`, if it is installed.
 
-It hashes trees and signs, both with the same result as the plain Python here and faster.
+The extension speeds up tree hashing and signing. Its results are identical to those of the pure
+Python code.
 """
 
 try:

@@ -1,6 +1,6 @@
-"""Net positions: what each member owes or is due after all debts are set off.
+"""Computes net positions and the payments that settle a netting window.
 
-Pure functions, shared by the rules, the operator's SETTLE and its verifiers.
+These pure functions are shared by the rules, the operator that builds a SETTLE, and verifiers.
 Source: semantics.md, "What a window comes to".
 """
 
@@ -17,12 +17,9 @@ POSITIONS_DOMAIN: Final = b"tallystick/positions/v1\0"
 
 @dataclass(frozen=True, slots=True)
 class Position:
-    """The net position of an account in a window. One of the amounts is 0, the other is not.
+    """The net amount that one account owes or is owed in a netting window.
 
-    Attributes:
-        account: In the deferred unit.
-        owes: What it has to pay.
-        due: What it gets.
+    Exactly one of `owes` and `due` is non-zero. `account` is in the deferred unit.
     """
 
     account: AccountId
@@ -31,10 +28,9 @@ class Position:
 
 
 def net_positions(pairs: Iterable[tuple[AccountId, AccountId, int]]) -> list[Position]:
-    """Returns the positions that are not zero, ascending by account.
+    """Nets (debtor, creditor, amount) obligations into one position per account.
 
-    Args:
-        pairs: Debtor, creditor and amount.
+    Zero positions are omitted, and the rest are sorted by account id.
     """
     balances: dict[AccountId, int] = defaultdict(int)
     for debtor, creditor, amount in pairs:
@@ -44,10 +40,9 @@ def net_positions(pairs: Iterable[tuple[AccountId, AccountId, int]]) -> list[Pos
 
 
 def positions_of(balances: Mapping[AccountId, int]) -> list[Position]:
-    """Returns the positions that are not zero, ascending by account.
+    """Converts signed net balances to non-zero positions, sorted by account id.
 
-    Args:
-        balances: What is due to each account, less what it owes.
+    A positive balance means that the account is owed money.
     """
     return [
         Position(account, Amount(max(0, -balance)), Amount(max(0, balance)))
@@ -59,7 +54,10 @@ def positions_of(balances: Mapping[AccountId, int]) -> list[Position]:
 def positions_hash(
     ledger_id: LedgerId, unit: UnitId, window: int, positions: Sequence[Position]
 ) -> bytes:
-    """Returns what SETTLE commits to: 32 bytes over the net positions, ascending by account."""
+    """Returns the hash with which a SETTLE record commits to a window's positions.
+
+    `positions` must be sorted by account id.
+    """
     content = hashlib.sha256(POSITIONS_DOMAIN + ledger_id + unit + window.to_bytes(8, "little"))
     for position in positions:
         content.update(position.account)
@@ -69,13 +67,10 @@ def positions_hash(
 
 
 def payments(positions: Sequence[Position]) -> list[tuple[AccountId, AccountId, Amount]]:
-    """Returns the payments that settle these positions: debtor, creditor, amount.
+    """Returns the (debtor, creditor, amount) payments that settle the positions.
 
-    The loop takes debtors and creditors in the order of their accounts; each step pays what both
-    still can take. So there are fewer payments than positions.
-
-    Args:
-        positions: Ascending by account; what is owed adds up to what is due.
+    Debtors and creditors are matched greedily in account order, so there are fewer payments than
+    positions. `positions` must be sorted by account id and sum to zero.
     """
     debts = deque((position.account, position.owes) for position in positions if position.owes)
     claims = deque((position.account, position.due) for position in positions if position.due)

@@ -1,13 +1,14 @@
-"""What a usage costs by a card's lines: the rule of CAPTURE, as pure functions.
+"""Computes the price of metered usage from a rate card's price lines.
+
+These pure functions implement the pricing rule of CAPTURE:
 
     price(lines, length_meters, usage, served) -> amount
 
-Nothing is guessed and nothing is free by omission: a meter that no line covers is `UnpricedError`.
-The look-up of a meter goes through four places in turn, from what is more specific to ANY: (tier,
-region), (tier, ANY), (ANY, region), (ANY, ANY). The first place with a line that applies decides.
-A line applies when its window covers the instant and its threshold lies below the request's length
-(a threshold of 0 always does); of several the highest threshold wins, and it prices the whole. Two
-lines of one place and threshold never cover one minute, since PRICE refuses the second.
+A meter with no applicable line raises `UnpricedError`; it is never free by default. The lookup
+tries (tier, region), (tier, ANY), (ANY, region) and (ANY, ANY) in turn, and stops at the first with
+an applicable line. A line applies if its window covers the time and its threshold is 0 or below the
+request's length. The line with the highest threshold prices the entire quantity. Ties cannot occur,
+because PRICE rejects overlapping lines.
 
 Quantities times prices are summed exactly and rounded once, half up. Source: semantics.md.
 """
@@ -28,17 +29,17 @@ ANY: Final = NameId(NO_ID)
 
 
 class UnpricedError(LedgerError):
-    """No line of the card covers a meter that was used."""
+    """The rate card has no applicable price for a meter that was used."""
 
 
 @dataclass(frozen=True, slots=True)
 class Window:
-    """A recurring part of the week, UTC.
+    """A weekly recurring time window, in UTC, during which a price line applies.
 
     Attributes:
-        start_minute: Minute of the day, 0 to 1439.
-        end_minute: 1 to 1440, not itself inside; at or below `start_minute` it is of the next day.
-        weekdays: Bit 0 is Monday, bit 6 Sunday: days on which it starts; at least one.
+        start_minute: Minute of the day, from 0 to 1439.
+        end_minute: Exclusive end, from 1 to 1440. If at most `start_minute`, it is on the next day.
+        weekdays: Non-zero mask of the days on which the window starts. Bit 0 is Monday.
     """
 
     start_minute: int = 0
@@ -47,27 +48,27 @@ class Window:
 
     @property
     def is_valid(self) -> bool:
-        """Whether the fields are within their bounds."""
+        """Whether the start, end and weekday mask are all in range."""
         starts = 0 <= self.start_minute < MINUTES_PER_DAY
         ends = 1 <= self.end_minute <= MINUTES_PER_DAY
         return starts and ends and 1 <= self.weekdays <= ALL_DAYS
 
     def covers(self, minute: int) -> bool:
-        """Whether a minute of the week (0 is Monday 00:00) lies inside."""
+        """Returns whether the window contains a minute of the week (0 is Monday 00:00)."""
         return any((minute - start) % _MINUTES_PER_WEEK < self.length for start in self.starts)
 
     def overlaps(self, other: "Window") -> bool:
-        """Whether some minute of the week lies in both: one then begins inside the other."""
+        """Returns whether two windows have any minute in common."""
         return any(map(other.covers, self.starts)) or any(map(self.covers, other.starts))
 
     @property
     def length(self) -> int:
-        """How many minutes it lasts each time."""
+        """The window's duration in minutes, from 1 to 1,440."""
         return (self.end_minute - self.start_minute - 1) % MINUTES_PER_DAY + 1
 
     @property
     def starts(self) -> list[int]:
-        """The minutes of the week at which it begins."""
+        """The minutes of the week at which the window starts."""
         days = (day for day in range(7) if self.weekdays >> day & 1)
         return [day * MINUTES_PER_DAY + self.start_minute for day in days]
 
@@ -76,50 +77,50 @@ ALWAYS: Final = Window()
 
 
 class Line(Protocol):
-    """A price line: a PRICE record, or its row of the state."""
+    """The fields of a price line that pricing needs."""
 
     @property
     def model(self) -> NameId:
-        """NAME of the model."""
+        """The model that the line prices."""
 
     @property
     def meter(self) -> NameId:
-        """NAME of the meter."""
+        """The meter that the line prices."""
 
     @property
     def tier(self) -> NameId:
-        """NAME of the tier, or ANY."""
+        """The service tier, or `ANY` for all tiers."""
 
     @property
     def region(self) -> NameId:
-        """NAME of the region, or ANY."""
+        """The region, or `ANY` for all regions."""
 
     @property
     def above(self) -> int:
-        """The threshold of the request's length."""
+        """The request length above which the line applies, or 0 for any length."""
 
     @property
     def window(self) -> Window:
-        """When it applies."""
+        """The time window during which the line applies."""
 
     @property
     def price(self) -> int:
-        """Per million of the meter."""
+        """The price in minor units per million metered units."""
 
     @property
     def same_as(self) -> NameId:
-        """The meter whose price applies, or zero."""
+        """The meter whose price applies instead, or zero if the line has its own price."""
 
 
 @dataclass(frozen=True, slots=True)
 class Served:
-    """What was served, and when it was agreed.
+    """The model, tier, region and time with which a request was served.
 
     Attributes:
-        model: NAME of the model.
-        tier: NAME of the tier; zero where none was agreed.
-        region: NAME of the region; zero where none was agreed.
-        at_ns: The instant that decides about windows: when the hold was made.
+        model: The model's name id.
+        tier: The tier's name id, or zero if unspecified.
+        region: The region's name id, or zero if unspecified.
+        at_ns: The time that selects the price window: when the hold was created.
     """
 
     model: NameId
@@ -129,18 +130,14 @@ class Served:
 
 
 def minute_of_week(at_ns: int) -> int:
-    """The week's minute of an instant, 0 to 10,079."""
+    """Converts a Unix time in nanoseconds to minutes since Monday 00:00 UTC."""
     return (at_ns // _NS_PER_MINUTE + _EPOCH_MINUTE) % _MINUTES_PER_WEEK
 
 
 def find_line(lines: Iterable[Line], meter: NameId, served: Served, length: int) -> Line | None:
-    """The line that covers a meter, or None.
+    """Returns the most specific price line that applies to a meter, or None.
 
-    Args:
-        lines: Those of the card.
-        meter: What was used.
-        served: Under which circumstances.
-        length: Of the request, which decides about bands.
+    `length` is the request's length, which is compared with the lines' thresholds.
     """
     minute = minute_of_week(served.at_ns)
     applying = [
@@ -164,19 +161,19 @@ def price(
     usage: Mapping[NameId, int],
     served: Served,
 ) -> int:
-    """What a usage costs, in the unit's smallest step.
+    """Returns the total price of `usage` in minor units, rounded half up once.
 
     Args:
-        lines: Those of the card, in any order.
+        lines: The rate card's lines, in any order.
         length_meters: The meters whose sum is the request's length.
-        usage: How much of each meter.
-        served: What was served.
+        usage: The quantity used of each meter.
+        served: The model, tier, region and time.
 
     Returns:
-        The amount; it may be too large for a u128.
+        The amount, which may exceed the range of a u128.
 
     Raises:
-        UnpricedError: No line covers a meter, or only one whose SAME_AS leads to none.
+        UnpricedError: A meter has no applicable line, or its SAME_AS target has none.
     """
     card = list(lines)
     length = sum(usage.get(meter, 0) for meter in set(length_meters))
@@ -186,7 +183,7 @@ def price(
         if line is not None and line.same_as != NO_ID:
             line = find_line(card, line.same_as, served, length)
             if line is not None and line.same_as != NO_ID:
-                line = None  # one step, not a chain
+                line = None  # SAME_AS is followed only once
         if line is None:
             raise UnpricedError(f"no price for meter {meter.hex()}")
         total += quantity * line.price

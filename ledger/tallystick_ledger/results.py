@@ -1,7 +1,7 @@
-"""What a record leads to: a `Result` for each record, and an `Effect` for each computed posting.
+"""The results and effects that the ledger produces when it executes records.
 
-Results are looked at by the thousand: `all_ok` and `failures` work on the bytes, and a `Result` is
-made only of those that somebody wants to read. Source: format.md section 7.
+Results are checked by the thousand, so `all_ok` and `failures` work on raw bytes and decode only
+failures. Source: format.md section 7.
 """
 
 import struct
@@ -35,7 +35,7 @@ OK_RESULT: Final = bytes(limits.RESULT_BYTES)
 
 
 class Cause(IntEnum):
-    """Why the kernel posted something by itself."""
+    """The event that produced an effect."""
 
     CAPTURE = 1
     RELEASE = 2
@@ -63,16 +63,16 @@ _OF_CHANNELS: Final = (Cause.VOUCHER, Cause.CHANNEL_CLOSE)
 
 @dataclass(frozen=True, slots=True)
 class LimitDetail:
-    """Which limit refused a record: the `detail` of LIMIT_EXCEEDED.
+    """The decoded `detail` of a LIMIT_EXCEEDED result, which identifies the limit.
 
     Attributes:
-        target: Whose spending it bounds.
-        window: Over what it counts.
-        above: With KEY: how many keys above the signer's it is; 0 for the signer's own.
-        resets_in_s: Seconds from the record's timestamp until the window ends, rounded up; 0 for
-            one that does not.
-        by_holds: Whether there may be room as soon as holds or channels end. Before version 3 of
-            the rules nobody says so.
+        target: The type of subject that is limited.
+        window: The period over which spending is counted.
+        above: For a KEY limit, how many levels above the signing key it is set; 0 for that key.
+        resets_in_s: Seconds from the record's timestamp until the limit resets, rounded up; 0 if it
+            never resets.
+        by_holds: Whether closing holds or channels may free up room. Always false before rules
+            version 3.
     """
 
     target: LimitTarget
@@ -82,17 +82,13 @@ class LimitDetail:
     by_holds: bool = False
 
     def encode(self) -> int:
-        """Returns the number that stands in the result."""
+        """Packs the fields into a 32-bit `detail` value."""
         where = self.target | self.window << 3 | self.above << 6 | self.by_holds << 9
         return where | self.resets_in_s << 10
 
     @classmethod
     def decode(cls, detail: int) -> Self:
-        """Reads it.
-
-        Raises:
-            RowError: It names no limit.
-        """
+        """Unpacks a `detail` value, raising `RowError` if it is invalid."""
         try:
             target, window = LimitTarget(detail & 7), LimitWindow(detail >> 3 & 7)
         except ValueError as error:
@@ -102,13 +98,12 @@ class LimitDetail:
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """The answer to one record.
+    """The result of one record: a code and a code-specific detail.
 
     Attributes:
-        code: OK, or why it was refused.
-        detail: With ATOMIC_ABORTED: index of the record that failed. With LIMIT_EXCEEDED: which
-            limit, see `LimitDetail`. Of a SETTLE that a member stands in the way of: the place of
-            its position. Else 0.
+        code: OK, or the reason why the record was rejected.
+        detail: For ATOMIC_ABORTED, the index of the failed record. For LIMIT_EXCEEDED, a
+            `LimitDetail`. For a SETTLE blocked by a member, the index of its position. Otherwise 0.
     """
 
     code: Code = Code.OK
@@ -116,20 +111,15 @@ class Result:
 
     @property
     def is_ok(self) -> bool:
-        """Whether the record was done."""
+        """Whether the record succeeded."""
         return self.code is Code.OK
 
     def encode(self) -> bytes:
-        """Returns 16 bytes."""
         return _RESULT.pack(self.code, 0, self.detail)
 
     @classmethod
     def decode(cls, data: bytes) -> Self:
-        """Reads 16 bytes.
-
-        Raises:
-            RowError: They are no result.
-        """
+        """Decodes a 16-byte result, raising `RowError` if it is invalid."""
         _require_length("result", data, limits.RESULT_BYTES)
         code, _, detail = _RESULT.unpack(data)
         try:
@@ -141,33 +131,32 @@ class Result:
         return result
 
 
-# Of these an effect names the claim where others name a grant.
+# Effects with these causes store a claim id in place of the grant id.
 _OF_CLAIMS: Final = frozenset({Cause.CLAIM, Cause.PAY_CLAIM})
 
 
 @dataclass(frozen=True, slots=True)
 class Effect:
-    """A posting that the kernel computed.
+    """A posting that the ledger computed while executing a record.
 
     Attributes:
-        cause: PIN says what a RESERVE makes pending, where grants pay a part of it; CAPTURE,
-            VOUCHER and NETTED move pending amounts to posted, CAPTURE of a hold with a debt limit
-            also what is available; METER, NETTING, PAY_CLAIM and EXCHANGE add to posted ones;
-            REFUND, DISPUTE and REPRICE move posted ones back; GRANT, GRANT_RETURN and CLAW_BACK
-            move them between a sponsor's pool and a grant; POSITION pins pending ones; CLAIM moves
-            nothing; the others free them.
-        record_index: Index in its envelope of the record that it belongs to.
-        debit_account: The payer's, or the grant's for its part; with REFUND, DISPUTE and REPRICE
-            that of the former payee.
-        credit_account: The other side's.
-        amount: In the unit's smallest step.
-        origin: The hold or channel that it comes from; with METER the mandate, zero if the payer
-            signed; of netting the deferred unit; zero with REFUND, DISPUTE and REPRICE, whose
-            records cite another record, and with EXCHANGE.
-        card: The card or quote that priced it, or that a REPRICE names; zero for none.
-        grant: The grant whose money it is; zero for none.
-        claim: The claim that grew or was paid; zero for none.
-        beyond: What of a CAPTURE's amount was not on hold; else 0.
+        cause: Determines the posting. PIN makes amounts pending for a RESERVE that grants partly
+            fund. CAPTURE, VOUCHER and NETTED move pending amounts to posted; a CAPTURE with a debt
+            limit also takes available funds. METER, NETTING, PAY_CLAIM and EXCHANGE post amounts.
+            REFUND, DISPUTE and REPRICE return posted amounts. GRANT, GRANT_RETURN and CLAW_BACK
+            move money between a sponsor's pool and a grant. POSITION makes amounts pending. CLAIM
+            moves nothing. All other causes release pending amounts.
+        record_index: The index, in its envelope, of the record that caused the effect.
+        debit_account: The payer's account, or a grant's for its share. For REFUND, DISPUTE and
+            REPRICE, the original payee's.
+        credit_account: The counterparty's account.
+        amount: The amount in minor units.
+        origin: The hold or channel. For METER, the mandate, or zero if the payer signed. For
+            netting, the deferred unit. Zero for REFUND, DISPUTE, REPRICE and EXCHANGE.
+        card: The rate card or quote that priced it, or that a REPRICE names; zero for none.
+        grant: The grant that the money belongs to; zero for none.
+        claim: The claim that was increased or paid; zero for none.
+        beyond: The part of a CAPTURE's amount that was not on hold; otherwise 0.
     """
 
     cause: Cause
@@ -182,7 +171,6 @@ class Effect:
     beyond: Amount = Amount(0)  # noqa: RUF009
 
     def encode(self) -> bytes:
-        """Returns 128 bytes."""
         return _EFFECT.pack(
             self.cause,
             0,
@@ -198,11 +186,7 @@ class Effect:
 
     @classmethod
     def decode(cls, data: bytes) -> Self:
-        """Reads 128 bytes.
-
-        Raises:
-            RowError: They are no effect.
-        """
+        """Decodes a 128-byte effect, raising `RowError` if it is invalid."""
         _require_length("effect", data, limits.EFFECT_BYTES)
         cause, _, record_index, debit, credit, amount, origin, *more = _EFFECT.unpack(data)
         is_of_claim = cause in _OF_CLAIMS
@@ -233,33 +217,33 @@ def _origin(cause: int, origin: bytes) -> HoldId | ChannelId | MandateId:
 
 
 def decode_results(data: bytes) -> list[Result]:
-    """Reads results that lie back to back.
+    """Decodes concatenated 16-byte results.
 
     Raises:
-        RowError: They are no results.
+        RowError: The data is malformed.
     """
     return [Result.decode(part) for part in _split(data, limits.RESULT_BYTES)]
 
 
 def decode_effects(data: bytes) -> list[Effect]:
-    """Reads effects that lie back to back.
+    """Decodes concatenated 128-byte effects.
 
     Raises:
-        RowError: They are no effects.
+        RowError: The data is malformed.
     """
     return [Effect.decode(part) for part in _split(data, limits.EFFECT_BYTES)]
 
 
 def all_ok(data: bytes) -> bool:
-    """Returns whether all results are plain success, without reading them one by one."""
+    """Returns whether all of the concatenated results are OK."""
     return data.count(0) == len(data)
 
 
 def failures(data: bytes) -> Iterator[tuple[int, Result]]:
-    """Yields (index, result) of every result that is not plain success.
+    """Yields the index and result of each record that did not succeed.
 
     Raises:
-        RowError: One of them is no result.
+        RowError: A result is malformed.
     """
     if all_ok(data):
         return

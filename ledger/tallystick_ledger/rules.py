@@ -1,51 +1,52 @@
-"""Versions of the rules: what a later one changes, each change under a name of its own.
+"""The versions of the ledger's rules and the features that each one enables.
 
-    Rules.of(1)                            the rules that a ledger of 0.1.0 began with
-    state.rules.keys_end_for_good          a branch in a rule, named after what it changes
+Each change has its own flag:
 
-A ledger begins with the version in its genesis. A block of the next version changes it over; it
-begins with an UPGRADE that the operators have approved (semantics.md, "Rules versions").
-Whatever a released version has decided stays: a version is never edited, only followed by another.
+    Rules.of(1)                            the initial rules of a 0.1.0 ledger
+    state.rules.keys_end_for_good          a branch in a rule, named after the change
+
+A ledger starts with the version in its genesis. It upgrades with a block of the next version that
+starts with an operator-approved UPGRADE (semantics.md, "Rules versions"). A released version is
+never edited; changes go into a new one.
 """
 
 from dataclasses import dataclass
 from typing import Final, Self
 
 FIRST: Final = 1
-# What ended before a ledger changed over to it stays as it was.
+# Objects that expired before the upgrade to this version keep their earlier behaviour.
 THIRD: Final = 3
-# What new ledgers begin with.
+# The version that new ledgers start with.
 NEWEST: Final = 3
 
 
 @dataclass(frozen=True, slots=True)
 class Rules:
-    """One version of the rules.
+    """The feature flags of one rules version.
 
     Attributes:
-        version: Its number, which stands in genesis, blocks and leaves.
-        operators_agree: What operators decide about the ledger waits for the operators' quorum.
-        keys_end_for_good: A key that replaces another ends with it, and goes when it is revoked.
-        returns_count: Limits count what METER keys give back.
-        claims_count: Limits of an account count what it pays of another account's claims.
-        issuers_admit: Members of a deferred unit need the issuer's consent, up to an amount.
-        debts_stay_signed: No member pays more than its maximum debit when another one fails.
-        disputes_hold_once: A rejected dispute does not keep its amount out of netting again.
-        grantees_return: A grantee can give a grant back.
-        sponsors_share: No sponsor's small grants keep those of another from paying.
-        suspension_keeps: A suspended account pays nothing to its owner, nor do grants from it.
+        version: The version number, as stored in the genesis, blocks and leaves.
+        operators_agree: Operator actions take effect only with a quorum of operators.
+        keys_end_for_good: A rotated key's successor inherits its expiry and revocation.
+        returns_count: Limits count the refunds that METER keys make.
+        claims_count: An account's limits count its payments of other accounts' claims.
+        issuers_admit: Netting members need the issuer's approval, up to an amount.
+        debts_stay_signed: No member pays more than its maximum debit when another defaults.
+        disputes_hold_once: A rejected dispute cannot keep its amount out of netting again.
+        grantees_return: A grantee can return a grant.
+        sponsors_share: One sponsor's small grants cannot crowd out another's.
+        suspension_keeps: A suspended account and its grants cannot pay the account's owner.
         waivers_count: Limits count the claims that METER keys waive.
-        channels_need_keys: A channel takes no more money when its key is revoked or over.
-        netting_is_bounded: An issuer nets only so much in a block, and few disputes of an account
-            delay it.
-        quotes_need_keys: A quote ends with the key that has signed it.
-        keys_are_forgotten: Keys that ended make room for new ones, and never come back.
-        caps_come_late: A last CAPTURE can be late with overrun CAP, too, and for longer.
-        limits_tell_holds: A limit that refuses tells whether holds may make room again.
-        references_change: Operators can change for how long references are remembered.
-        nodes_change: Operators can change nodes, their own quorum, and TLS authorities.
-        mandates_hold: A payee can put money on hold under a mandate.
-        holds_cross: A hold can name an account on another ledger, and a RELEASE a reason.
+        channels_need_keys: A channel whose key is revoked or expired cannot be topped up.
+        netting_is_bounded: Netting per issuer and block, and delays by disputes, are limited.
+        quotes_need_keys: A quote is valid only while its signing key is.
+        keys_are_forgotten: Inactive keys are evicted for new ones and cannot be reused.
+        caps_come_late: A late final CAPTURE is also allowed with overrun CAP, and for longer.
+        limits_tell_holds: LIMIT_EXCEEDED reports whether closing holds may free up room.
+        references_change: Operators can change the retention of idempotency keys.
+        nodes_change: Operators can change the nodes, their quorum and the TLS authorities.
+        mandates_hold: A payee can create holds under a mandate.
+        holds_cross: A hold can have a cross-ledger destination, and a RELEASE a reason.
     """
 
     version: int
@@ -73,6 +74,6 @@ class Rules:
 
     @classmethod
     def of(cls, version: int) -> Self:
-        """Returns a version from FIRST to NEWEST."""
+        """Returns the feature flags of the given rules version."""
         second, third = version >= 2, version >= 3
         return cls(version, *(second,) * 9, *(third,) * 12)

@@ -1,8 +1,8 @@
-"""When a day or a month ends, in UTC or by a zone's table. Windows of limits use this.
+"""Computes the end of a day or month in a time zone, for spending limits.
 
-The ledger knows no time-zone database. A zone is a table of offsets that operators publish: from
-some instant on an offset, then at each transition another, up to a horizon behind which nothing is
-known. What the table does not say is not guessed. Source: semantics.md, "When a window ends".
+The ledger has no time zone database. Operators publish each zone as a table: an initial offset, its
+transitions, and a horizon after which the table does not apply. Times outside the table are never
+guessed. Source: semantics.md, "When a window ends".
 """
 
 import hashlib
@@ -16,8 +16,8 @@ SECOND_NS: Final = 1_000_000_000
 DAY_S: Final = 86_400
 DAY_NS: Final = DAY_S * SECOND_NS
 
-# Days from 0000-03-01 to 1970-01-01, and in 400 years, 100 years, 4 years and a year. Years that
-# begin in March have their leap day last.
+# Days from 0000-03-01 to 1970-01-01, and days in 400, 100, 4 and 1 years. Years start in March
+# here, so that the leap day comes last.
 _EPOCH_DAYS: Final = 719_468
 _ERA_DAYS: Final = 146_097
 _CENTURY_DAYS: Final = 36_524
@@ -28,13 +28,13 @@ _FEBRUARY: Final = 11  # months after March
 
 @dataclass(frozen=True, slots=True)
 class ZoneTable:
-    """What the offset from UTC is, and for which time that is known.
+    """A time zone's UTC offsets over a limited period.
 
     Attributes:
-        from_ns: Nothing is known of before.
-        horizon_ns: Nothing is known of this instant and after.
-        first_offset_s: Seconds to add to UTC from `from_ns` on; negative west of Greenwich.
-        transitions: (instant, offset from then on), ascending, all between the two.
+        from_ns: The start of the period that the table covers.
+        horizon_ns: The exclusive end of that period.
+        first_offset_s: The UTC offset from `from_ns` on; negative west of Greenwich.
+        transitions: (time, new offset) pairs within the period, in ascending order.
     """
 
     from_ns: TimestampNs
@@ -43,7 +43,7 @@ class ZoneTable:
     transitions: tuple[tuple[TimestampNs, int], ...] = ()
 
     def spans(self) -> tuple[tuple[int, int, int], ...]:
-        """Returns (first instant, instant of its end, offset) of each stretch of one offset."""
+        """Returns (start_ns, end_ns, offset_s) for each period with a constant offset."""
         starts = (self.from_ns, *(instant for instant, _ in self.transitions))
         ends = (*starts[1:], self.horizon_ns)
         offsets = (self.first_offset_s, *(offset for _, offset in self.transitions))
@@ -51,7 +51,7 @@ class ZoneTable:
 
 
 def zone_id(ledger_id: LedgerId, name: str) -> ZoneId:
-    """Returns the 16-byte id of the zone with this name."""
+    """Derives a time zone's id from the ledger id and the zone's name."""
     text = name.encode().ljust(limits.ZONE_NAME_BYTES, b"\0")
     return ZoneId(hashlib.sha256(ZONE_DOMAIN + ledger_id + text).digest()[: limits.ID_BYTES])
 
@@ -59,15 +59,10 @@ def zone_id(ledger_id: LedgerId, name: str) -> ZoneId:
 def window_end_ns(
     timestamp_ns: int, table: ZoneTable | None, *, is_month: bool
 ) -> TimestampNs | None:
-    """Returns the first instant after a timestamp whose local date is in a later day or month.
+    """Returns the end of the local day or month, or None if the table does not cover it.
 
-    Args:
-        timestamp_ns: An instant in the window.
-        table: Of the zone; None for UTC.
-        is_month: Whether the window is a month; else it is a day.
-
-    Returns:
-        The instant, at most 2**64 - 1; None if the table does not reach so far.
+    The result is the first time after `timestamp_ns` whose local date is in a later day or month,
+    at most 2**64 - 1. A `table` of None means UTC.
     """
     if table is None:
         end_ns = _next_date(timestamp_ns // DAY_NS, is_month=is_month) * DAY_NS
@@ -79,7 +74,7 @@ def window_end_ns(
             if not start_ns <= timestamp_ns < end_ns:
                 continue
             next_date = _next_date((timestamp_ns + offset_ns) // DAY_NS, is_month=is_month)
-        # Clocks that are put forward at midnight enter the new day at the transition.
+        # If clocks move forward at midnight, the new day starts at the transition.
         begins_ns = max(start_ns, next_date * DAY_NS - offset_ns)
         if begins_ns < end_ns:
             return TimestampNs(begins_ns)
@@ -87,16 +82,12 @@ def window_end_ns(
 
 
 def _next_date(day: int, *, is_month: bool) -> int:
-    """Returns the day after this day or after its month; days are counted from 1970-01-01."""
+    """Returns the next day, or the first day of the next month, in days since 1970."""
     return first_of_next_month(day) if is_month else day + 1
 
 
 def first_of_next_month(day: int) -> int:
-    """Returns the first day of the next month of the Gregorian calendar.
-
-    Args:
-        day: Days since 1970-01-01.
-    """
+    """Returns the first day of the month after `day`, both in days since 1970."""
     of_era = (day + _EPOCH_DAYS) % _ERA_DAYS
     leap_days = (
         of_era // (_LEAP_CYCLE_DAYS - 1) - of_era // _CENTURY_DAYS + of_era // (_ERA_DAYS - 1)
@@ -106,12 +97,12 @@ def first_of_next_month(day: int) -> int:
     month = (5 * of_year + 2) // 153
     if month < _FEBRUARY:
         return day - of_year + _first_of_month(month + 1)
-    # February, whose length is that of the year that ends with it.
+    # February is the last month, so the next month starts the next year.
     next_year = year + 1
     first = _YEAR_DAYS * next_year + next_year // 4 - next_year // 100 + next_year // 400
     return day - of_era + first
 
 
 def _first_of_month(month: int) -> int:
-    """Returns the day of a year that begins in March, both counted from 0."""
+    """Returns the day of the year on which a month starts, counting from March as 0."""
     return (153 * month + 2) // 5

@@ -1,15 +1,16 @@
-"""The command `tallystick bench`: a real cluster, a real client, one JSON object of figures.
+"""The `tallystick bench` command.
+
+Examples:
 
     tallystick bench --nodes 3 --profile bulk --seconds 20 --json
     tallystick bench --profile unary --rate 1000 --phases
     tallystick bench --profile packed --sweep --out my-results
     tallystick bench --beside etcd
 
-Phases: make and start the cluster (mutual TLS, the directory on a real disk) → register accounts
-and money → measure the machine → make and sign all envelopes → the timed part → stop the nodes →
-read every acknowledged envelope back from a node's own store. Only records answered OK are
-counted, and a run with more than 1 % of others does not count at all. loadtests/README.md says what
-each figure means.
+Steps: start a cluster (mutual TLS, real disk) → create and fund accounts → measure the machine →
+sign all envelopes → run the timed part → stop the nodes → read every acknowledged envelope back
+from a node's store. Only successful records are counted, and a run with more than 1 % failures is
+invalid. loadtests/README.md explains each result.
 """
 
 import json
@@ -69,20 +70,21 @@ def bench(
 ) -> None:
     """Measure throughput and latency of a fresh cluster on this machine.
 
-    Mutual TLS, real fsync, each signature verified by each node. At the end it
-    looks for all that was acknowledged on a node's disk; what is missing is lost.
+    The cluster uses mutual TLS and real fsync, and every node verifies every signature. Afterwards,
+    each acknowledged envelope is looked up on a node's disk, and any that are missing are reported
+    as lost.
 
     The profiles:
       bulk     envelopes of 8,190 transfers over one stream
-      packed   signed transfers of 256 payers, 2,730 in a message, over one stream
-      unary    one signed transfer a call, 64 calls under way
-      callers  `await client.payments.transfer(…)`, 64 tasks of one program
-      lone     the same, one at a time; then without the SDK
-      vouchers envelopes of 8,190 vouchers of channels, each with its own signature
-      holds    4,094 holds and their final captures in a message
-      usage    envelopes of 2,730 usages, priced by a card; starts after a minute
+      packed   signed transfers of 256 payers, 2,730 per message, over one stream
+      unary    one signed transfer per call, 64 calls in flight
+      callers  `await client.payments.transfer(…)` from 64 tasks of one program
+      lone     the same, one call at a time; then again without the SDK
+      vouchers envelopes of 8,190 channel vouchers, each with its own signature
+      holds    4,094 holds and their final captures per message
+      usage    envelopes of 2,730 charges priced by a card; starts after a minute
 
-    Exit code 1 if anything is lost, or if more than 1 % is refused.
+    Exits with 1 if anything is lost, or if more than 1 % is rejected.
     """
     console = Console(stderr=as_json or not sys.stdout.isatty())
     screen = Screen(console)
@@ -93,8 +95,9 @@ def bench(
         with working_directory("bench", directory) as chosen:
             if beside:
                 if directory is None:
-                    chosen.chmod(0o711)  # a peer that refuses to be root has a user of its own
-                lost = 0  # a run that loses something is an error there
+                    # a baseline that cannot run as root needs access as another user
+                    chosen.chmod(0o711)
+                lost = 0  # `compare` raises an error if a run loses data
                 found = compare(
                     beside,
                     profile,
@@ -117,7 +120,7 @@ def bench(
 
 
 def _best(settings: Settings, directory: Path, count: int, screen: Screen) -> Report:
-    """The best of some runs, each with a cluster of its own."""
+    """Runs the benchmark `count` times and returns the best run, or one that lost data."""
     best: Report | None = None
     for number in range(1, count + 1):
         place = directory if count == 1 else directory / f"run-{number}"
@@ -155,7 +158,6 @@ def _show(found: Found, show: Callable[[Found, Console], None], *, as_json: bool
 
 
 def main() -> None:
-    """`python -m tallystick_loadtests.bench`."""
     app()
 
 

@@ -1,8 +1,8 @@
-"""Rate cards for a load test: each payee publishes one that prices a model by tokens in and out.
+"""Adds rate cards to a load test's setup plan.
 
-Follows semantics.md: names, then each card with its two lines, published in the envelope that
-drafts it. A card prices nothing before its notice is over, so metering has to wait until
-`Offers.priced_from_ns`.
+Each payee publishes a card that prices one model by input and output tokens. The names are
+registered first, then each card is drafted and published in one envelope. Metering must wait for
+the notice period, until `Offers.priced_from_ns`.
 """
 
 import time
@@ -15,10 +15,10 @@ from tallystick_ledger.limits import MIN_NOTICE_NS, PRICE_UNITS
 from tallystick_ledger.proofs.merkle import root_of_hashes
 from tallystick_ledger.records import Card, CardPublish, Name, NameKind, Price
 
-# Steps for a token.
+# Minor units per token.
 INPUT_PRICE: Final = 3
 OUTPUT_PRICE: Final = 15
-# Beyond the notice: for the time that set-up takes, and for clocks that differ.
+# Added to the notice period to allow for setup time and clock skew.
 _MARGIN_NS: Final = 10_000_000_000
 _NAMES: Final = (
     (NameKind.MODEL, "model"),
@@ -28,15 +28,9 @@ _NAMES: Final = (
 
 
 def with_cards(plan: Plan, payees: int) -> Plan:
-    """Adds cards to a population whose last parties are the payees.
+    """Extends a plan so that each of the last `payees` parties publishes a rate card.
 
-    Args:
-        plan: Its parties have accounts in a unit.
-        payees: How many of its last parties sell.
-
-    Returns:
-        The plan with the envelopes that register names and publish cards, and its population with
-        `offers`.
+    The returned plan has the additional envelopes, and its population has `offers`.
     """
     population = plan.population
     sellers = population.parties[-payees:]

@@ -1,14 +1,14 @@
-"""Waits until every node has applied all that was acknowledged, so that any node's log is complete.
+"""Waits until all nodes have applied the leader's log.
 
-An envelope is acknowledged as soon as a majority has it on disk; the others get it later. A node
-that is stopped before that does not have it, and a reader of its store would call it lost, although
-it is not. So the nodes are stopped only when
+An envelope is acknowledged once a majority has it on disk. A node that is stopped before it
+receives the envelope would wrongly appear to have lost it. The nodes are therefore stopped only
+when:
 
-1. every node answers, and one of them leads: its log holds everything that was ever acknowledged;
-2. every node has applied that log as it stood when the leader was first seen. A change of leader or
-   term starts anew, because another log counts then.
+1. every node responds and one is the leader, whose log has everything ever acknowledged; and
+2. every node has applied that log up to its length when the leader was first seen. A new leader or
+   term restarts the wait.
 
-A node that falls behind for good is no loss either, and no figure: the run ends with an error.
+If a node never catches up, the run fails with an error and does not report losses.
 """
 
 import time
@@ -20,7 +20,7 @@ from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import NodeState, node_states
 from tallystick_loadtests.errors import NotCaughtUpError
 
-# Without any progress of the slowest node.
+# How long to wait without any progress of the slowest node.
 PATIENCE_S: Final = 30.0
 POLL_S: Final = 0.05
 
@@ -29,13 +29,7 @@ Ask = Callable[[], Sequence[NodeState]]
 
 @dataclass(frozen=True, slots=True)
 class Goal:
-    """What all nodes have to apply.
-
-    Attributes:
-        leader: Raft id of the node whose log counts.
-        term: In which it led.
-        index: The last entry of its log when it was first seen.
-    """
+    """The log index that all nodes must apply, and the leader and term that set it."""
 
     leader: int
     term: int
@@ -43,16 +37,12 @@ class Goal:
 
 
 def wait_for_all(layout: ClusterLayout) -> int:
-    """Waits until all nodes of a cluster have applied the same index.
+    """Waits until all nodes have applied the leader's log and returns that index.
 
-    Args:
-        layout: A running cluster that nobody submits to any more.
-
-    Returns:
-        The index.
+    Nothing may be submitted to the cluster while waiting.
 
     Raises:
-        NotCaughtUpError: A node stays silent or behind.
+        NotCaughtUpError: A node stays unreachable or behind.
     """
     return wait(lambda: node_states(layout))
 
@@ -63,15 +53,10 @@ def wait(
     clock_s: Callable[[], float] = time.monotonic,
     sleep: Callable[[float], None] = time.sleep,
 ) -> int:
-    """The same for any function `ask`.
-
-    Args:
-        ask: Returns the status of all nodes.
-        clock_s: Seconds since any moment.
-        sleep: Waits between two questions.
+    """Polls `ask` until all nodes have caught up, and fails if they stop progressing.
 
     Raises:
-        NotCaughtUpError: Nothing got better for `PATIENCE_S`.
+        NotCaughtUpError: There was no progress for `PATIENCE_S`.
     """
     goal: Goal | None = None
     best = (-1, -1)
@@ -91,12 +76,15 @@ def wait(
 
 
 def _goal(states: Sequence[NodeState], before: Goal | None) -> Goal | None:
-    """The current goal; None while a node is silent or there is no leader."""
+    """Returns the index to reach, which changes only with the leader or term.
+
+    Returns None while a node is unreachable or there is no leader.
+    """
     statuses = [state.status for state in states if state.status is not None]
     leaders = [status for status in statuses if status.role == "leader"]
     if len(statuses) < len(states) or not leaders:
         return None
-    # One that was replaced may not know it yet.
+    # A deposed leader may not know it yet.
     leader = max(leaders, key=lambda status: status.term)
     if before is not None and (before.leader, before.term) == (leader.raft_id, leader.term):
         return before
@@ -104,7 +92,7 @@ def _goal(states: Sequence[NodeState], before: Goal | None) -> Goal | None:
 
 
 def _applied(state: NodeState) -> int:
-    """The last index that a node has applied; below all where it does not answer."""
+    """Returns a node's applied index, or -1 if it is unreachable."""
     return -1 if state.status is None else state.status.applied_index
 
 

@@ -1,7 +1,7 @@
-"""Payment channels for a load test: each payer opens one to each payee, with a key of its own.
+"""Adds payment channels to a load test's setup plan.
 
-Follows semantics.md: the payer's owner key first adds a key of scope CHANNEL, then pins the
-deposit. Any process that has the keys can then sign vouchers.
+Each payer opens one channel to each payee. It first adds a CHANNEL key, then reserves the deposit.
+Any process with those keys can sign vouchers.
 """
 
 import os
@@ -17,16 +17,11 @@ CHALLENGE_NS: Final = 3_600_000_000_000
 
 
 def with_channels(plan: Plan, payees: int, deposit: int) -> Plan:
-    """Adds channels to a population whose last parties are the payees.
+    """Extends a plan so that all other parties open channels to the last `payees`.
 
-    Args:
-        plan: Each of its parties has as many accounts as there are payees, or more.
-        payees: How many of its last parties are paid; all before them pay.
-        deposit: What each channel pins.
-
-    Returns:
-        The plan with the envelopes that add keys and open channels, and its population with
-        `payees`. Payer *i*'s channel to payee *j* pays from its account *j*.
+    Each party needs at least `payees` accounts, because a payer's channel to payee *j* pays from
+    its account *j*. The returned plan has the additional envelopes, and its population has
+    `payees`.
     """
     population = plan.population
     ledger_id, parties = population.ledger_id, population.parties

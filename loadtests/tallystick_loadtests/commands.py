@@ -1,4 +1,4 @@
-"""The subcommand of `tallystick` that measures."""
+"""Registers the benchmark command with the `tallystick` CLI."""
 
 from typing import Final
 

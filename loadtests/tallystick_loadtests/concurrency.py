@@ -1,17 +1,19 @@
-"""Many streams share one budget: is it ever overspent, and how much of it can be used?
+"""Tests that many concurrent streams can use up a budget without overspending it.
+
+Usage:
 
     python -m tallystick_loadtests.concurrency [--seeds 5] [--streams 128]
 
-A budget is the funds of one account on a three-node cluster, worth 50 to 200 mean requests. So many
-streams at once take requests whose output lengths come from the Azure trace, one unit a token, and
-reserve, extend and capture through the SDK until nothing is left. No time passes between a stream's
-slices of 64 tokens: what matters here is how many ask for money at once, not how fast a model is.
-A stream that cannot pin its first hold waits for another to end; one whose extension is refused is
-cut short and pays for what it had.
+A budget is one account's balance on a three-node cluster, worth 50 to 200 average requests.
+Concurrent streams take output lengths from the Azure trace, at one unit per token, and reserve,
+extend and capture through the SDK until the budget is exhausted. There is no delay between a
+stream's 64-token slices, because only contention matters here. A stream that cannot reserve its
+first hold waits for another to finish. One whose extension is rejected is truncated and pays for
+what it received.
 
-Beside it stand the same requests with the worst case reserved, and a model of a gateway that checks
-the budget first and books afterwards. The command ends with 1 if extended holds overspent, if they
-used less than 98 % of a budget, or if the ledger's sums are not what the streams counted.
+For comparison, the same requests run with worst-case holds, and through a simulated gateway that
+checks the budget first and charges afterwards. The command exits with 1 if extended holds overspend
+or use less than 98 % of a budget, or if the ledger's totals differ from the streams' counts.
 """
 
 import argparse
@@ -44,7 +46,8 @@ BUDGET_REQUESTS: Final = (50, 200)
 _LABEL: Final = "conv"
 _PAST_REQUESTS: Final = 1_000
 _HOLD_S: Final = 120.0
-# What others measured, each on a setup of its own: to be read beside, not against, our rows.
+# Results published by others on their own setups. They give context and are not directly
+# comparable.
 _OTHERS: Final = (
     ("check, then book; 3 replicas, 128 streams", "+234 % of budget", "-", "hardcap README"),
     ("reserve max_tokens", "never", "95.6 %", "hardcap README"),
@@ -55,14 +58,14 @@ _OTHERS: Final = (
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """The result of one budget; all but `streams_*` in tokens.
+    """The result of spending one budget, in tokens.
 
     Attributes:
-        budget: Its size.
-        spent: Paid to the payee.
-        delivered: Handed out by the streams.
-        streams_refused: Requests that got nothing.
-        streams_cut: Requests that were truncated.
+        budget: The size of the budget.
+        spent: The amount paid to the payee.
+        delivered: The number of tokens that the streams delivered.
+        streams_refused: Number of requests that were rejected outright.
+        streams_cut: Number of requests that were truncated.
     """
 
     budget: int
@@ -73,19 +76,19 @@ class Outcome:
 
     @property
     def overspent(self) -> int:
-        """What was handed out or paid beyond the budget."""
+        """The number of tokens charged or delivered beyond the budget."""
         return max(0, self.spent - self.budget, self.delivered - self.budget)
 
     @property
     def is_good(self) -> bool:
-        """Whether nothing was overspent, enough was used, and both counts agree."""
+        """Whether at least 98 % of the budget was used, with exact billing and no overrun."""
         enough = self.spent * 100 >= self.budget * LEAST_USED_PERCENT
         return enough and not self.overspent and self.spent == self.delivered
 
 
 @dataclass(frozen=True, slots=True)
 class Parties:
-    """A client with a payer's and a payee's account in one unit."""
+    """The client, payer, payee and unit of the concurrency test."""
 
     client: AsyncClient
     payer: Signer
@@ -94,15 +97,9 @@ class Parties:
 
 
 class Work:
-    """A seed's budget, and requests far beyond it; the same for every way of spending it."""
+    """A budget and a shuffled list of response lengths from the Azure trace."""
 
     def __init__(self, seed: int, streams: int) -> None:
-        """Draws them.
-
-        Args:
-            seed: Any number.
-            streams: How many run at once.
-        """
         generator = random.Random(seed)  # noqa: S311 - a workload, no secret
         lengths = [max(1, each.generated_tokens) for each in load_usage(TRACE_ROWS)]
         generator.shuffle(lengths)
@@ -114,10 +111,9 @@ class Work:
 
 
 class Run:
-    """One budget spent through the SDK."""
+    """Spends one budget with concurrent streams that share one hold sizing strategy."""
 
     def __init__(self, work: Work, parties: Parties, sizing: Sizing) -> None:
-        """Nothing is sent yet."""
         self._work, self._parties, self._sizing = work, parties, sizing
         self._lengths = iter(work.lengths)
         self._ended = asyncio.Condition()
@@ -125,7 +121,7 @@ class Run:
         self._delivered = self._refused = self._cut = 0
 
     async def spend(self, till: AccountId, shop: AccountId) -> Outcome:
-        """Runs all streams until the funds of `till` let none begin."""
+        """Runs all streams until the payer's account `till` has run out of funds."""
         await asyncio.gather(*(self._stream(till, shop) for _ in range(self._work.streams)))
         spent = await self._parties.client.accounts.balance(shop, signer=self._parties.payee)
         return Outcome(self._work.budget, spent, self._delivered, self._refused, self._cut)
@@ -168,7 +164,7 @@ class Run:
 
 
 def check_then_book(work: Work) -> Outcome:
-    """A model of a gateway that checks the budget first, serves, and books at the end."""
+    """Simulates a gateway that checks the budget before a request and charges after it."""
     lengths = iter(work.lengths)
     spent = refused = 0
     running = [(length, length) for length, _ in zip(lengths, range(work.streams), strict=False)]
@@ -185,7 +181,7 @@ def check_then_book(work: Work) -> Outcome:
 
 
 async def set_up(directory: Path) -> Parties:
-    """A payer and a payee of a running cluster; the caller closes the client."""
+    """Registers the payer, the payee and the unit. The caller must close the client."""
     payer_key, payee_key = SigningKey(os.urandom(32)), SigningKey(os.urandom(32))
     async with AsyncClient.from_profile(directory) as operator:
         payer = Signer(payer_key, (await operator.register_principal(payer_key)).id)
@@ -195,7 +191,7 @@ async def set_up(directory: Path) -> Parties:
 
 
 async def spend(parties: Parties, work: Work, *, is_extended: bool) -> Outcome:
-    """Spends a seed's budget from a new account, with extended holds or the worst case."""
+    """Spends a fresh budget with p95-sized holds if `is_extended`, else worst-case ones."""
     till = (await parties.client.accounts.open(parties.unit)).id
     shop = (await parties.client.accounts.open(parties.unit, signer=parties.payee)).id
     await parties.client.units.issue(parties.unit, till, work.budget)
@@ -209,7 +205,7 @@ async def spend(parties: Parties, work: Work, *, is_extended: bool) -> Outcome:
 
 
 async def campaign(directory: Path, seeds: int, streams: int, table: Table) -> bool:
-    """Runs all seeds on a running cluster; returns whether all of them were good."""
+    """Runs all strategies for each seed and returns whether the p95 runs all passed."""
     parties = await set_up(directory)
     is_good = True
     async with parties.client:
@@ -242,7 +238,7 @@ def _add(table: Table, seed: int, way: str, outcome: Outcome) -> None:
 
 
 def main(arguments: list[str] | None = None) -> int:
-    """Runs the command; returns the exit code."""
+    """Runs the test on a three-node cluster and returns the exit code."""
     parser = argparse.ArgumentParser(description="Many streams share one budget.")
     parser.add_argument("--seeds", type=int, default=SEEDS)
     parser.add_argument("--streams", type=int, default=STREAMS)

@@ -1,4 +1,4 @@
-"""How a driver finds the ledger: endpoints, certificates, and the presumed leader."""
+"""The gRPC connections and leader tracking that the load drivers share."""
 
 from dataclasses import dataclass
 from typing import Final, TypeAlias
@@ -18,7 +18,7 @@ CHANNEL_OPTIONS: Final = (
     ("grpc.use_local_subchannel_pool", 1),
     ("grpc.enable_http_proxy", 0),
 )
-# Before the next attempt if no node named a leader.
+# Retry delay when no node has named a leader.
 PAUSE_S: Final = 0.2
 
 StreamCall: TypeAlias = "aio.StreamStreamCall[bytes, wire.SubmitResponse]"
@@ -26,12 +26,9 @@ StreamCall: TypeAlias = "aio.StreamStreamCall[bytes, wire.SubmitResponse]"
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """A ledger.
+    """The endpoints, CA certificate and genesis of the cluster under test.
 
-    Attributes:
-        endpoints: `host:port` of each node's client port, the leader's first.
-        ca_pem: Certificates to trust.
-        genesis: The ledger's genesis bytes.
+    `endpoints` lists each node's client `host:port`, with the leader first.
     """
 
     endpoints: tuple[str, ...]
@@ -39,13 +36,13 @@ class Target:
     genesis: bytes
 
     def channel(self, address: str) -> aio.Channel:
-        """A channel of its own to a node."""
+        """Opens a TLS gRPC channel to one node."""
         credentials = grpc.ssl_channel_credentials(self.ca_pem)
         return aio.secure_channel(address, credentials, options=CHANNEL_OPTIONS)
 
 
 class Leader:
-    """Follows hints to the leader; goes round where there are none."""
+    """Tracks which node a load driver currently believes to be the leader."""
 
     def __init__(self, target: Target) -> None:
         self._endpoints = target.endpoints
@@ -54,17 +51,13 @@ class Leader:
 
     @property
     def address(self) -> str:
-        """The address to use."""
+        """The address to try next."""
         return self._hint or self._endpoints[self._attempt % len(self._endpoints)]
 
     def failed(self, hint: wire.LeaderHint | None = None) -> float:
-        """Reports that the node at this address does not lead, or does not answer.
+        """Switches to the hinted or next node and returns the seconds to wait first.
 
-        Args:
-            hint: The leader that it named.
-
-        Returns:
-            How long to wait before the next attempt, in seconds.
+        Call this when the current node is unreachable or is not the leader.
         """
         if hint is not None and hint.address not in ("", self.address):
             self._hint = hint.address
@@ -75,7 +68,7 @@ class Leader:
 
 
 def submit_stream(channel: aio.Channel) -> StreamCall:
-    """Opens a SubmitStream."""
+    """Starts a bidirectional SubmitStream call on the channel."""
     call: StreamCall = channel.stream_stream(
         wire.SUBMIT_STREAM_METHOD,
         request_serializer=wire.encode_submit_request,

@@ -1,8 +1,8 @@
-"""Measures gRPC for Python on this machine, with a server that only answers.
+"""Measures this machine's rate of bare gRPC calls between two Python processes.
 
-No node that answers single calls can be faster; `unary` is to be read beside it. The server is a
-process of its own, with the event loop that nodes have: `python -m tallystick_loadtests.echo`
-prints its port and ends with its input.
+This is an upper bound for the `unary` profile. The echo server runs in its own process, on the same
+event loop as a node. `python -m tallystick_loadtests.echo` prints its port and exits when its stdin
+closes.
 """
 
 import asyncio
@@ -20,17 +20,13 @@ from tallystick_cluster.interrupts import run_interruptible
 SERVICE: Final = "tallystick.probe"
 METHOD: Final = "Echo"
 CALLERS: Final = 64
-# About what a Submit of one transfer takes, and its answer.
+# About the size of a single-transfer Submit request and its response.
 REQUEST: Final = bytes(330)
 RESPONSE: Final = bytes(60)
 
 
 def echo_calls_per_s(seconds: float) -> float:
-    """Measures how many calls a second are answered, with 64 under way.
-
-    Args:
-        seconds: How long calls are begun.
-    """
+    """Starts an echo server and returns the calls per second that 64 callers achieve."""
     with subprocess.Popen(
         [sys.executable, "-m", __name__], stdin=subprocess.PIPE, stdout=subprocess.PIPE
     ) as server:

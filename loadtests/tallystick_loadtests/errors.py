@@ -1,53 +1,53 @@
-"""Errors of the load tests.
+"""The exceptions that the benchmarks and load tests raise.
 
 BenchError
-├── UnsuitableDiskError    the directory is in memory; fsync would mean nothing there
-├── SetupFailedError       accounts and money could not be set up
-├── NodeSilentError        a node that should run does not answer
-├── NotCaughtUpError       a node does not get what was acknowledged; losses cannot be counted
-├── InvalidRunError        what was measured does not count (too many refusals)
-├── PeerMissingError       a system to be measured beside is not installed, or cannot run here
-├── PeerUnableError        it can do nothing like what was asked for
-├── PeerFailedError        one of its programs failed; the message holds the end of what it wrote
-└── LoadNotPreparedError   a locust process finds no directory with a prepared load
+├── UnsuitableDiskError    the directory is in memory, where fsync has no effect
+├── SetupFailedError       the accounts could not be created and funded
+├── NodeSilentError        a node is unreachable
+├── NotCaughtUpError       a node did not catch up, so losses cannot be counted
+├── InvalidRunError        the results are invalid, such as after too many rejections
+├── PeerMissingError       a baseline system is not installed or cannot run here
+├── PeerUnableError        a baseline system does not support the profile
+├── PeerFailedError        a baseline's program failed; includes the end of its output
+└── LoadNotPreparedError   Locust found no prepared load directory
 """
 
 
 class BenchError(Exception):
-    """Root of all errors of this package."""
+    """Base class for all benchmark and load test errors."""
 
 
 class UnsuitableDiskError(BenchError):
-    """The directory is not on a real disk."""
+    """The directory is on a memory file system, where fsync costs nothing."""
 
 
 class SetupFailedError(BenchError):
-    """Preparing the ledger for the measurement failed."""
+    """The cluster or its test data could not be set up."""
 
 
 class NodeSilentError(BenchError):
-    """A node that should run does not answer."""
+    """A node did not respond to a status request."""
 
 
 class NotCaughtUpError(BenchError):
-    """A node does not get what was acknowledged."""
+    """A node did not catch up with the leader's log in time."""
 
 
 class InvalidRunError(BenchError):
-    """The run does not count."""
+    """A run's results are invalid, for example because too much was rejected."""
 
 
 class PeerMissingError(BenchError):
-    """A system to be measured beside is not installed, or cannot run here."""
+    """A baseline system is not installed, or cannot run as any available user."""
 
 
 class PeerUnableError(BenchError):
-    """A system can do nothing like the profile."""
+    """A baseline system does not support the requested profile."""
 
 
 class PeerFailedError(BenchError):
-    """A program of another system failed."""
+    """A program of a baseline system failed."""
 
 
 class LoadNotPreparedError(BenchError):
-    """There is no prepared load in the directory."""
+    """The load directory is not set or has not been prepared."""

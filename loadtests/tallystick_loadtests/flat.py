@@ -1,15 +1,16 @@
-"""Checks that the state stays small while the log grows to ten million records.
+"""Tests that the state stops growing under steady traffic over simulated months.
+
+Usage:
 
     python -m tallystick_loadtests.flat --records 10000000
 
-One kernel, no cluster: blocks of mixed records (transfers, some with references; holds that are
-captured and holds that expire; channels with vouchers, closed at once; refunds, disputes and their
-answers) with log time moving on by some hours a block. What a ledger remembers for a while, it
-forgets by log time only, the longest after `CORRECTION_WINDOW_NS`. From then on as much is
-forgotten as comes in: rows and bytes of state have to stay where they are, whatever is added.
+The test applies blocks of mixed records to one kernel, without a cluster: transfers, some with
+idempotency keys; captured and expiring holds; channels with vouchers; refunds and disputes. Log
+time advances a few hours per block. Rows are pruned by log time, at the latest after
+`CORRECTION_WINDOW_NS`, so the state's size must be constant from then on.
 
-After each part of the records a line has rows and bytes of state and the process's resident
-memory. Exit code 1 if the state still grows once that is past, or a record failed.
+It prints the state's rows and bytes and the process's resident memory for each tenth of the run. It
+exits with 1 if the state keeps growing or a record fails.
 """
 
 import json
@@ -71,7 +72,7 @@ from tallystick_loadtests.machine import git_commit
 
 PARTS: Final = 10
 DAYS: Final = 400
-# Of one block. What is open at the end of a block is about a hundredth of what it did.
+# Records per block. About 1 % of them leave something open at the end of the block.
 TRANSFERS: Final = 4_000
 REFERENCED: Final = 400
 HOLDS: Final = 1_600
@@ -80,9 +81,9 @@ CHANNELS: Final = 20
 VOUCHERS: Final = 10
 REFUNDS: Final = 100
 DISPUTES: Final = 50
-# By how much rows may differ between parts that should be alike: blocks do not end with parts.
+# Tolerated growth between samples, since samples do not align exactly with blocks.
 SLACK: Final = 0.01
-DISPUTE_DAYS: Final = 60  # longer than any step
+DISPUTE_DAYS: Final = 60  # longer than the log time between two blocks
 FUNDS: Final = 10**15
 START_NS: Final = 1_800_000_000 * 10**9
 DAY_NS: Final = 86_400 * 10**9
@@ -94,19 +95,19 @@ app = typer.Typer(add_completion=False)
 
 
 class RecordFailedError(BenchError):
-    """A record was refused that should succeed."""
+    """A record was rejected, or the state violates an invariant."""
 
 
 @dataclass(frozen=True, slots=True)
 class Part:
-    """The size of the state after so many records.
+    """The size of the state after one tenth of the run.
 
     Attributes:
-        records: Applied so far.
+        records: Number of records applied so far.
         log_days: Log time since the first block.
-        rows: Of state, by table.
-        row_count: All of them.
-        state_bytes: All of them, as the digest reads them.
+        rows: Number of state rows, by table.
+        row_count: Total number of state rows.
+        state_bytes: Total size of the rows as hashed for the digest.
         rss_bytes: Resident memory of this process.
     """
 
@@ -120,13 +121,7 @@ class Part:
 
 @dataclass(frozen=True, slots=True)
 class Flatness:
-    """What was measured.
-
-    Attributes:
-        parts: After each part of the records.
-        is_flat: Whether rows stay, once what is remembered longest has been forgotten.
-        git_commit: Of the checkout.
-    """
+    """The state sizes measured during a run, and whether they stopped growing."""
 
     parts: list[Part]
     is_flat: bool
@@ -135,7 +130,7 @@ class Flatness:
 
 @dataclass(slots=True)
 class Traffic:
-    """One kernel and its input. Every run is the same."""
+    """Generates a deterministic mix of records and applies it directly to a kernel."""
 
     kernel: Kernel
     genesis: Genesis
@@ -144,7 +139,7 @@ class Traffic:
     records: int = 0
     _drawn: int = 0
     _drafts: list[Draft] = field(default_factory=list)
-    # First sequence numbers of the last two blocks' transfers and when; newest last.
+    # (first sequence number, timestamp) of the last two blocks' transfers, newest last.
     _paid: list[tuple[int, int]] = field(default_factory=list)
     payer: Signer = field(init=False)
     payee: Signer = field(init=False)
@@ -153,7 +148,7 @@ class Traffic:
 
     @classmethod
     def begin(cls) -> "Traffic":
-        """A ledger with a payer who has all the money, and a payee."""
+        """Creates a ledger with a payer, a payee and a funded account."""
         operator, node, cosigner = (SigningKey(bytes([seed]) * 32) for seed in (1, 2, 6))
         genesis = Genesis(
             random_bytes=b"\x07" * 32,
@@ -199,7 +194,7 @@ class Traffic:
     # -- a block ---------------------------------------------------------------------------------
 
     def block(self) -> None:
-        """A block of everything, and what it cites."""
+        """Applies one block of transfers, holds, channels, refunds and disputes."""
         payer, payee = self.accounts
         first = self.kernel.status().next_sequence
         draft = self._draft(self.payer)
@@ -228,7 +223,7 @@ class Traffic:
         self._paid = [*self._paid, (first, self.now_ns)][-2:]
 
     def _collect(self, holds: list[bytes], channels: list[ChannelId]) -> None:
-        """The payee captures, redeems, closes, refunds, and answers what was disputed before."""
+        """Queues the payee's captures, vouchers, refunds and dispute responses."""
         nonces = self._random(16 * len(holds))
         source = CaptureSource.PROVIDER_REPORTED
         draft = self._draft(self.payee)
@@ -267,11 +262,7 @@ class Traffic:
         self._add(self.payer, *disputed)
 
     def apply(self) -> None:
-        """Applies what was sealed as one block.
-
-        Raises:
-            RecordFailedError: Some record was refused.
-        """
+        """Applies the queued envelopes as one block, raising an error if a record fails."""
         status = self.kernel.status()
         timestamp = TimestampNs(max(self.now_ns, status.min_next_timestamp_ns))
         first = SequenceNumber(status.next_sequence)
@@ -289,7 +280,10 @@ class Traffic:
         self.records += applied.record_count
 
     def _citations(self, data: bytes) -> bytes:
-        """All that is cited are transfers of one step of the last two blocks."""
+        """Returns the citations for a block's refunds and disputes.
+
+        Only transfers of 1 minor unit from the last two blocks are ever cited.
+        """
         found = []
         for sequence in memoryview(cited_sequences(data)).cast("Q"):
             first, at_ns = next(each for each in reversed(self._paid) if each[0] <= sequence)
@@ -305,7 +299,7 @@ class Traffic:
         return Draft(self.genesis.ledger_id, signer, LIFETIME_S, machine)
 
     def _add(self, signer: Signer, *records: Record) -> bytes:
-        """Adds an envelope to the next block; returns the id of what its first record makes."""
+        """Queues an envelope and returns the id that its first record derives."""
         draft = self._draft(signer)
         for record in records:
             draft.add(record)
@@ -313,16 +307,16 @@ class Traffic:
         return draft.id_at(0)
 
     def _random(self, length: int) -> bytes:
-        """Returns bytes that are never repeated."""
+        """Returns deterministic pseudo-random bytes."""
         self._drawn += 1
         return shake_256(self._drawn.to_bytes(8, "little")).digest(length) if length else b""
 
 
 def measure(records: int, days: int = DAYS) -> Flatness:
-    """Applies so many records in so much log time.
+    """Applies `records` records over `days` of log time and samples the state's size.
 
     Raises:
-        RecordFailedError: Some record was refused.
+        RecordFailedError: A record was rejected, or an invariant was violated.
     """
     traffic = Traffic.begin()
     traffic.block()
@@ -345,7 +339,7 @@ def measure(records: int, days: int = DAYS) -> Flatness:
 
 
 def is_flat(parts: list[Part]) -> bool:
-    """Whether rows and bytes stay, from when the longest memory has begun to forget."""
+    """Returns whether the state grew by at most 1 % after the 90-day correction window."""
     settled = [part for part in parts if part.log_days * DAY_NS > CORRECTION_WINDOW_NS]
     if len(settled) < 2:
         return False
@@ -370,7 +364,7 @@ def _part(traffic: Traffic, process: psutil.Process) -> Part:
 
 
 def _rows(data: bytes) -> tuple[dict[str, int], int]:
-    """Rows by table, and their bytes."""
+    """Returns the row count of each table in a state dump, and the dump's size."""
     counts = Counter(table for table, _ in split_rows(data))
     return {Table(table).name.lower(): count for table, count in sorted(counts.items())}, len(data)
 
@@ -407,7 +401,7 @@ def main(
     days: Annotated[int, typer.Option(min=200, help="Of log time.")] = DAYS,
     as_json: Annotated[bool, typer.Option("--json", help="Print one JSON object.")] = False,
 ) -> None:
-    """Apply mixed records and watch the state."""
+    """Check that the ledger's state stops growing under steady traffic."""
     found = measure(records, days)
     if as_json:
         sys.stdout.write(json.dumps(asdict(found)) + "\n")

@@ -1,10 +1,12 @@
-"""What a paid call adds to the first token, beside a single transfer on the same cluster.
+"""Measures how much the gateway adds to an LLM request's time to first token.
+
+Usage:
 
     python -m tallystick_loadtests.gateway [--calls 200]
 
-By turns, one at a time: a stream straight from a model server, the same through a gateway, and a
-transfer through the SDK. So all three meet the same machine. The model answers at once; the gateway
-is a process of its own, on three nodes.
+Each round makes a streaming call directly to a model server, the same call through a gateway, and a
+transfer through the SDK. Alternating them gives all three the same machine conditions. The model
+responds immediately. The gateway runs in its own process against three nodes.
 """
 
 import argparse
@@ -49,12 +51,9 @@ _ASKED: Final = {
 
 @dataclass(frozen=True, slots=True)
 class Paid:
-    """A customer of a gateway.
+    """The API key, signer and accounts of the benchmark's paying customer.
 
-    Attributes:
-        api_key: Spends the customer's money.
-        payer: The customer.
-        accounts: Of customer and provider.
+    `accounts` holds the customer's account and the provider's.
     """
 
     api_key: str
@@ -64,7 +63,7 @@ class Paid:
 
 @dataclass(slots=True)
 class Latencies:
-    """Times in seconds, one for each turn."""
+    """The latencies in seconds of direct calls, gateway calls and plain transfers."""
 
     direct: list[float] = field(default_factory=list)
     paid: list[float] = field(default_factory=list)
@@ -72,7 +71,7 @@ class Latencies:
 
 
 def set_up(home: Path, model: str) -> Paid:
-    """Makes unit, parties and gateway on a running cluster."""
+    """Creates the payer, the seller and a gateway that routes to the address `model`."""
     with Client.from_profile(home) as client:
         keys = SigningKey(os.urandom(32)), SigningKey(os.urandom(32))
         shop, payer = (Signer(key, client.principals.register(key).id) for key in keys)
@@ -103,7 +102,7 @@ def set_up(home: Path, model: str) -> Paid:
 
 @contextmanager
 def running_gateway(home: Path) -> Iterator[str]:
-    """A gateway as a process of its own; yields its URL."""
+    """Runs the gateway in a subprocess and yields its URL."""
     command = [sys.executable, "-c", _PROGRAM]
     with subprocess.Popen(command, cwd=home, stdout=subprocess.PIPE, text=True) as process:
         try:
@@ -113,7 +112,7 @@ def running_gateway(home: Path) -> Iterator[str]:
 
 
 async def first_token_s(session: aiohttp.ClientSession, url: str, api_key: str) -> float:
-    """Returns how long the first part of an answer takes; reads the rest, too."""
+    """Sends a streaming chat request and returns the seconds until its first chunk."""
     headers = {"Authorization": f"Bearer {api_key}"}
     began = time.perf_counter()
     async with session.post(f"{url}/chat/completions", json=_ASKED, headers=headers) as answer:
@@ -125,7 +124,7 @@ async def first_token_s(session: aiohttp.ClientSession, url: str, api_key: str) 
 
 
 async def measure(home: Path, calls: int) -> Latencies:
-    """Takes the turns."""
+    """Times `calls` rounds of a direct call, a gateway call and a transfer."""
     (model,) = free_addresses(1)
     found = Latencies()
     async with demo_model.running(model), aiohttp.ClientSession() as session:
@@ -142,7 +141,7 @@ async def measure(home: Path, calls: int) -> Latencies:
 
 
 def main(arguments: list[str] | None = None) -> int:
-    """Runs the command; returns the exit code."""
+    """Runs the benchmark on a three-node cluster and returns the exit code."""
     parser = argparse.ArgumentParser(description="What a paid call adds to the first token.")
     parser.add_argument("--calls", type=int, default=CALLS)
     parser.add_argument("--directory", type=Path, help="where to make the cluster")

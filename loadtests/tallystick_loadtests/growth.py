@@ -1,11 +1,13 @@
-"""Measures whether the ledger stays fast while it grows: millions of accounts, then payments.
+"""Measures throughput, memory and disk use while the ledger grows.
+
+Usage:
 
     python -m tallystick_loadtests.growth --accounts 10000000 --transfers 20000000
 
-Three nodes get bulk envelopes through the SDK, as many as they answer: accounts are opened, then
-every account is paid once, then random accounts pay each other. The table says how fast each part
-was, and how long the longest pause between two answers. That is what a checkpoint, a compaction or
-the index costs those who wait.
+The test sends bulk envelopes to three nodes through the SDK as fast as possible. It opens the
+accounts, funds each once, and then makes random transfers between them. It reports each phase's
+throughput and its longest gap between responses, which shows the cost of snapshots, compaction and
+indexing.
 """
 
 import json
@@ -44,7 +46,7 @@ from tallystick_loadtests.usage import Usage
 from tallystick_loadtests.work_directory import complaints, working_directory
 
 NODES: Final = 3
-# Of one principal; a genesis allows some more.
+# Accounts per principal, slightly below the default quota.
 ACCOUNTS_EACH: Final = 98_280
 PAID_ONCE: Final = 1_000_000
 PARTS: Final = 10
@@ -56,15 +58,15 @@ app = typer.Typer(add_completion=False)
 
 @dataclass(frozen=True, slots=True)
 class Part:
-    """One line of the table.
+    """The measurements of one phase of the growth test.
 
     Attributes:
-        what: What was sent.
-        records: How many.
-        per_s: Records answered a second.
-        longest_pause_ms: Longest time between two answers.
-        node_mib: Memory of the largest node at the end.
-        disk_gib: Of node 1 at the end.
+        what: The phase's name.
+        records: Number of records sent.
+        per_s: Records completed per second.
+        longest_pause_ms: The longest gap between two responses.
+        node_mib: Memory of the largest node at the end of the phase.
+        disk_gib: Disk use of node 1 at the end of the phase.
     """
 
     what: str
@@ -76,7 +78,7 @@ class Part:
 
 
 class Traffic:
-    """Makes envelopes of 8,190 records, each signed by the next principal."""
+    """Generates the envelopes that open, fund and use many accounts."""
 
     def __init__(self, plan: Plan, accounts: int) -> None:
         self._ledger_id = plan.population.ledger_id
@@ -84,12 +86,12 @@ class Traffic:
         self._parties = plan.population.parties
         self._keys = [SigningKey(party.seed) for party in self._parties]
         self._each = accounts // len(self._parties)
-        # Of each principal; the first of all have the money.
+        # The accounts of each principal. The first one holds the initial funds.
         self._accounts = [party.account_ids for party in self._parties]
         self._chance = random.Random(1)  # noqa: S311 - a workload, no secret
 
     def openings(self) -> Iterator[bytes]:
-        """Opens all accounts but the first of each principal."""
+        """Yields envelopes that open all accounts except each principal's first."""
         record = Account(operation=AccountOperation.OPEN, unit=self._unit)
         head = record.encode(os.urandom(NONCE_BYTES))[:-NONCE_BYTES]
         for number, party in enumerate(self._parties):
@@ -110,7 +112,7 @@ class Traffic:
                 yield draft.seal().envelope
 
     def first_payments(self) -> Iterator[bytes]:
-        """Each account is paid by the first one of its principal."""
+        """Yields envelopes that fund each new account from its owner's first account."""
         for number, accounts in enumerate(self._accounts):
             for start in range(1, len(accounts), MAX_RECORDS):
                 paid = accounts[start : start + MAX_RECORDS]
@@ -118,13 +120,13 @@ class Traffic:
                 yield self._transfers(number, [accounts[0]] * len(paid), paid, amounts)
 
     def payments(self, count: int) -> Iterator[bytes]:
-        """Random accounts of one principal pay random accounts of all."""
+        """Yields full envelopes with at least `count` random transfers in total."""
         each = self._each
         for number in range(-(-count // MAX_RECORDS)):
             payer = number % len(self._accounts)
             payers, payees = self._accounts[payer], self._chance.choice(self._accounts)
             places = self._chance.choices(range(each), k=MAX_RECORDS)
-            # Never to the same place: both may be accounts of one principal.
+            # A non-zero offset avoids self-transfers when payer and payee are the same principal.
             steps = self._chance.choices(range(1, each), k=MAX_RECORDS)
             debits = [payers[place] for place in places]
             credited = [
@@ -141,7 +143,7 @@ class Traffic:
 
 
 class Load:
-    """Sends messages to a cluster and watches the answers."""
+    """Sends messages over one stream and measures each phase."""
 
     def __init__(self, layout: ClusterLayout, client: AsyncClient, screen: Screen) -> None:
         self._layout = layout
@@ -152,10 +154,10 @@ class Load:
         self._answered_s = self._pause_s = 0.0
 
     async def send(self, what: str, records: int, messages: Iterator[bytes]) -> Part:
-        """Sends all of them.
+        """Sends one phase's messages and returns its throughput and resource use.
 
         Raises:
-            SetupFailedError: A record was refused.
+            SetupFailedError: A record was rejected.
         """
         started_s = time.perf_counter()
         self._answered_s, self._pause_s, self._done = math.inf, 0.0, 0
@@ -191,7 +193,7 @@ class Load:
 async def grow(
     layout: ClusterLayout, plan: Plan, accounts: int, count: int, screen: Screen
 ) -> list[Part]:
-    """Opens accounts in a running cluster and lets them pay each other."""
+    """Opens and funds the accounts, then sends `count` transfers in ten phases."""
     traffic = Traffic(plan, accounts)
     async with AsyncClient(leader_first(layout), layout.genesis, tls=layout.ca_pem) as client:
         load = Load(layout, client, screen)
@@ -205,16 +207,12 @@ async def grow(
 
 
 def measure(directory: Path, accounts: int, count: int, screen: Screen) -> list[Part]:
-    """Makes a cluster and grows its ledger.
+    """Runs the growth test on a new three-node cluster.
 
-    Args:
-        directory: Where the cluster is made, on a real disk.
-        accounts: How many to open.
-        count: Payments after that.
-        screen: Shows the progress.
+    `directory` must be on a real disk. `count` is the number of random transfers.
 
     Raises:
-        BenchError: Something was refused, or a node stayed behind.
+        BenchError: A record was rejected, or a node did not catch up.
         ClusterError: A node could not be started.
     """
     with running_cluster(directory, nodes=NODES) as layout:
@@ -252,7 +250,7 @@ def growth(
     ] = None,
     as_json: Annotated[bool, typer.Option("--json", help="Print one JSON object.")] = False,
 ) -> None:
-    """Measure how fast a fresh cluster of three stays while its ledger grows."""
+    """Measure throughput, memory and disk use of three nodes as their ledger grows."""
     console = Console(stderr=as_json or not sys.stdout.isatty())
     with complaints("growth"), working_directory("growth", given) as directory:
         parts = measure(directory, accounts, payments, Screen(console))

@@ -1,8 +1,9 @@
-"""What the roots and the leaf of a full envelope cost, beside a flat hash of the same bytes.
+"""Measures the cost of hashing records, results and log leaves.
+
+A plain SHA-256 of the same bytes serves as the baseline. The figures in
+docs/internals/adr/0003-formats.md come from:
 
     python -m tallystick_loadtests.hashing
-
-The figures in docs/internals/adr/0003-formats.md are from here.
 """
 
 import hashlib
@@ -21,7 +22,7 @@ MS: Final = 1_000.0
 
 
 def best_ms(work: Callable[[], object], rounds: int = ROUNDS) -> float:
-    """Shortest of many runs, in ms: what the work costs when nobody disturbs it."""
+    """Returns the fastest of `rounds` runs of `work`, in milliseconds."""
     shortest_s = float("inf")
     for _ in range(rounds):
         started_s = time.perf_counter()
@@ -31,7 +32,7 @@ def best_ms(work: Callable[[], object], rounds: int = ROUNDS) -> float:
 
 
 def measure() -> dict[str, float]:
-    """Milliseconds for a full envelope of 8,190 records."""
+    """Returns each hashing cost for a full envelope of 8,190 records, in milliseconds."""
     records = os.urandom(MAX_RECORDS * RECORD_BYTES)
     results = os.urandom(MAX_RECORDS * RESULT_BYTES)
     leaf = b"\x00" + os.urandom(LEAF_BYTES)
@@ -44,7 +45,6 @@ def measure() -> dict[str, float]:
 
 
 def main() -> None:
-    """Prints the table."""
     for name, cost_ms in measure().items():
         sys.stdout.write(f"{name:<30} {cost_ms:8.4f} ms\n")
 

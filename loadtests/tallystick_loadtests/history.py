@@ -1,12 +1,13 @@
-"""Measures how long it takes to read the history of a busy account, and to rebuild its index.
+"""Measures history queries on a busy account, and rebuilding the history index.
+
+Usage:
 
     python -m tallystick_loadtests.history --records 1000000 --json
 
-Three nodes get bulk envelopes in which every second transfer pays one account, every ten thousandth
-of these from one rare payer. Then the SDK asks for pages of that account, each many times, over TLS
-and through the leader; what each has is counted against what was sent. In the end one node is
-stopped, its history index removed, and started again: it builds the index from its log, and has to
-answer the whole history as the others do.
+Three nodes receive bulk envelopes in which every second transfer pays one account, and one in ten
+thousand of those comes from one rare payer. The SDK then repeatedly reads pages of that account's
+history from the leader over TLS, and checks their record counts. Finally one node is restarted
+without its history index. It must rebuild the index from its log and return the same history.
 """
 
 import json
@@ -47,7 +48,7 @@ from tallystick_node.storage import Store
 ACCOUNTS: Final = 1_000
 BUSY, RARE = 0, 1
 RARE_EVERY: Final = 10_000
-# The account was opened, and money issued to it.
+# Records before the transfers: the account's opening and its initial funding.
 BEFORE: Final = 2
 PAGE: Final = 100
 LARGE_PAGE: Final = 1_000
@@ -60,17 +61,17 @@ app = typer.Typer(add_completion=False)
 
 
 class WrongHistoryError(BenchError):
-    """A page differs from what was sent."""
+    """A history query returned the wrong records."""
 
 
 @dataclass(frozen=True, slots=True)
 class Timing:
-    """One question, asked `ROUNDS` times.
+    """The latencies of one history query, run `ROUNDS` times.
 
     Attributes:
-        records: On the page.
-        first_ms: Of the first time, in milliseconds.
-        median_ms, max_ms: Of the others.
+        records: Number of records returned.
+        first_ms: Latency of the first run.
+        median_ms, max_ms: Latencies of the remaining runs.
     """
 
     records: int
@@ -81,17 +82,17 @@ class Timing:
 
 @dataclass(frozen=True, slots=True)
 class Figures:
-    """What was measured.
+    """The results of the history benchmark.
 
     Attributes:
-        account_records: In the history of the busy account.
-        ledger_records: Transfers in all.
-        pages: By question.
-        walk_s: Reading the whole history, in pages of 1,000.
-        rebuild_s: Start of a node without an index until it serves, replay of the log included.
-        restart_s: Start of the same node with its index, right after.
-        rebuilt_equals_live: Whether the node with the new index answered the whole history alike.
-        git_commit: Of the checkout.
+        account_records: Number of records in the busy account's history.
+        ledger_records: Total number of transfers.
+        pages: Timings by query name.
+        walk_s: Time to read the whole history in pages of 1,000.
+        rebuild_s: Startup time of a node without an index, including log replay.
+        restart_s: Startup time of the same node with its index.
+        rebuilt_equals_live: Whether the rebuilt index returned the same history.
+        git_commit: The commit that was measured.
     """
 
     account_records: int
@@ -106,7 +107,7 @@ class Figures:
 
 @dataclass(slots=True)
 class Traffic:
-    """Makes the transfers and counts those of each account."""
+    """Generates transfers, half of which pay one busy account."""
 
     population: Population
     busy: int = 0
@@ -116,11 +117,11 @@ class Traffic:
 
     @property
     def party(self) -> Party:
-        """The signer of everything."""
+        """The owner of all accounts."""
         return self.population.parties[0]
 
     def messages(self, wanted: int, progress: Callable[[int], None]) -> Iterator[bytes]:
-        """Envelopes until the busy account has `wanted` records more."""
+        """Yields full envelopes until the busy account has `wanted` transfers."""
         ids = self.party.account_ids
         while self.busy < wanted:
             pairs = [self._pair() for _ in range(MAX_RECORDS)]
@@ -147,7 +148,7 @@ class Traffic:
 
 
 class Reader:
-    """Asks a cluster for the history of the busy account."""
+    """Reads the busy account's history through the SDK."""
 
     def __init__(self, layout: ClusterLayout, traffic: Traffic) -> None:
         self._layout = layout
@@ -162,13 +163,13 @@ class Reader:
         return AsyncClient(endpoints, layout.genesis, tls=layout.ca_pem, signer=signer)
 
     async def pages(self) -> dict[str, Timing]:
-        """Times each question.
+        """Times several kinds of page queries against the leader.
 
         Raises:
-            WrongHistoryError: An answer has another number of records than were sent.
+            WrongHistoryError: A query returned the wrong number of records.
         """
         by_rare = HistoryFilter(counterparty=self._rare)
-        # Issued once, before all transfers: what has to be found is at the far end.
+        # The only ISSUE precedes all transfers, so the match is at the far end of the history.
         issued = HistoryFilter(kinds=(Kind.ISSUE,))
         rare_count = min(PAGE, self._traffic.rare)
         async with self._client(leader_first(self._layout)) as client:
@@ -190,7 +191,7 @@ class Reader:
             }
 
     async def walk(self, endpoints: Sequence[str], *, stale: bool = False) -> list[int]:
-        """All sequence numbers of the account, newest first."""
+        """Reads the whole history and returns its sequence numbers, newest first."""
         async with self._client(endpoints) as client:
             return (await self._walk(client, stale=stale))[0]
 
@@ -211,7 +212,7 @@ class Reader:
 
 
 async def _timed(name: str, ask: Callable[..., Awaitable[RecordPage]], expected: int) -> Timing:
-    """A page that is full must come whole; one that a filter leaves short may come in parts."""
+    """Times a query repeatedly, following page tokens until `expected` records arrive."""
     took_ms = []
     for _ in range(ROUNDS):
         found, token = 0, b""
@@ -231,16 +232,14 @@ async def _timed(name: str, ask: Callable[..., Awaitable[RecordPage]], expected:
 
 
 def measure(directory: Path, records: int, screen: Screen) -> Figures:
-    """Makes a cluster and its history, and measures.
+    """Fills a new cluster, then times history queries and an index rebuild.
 
-    Args:
-        directory: Where the cluster is made, on a real disk.
-        records: Transfers that shall concern the busy account; at least 2,000.
-        screen: Shows the progress.
+    `directory` must be on a real disk. `records` is the number of transfers to the busy account, at
+    least 2,000.
 
     Raises:
-        WrongHistoryError: A node's answer is not what was sent.
-        BenchError: Something was refused, or a node stayed behind.
+        WrongHistoryError: A node returned the wrong history.
+        BenchError: A record was rejected, or a node did not catch up.
         ClusterError: A node could not be started.
     """
     with running_cluster(directory, nodes=NODES) as layout:
@@ -275,7 +274,7 @@ def measure(directory: Path, records: int, screen: Screen) -> Figures:
 
 
 def _start_s(layout: ClusterLayout, *, emptied: bool) -> float:
-    """Kills one node and starts it again; how long until it has applied what the others have."""
+    """Restarts a node, optionally without its history index, and times its catch-up."""
     kill_node(layout, REBUILT_NODE)
     if emptied:
         directory = layout.node_directory(REBUILT_NODE)
@@ -321,7 +320,7 @@ def history(
     ] = 1_000_000,
     as_json: Annotated[bool, typer.Option("--json", help="Print one JSON object.")] = False,
 ) -> None:
-    """Measure how long pages of a busy account's history take, on a fresh cluster of three."""
+    """Measure history queries on a busy account, using a new three-node cluster."""
     console = Console(stderr=as_json or not sys.stdout.isatty())
     with complaints("history"), working_directory("history") as directory:
         figures = measure(directory, records, Screen(console))

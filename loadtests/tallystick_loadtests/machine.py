@@ -1,6 +1,6 @@
-"""Measures this machine, so that figures can be compared as ratios.
+"""Measures the benchmark machine, so that results can be compared across machines.
 
-Each probe runs for a fixed share of a second, on the same disk as the cluster.
+Each probe runs for a fraction of a second. The disk probe uses the cluster's disk.
 """
 
 import hashlib
@@ -28,13 +28,13 @@ SEED: Final = bytes(32)
 
 @dataclass(frozen=True, slots=True)
 class Machine:
-    """Speeds of one thread.
+    """A machine's rates of signature checks, disk syncs, hashing and gRPC calls.
 
     Attributes:
-        verify_per_s: Ed25519 signatures in batches of one message of small envelopes.
+        verify_per_s: Ed25519 verifications on one thread, batched per message.
         fdatasync_per_s: Synced appends of 512 bytes.
-        sha256_mib_per_s: SHA-256 over 1 MiB buffers.
-        echo_calls_per_s: Calls that a gRPC server which only answers takes, 64 under way.
+        sha256_mib_per_s: SHA-256 throughput on 1 MiB buffers.
+        echo_calls_per_s: Calls to a gRPC echo server, with 64 in flight.
     """
 
     verify_per_s: float
@@ -44,7 +44,7 @@ class Machine:
 
 
 def file_system_of(directory: Path) -> str:
-    """Type of the file system that holds ``directory``, by the longest mount point above it."""
+    """Returns the type of the file system that contains `directory`."""
     path = directory.resolve()
     best, kind = "", "unknown"
     for line in Path("/proc/mounts").read_text().splitlines():
@@ -56,11 +56,7 @@ def file_system_of(directory: Path) -> str:
 
 
 def require_disk(directory: Path) -> None:
-    """Refuses a directory in memory.
-
-    Raises:
-        UnsuitableDiskError: fsync would mean nothing there.
-    """
+    """Raises `UnsuitableDiskError` if `directory` is on a memory file system."""
     kind = file_system_of(directory)
     if kind in MEMORY_FILE_SYSTEMS:
         raise UnsuitableDiskError(
@@ -69,13 +65,10 @@ def require_disk(directory: Path) -> None:
 
 
 def probe(directory: Path, kernel: Kernel, message: bytes, now_ns: int) -> Machine:
-    """Measures the machine.
+    """Measures the machine, using `message` for the signature verification rate.
 
-    Args:
-        directory: On the disk that is to be measured.
-        kernel: Knows the signers of ``message``.
-        message: Small envelopes, back to back, that it would admit.
-        now_ns: The clock against which it would.
+    `directory` selects the disk to measure. `message` must contain small envelopes that `kernel`
+    would admit at `now_ns`.
     """
     buffer = bytes(MIB)
     return Machine(
@@ -87,7 +80,7 @@ def probe(directory: Path, kernel: Kernel, message: bytes, now_ns: int) -> Machi
 
 
 def _per_s(work: Callable[[], object]) -> float:
-    """How often one thread can do something in a second."""
+    """Returns how many times per second `work` runs, measured over `PROBE_S`."""
     count = 0
     started_s = time.perf_counter()
     while (elapsed_s := time.perf_counter() - started_s) < PROBE_S:
@@ -119,14 +112,14 @@ def _fdatasync_per_s(directory: Path) -> float:
 
 
 def processor() -> str:
-    """Model of the processor and how many cores of it there are."""
+    """Returns this machine's CPU model and core count."""
     listed = re.search(r"^model name\s*: (.+)$", Path("/proc/cpuinfo").read_text(), re.MULTILINE)
-    # ARM's list of processors has no names.
+    # /proc/cpuinfo has no model name on ARM.
     return f"{listed[1] if listed else platform.machine()}, {os.cpu_count()} cores"
 
 
 def git_commit() -> str:
-    """Commit of the checkout that this package runs from; "unknown" outside one."""
+    """Returns the source tree's Git commit, or "unknown"."""
     try:
         done = subprocess.run(
             ["git", "rev-parse", "HEAD"],  # noqa: S607 - whichever git the user has

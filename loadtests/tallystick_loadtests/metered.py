@@ -1,14 +1,14 @@
-"""Makes and signs what settles metered requests: vouchers of channels, holds, priced usage.
+"""Generates the messages of the vouchers, holds and usage profiles.
 
-| message | what |
+| message | contents |
 |---|---|
-| vouchers | one envelope of 8,190 VOUCHERs, signed by a payee; each by its channel's key besides |
-| holds | 4,094 RESERVEs, signed by a payer, and the final CAPTURE of each, signed by the payee |
-| usage | 2,730 METERs of one payer, each of a request of the trace, under the card of a payee |
+| vouchers | one payee's envelope of 8,190 VOUCHERs, each also signed by its channel's key |
+| holds | 4,094 RESERVEs signed by a payer, and their final CAPTUREs signed by the payee |
+| usage | 2,730 METERs of one payer, with trace requests priced by a payee's rate card |
 
-Vouchers are cumulative, so a message has to know where the ones before it ended, and messages are
-made in several processes at once. Each therefore follows from its number alone: the payees take
-turns, and voucher number n of a channel is for n times `MAX_STEP` and something less than that.
+Vouchers are cumulative, but messages are signed in parallel processes. Each voucher message is
+therefore derived from its number alone: the payees rotate, and a channel's voucher n is for between
+n and n + 1 times `MAX_STEP`.
 """
 
 import os
@@ -42,11 +42,9 @@ _HOLD_LIFE_NS: Final = 3_600_000_000_000
 
 
 def voucher_messages(number: int, population: Population) -> list[bytes]:
-    """One envelope of 8,190 vouchers of all channels of one payee, in turns.
+    """Returns message `number` of the vouchers profile: one payee's full envelope.
 
-    Args:
-        number: Of the message, from 0: messages have to be sent in this order.
-        population: With channels.
+    Messages must be sent in order of `number`, starting at 0. `population` must have channels.
     """
     generator = random.Random(number)  # noqa: S311 - a workload, no secret
     payees = population.payees
@@ -75,7 +73,7 @@ def voucher_messages(number: int, population: Population) -> list[bytes]:
 
 
 def hold_messages(seed: int, population: Population) -> list[bytes]:
-    """Two envelopes: RESERVEs of one payer, then the final CAPTUREs of one payee."""
+    """Returns one message with an envelope of holds and an envelope of their captures."""
     generator = random.Random(seed)  # noqa: S311 - a workload, no secret
     payer = generator.choice(population.parties[:-PAYEES])
     payee = generator.choice(population.parties[-PAYEES:])
@@ -103,10 +101,10 @@ def hold_messages(seed: int, population: Population) -> list[bytes]:
 
 
 def usage_messages(seed: int, population: Population) -> list[bytes]:
-    """One envelope of 2,730 METERs, from the accounts of one payer to those of one payee.
+    """Returns one full envelope of METER records with token counts from the trace.
 
     Raises:
-        ValueError: The population has no cards.
+        ValueError: The population has no rate cards.
     """
     offers = population.offers
     if offers is None:
@@ -132,7 +130,7 @@ def usage_messages(seed: int, population: Population) -> list[bytes]:
 
 @cache
 def _trace() -> tuple[tuple[int, int], ...]:
-    """Tokens in and out of the requests of the trace; each takes some of both."""
+    """Returns the input and output token counts of each request in the Azure trace."""
     usages = load_usage(TRACE_ROWS)
     return tuple((max(1, each.context_tokens), max(1, each.generated_tokens)) for each in usages)
 

@@ -1,4 +1,4 @@
-"""The options of `tallystick bench`, in the panels of its help."""
+"""The command-line options of `tallystick bench`."""
 
 from pathlib import Path
 from typing import Annotated

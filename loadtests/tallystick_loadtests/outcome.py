@@ -1,7 +1,7 @@
-"""Counts the answers, without a Python object per record.
+"""Counts the responses that a load driver receives.
 
-An `Outcome` is filled by one driver on one event loop. It keeps which envelopes were acknowledged,
-so that they can be looked for on a node's disk afterwards.
+No Python object is created per record. One driver fills an `Outcome` on one event loop. It tracks
+the acknowledged envelopes so that they can be checked on a node's disk afterwards.
 """
 
 import hashlib
@@ -28,19 +28,19 @@ _WORDS: Final = OUTCOME_BYTES // 4
 
 @dataclass(slots=True)
 class Outcome:
-    """Counts of one timed part.
+    """The latencies and the counts of accepted and rejected work in one measurement.
 
     Attributes:
-        latencies_ms: Of the messages that were answered in full.
-        ok_records: Records whose result is OK.
-        refused_records: Records of ordered envelopes with another result.
-        refused_envelopes: Envelopes that were not ordered.
-        envelopes: Envelopes that were ordered: acknowledged.
-        whole: Positions of messages all of whose envelopes were acknowledged.
-        partly: Position of any other message, and which of its envelopes were.
-        ids: Of envelopes that the SDK made and that were acknowledged.
-        elapsed_s: From the first message to the last answer.
-        interruptions: Messages or streams that had to be sent or opened again.
+        latencies_ms: Latency of each completed message.
+        ok_records: Number of records that succeeded.
+        refused_records: Number of rejected records in sequenced envelopes.
+        refused_envelopes: Number of envelopes that were not sequenced.
+        envelopes: Number of envelopes that were sequenced and acknowledged.
+        whole: Indexes of the messages whose envelopes were all acknowledged.
+        partly: For each other message, the indexes of its acknowledged envelopes.
+        ids: Ids of the acknowledged envelopes that the SDK created.
+        elapsed_s: Time from the first message to the last response.
+        interruptions: Number of resent messages and reopened streams.
     """
 
     latencies_ms: list[float] = field(default_factory=list)
@@ -56,22 +56,17 @@ class Outcome:
 
     @property
     def refused(self) -> int:
-        """Records and envelopes that were not OK."""
+        """The number of rejected records plus the number of rejected envelopes."""
         return self.refused_records + self.refused_envelopes
 
     def take(self, answer: wire.SubmitResponse, position: int, latency_ms: float) -> bool:
-        """Counts the answer to a message.
+        """Counts a response, or returns False if the message must be resent.
 
-        Args:
-            answer: As the node gave it.
-            position: Of the message.
-            latency_ms: Since it was sent, or should have been.
-
-        Returns:
-            False if nothing was counted and the message has to be sent again.
+        `position` is the message's index. `latency_ms` counts from when it was sent or was due.
         """
         words = memoryview(answer.outcomes).cast("I")
-        # The first word of each outcome is the code (u16) and a reserved zero, the second a count.
+        # Each outcome starts with two words: the u16 code with a reserved zero, then a record
+        # count.
         codes = words[0::_WORDS].tolist()
         if codes[0] in UNDECIDED:
             return False
@@ -92,7 +87,7 @@ class Outcome:
         return True
 
     def digests(self, messages: list[bytes]) -> Iterator[bytes]:
-        """Header digests of all envelopes of `messages` that were acknowledged."""
+        """Yields the header digest of each acknowledged envelope in `messages`."""
         for position in self.whole:
             yield from header_digests(messages[position])
         for position, indices in self.partly.items():
@@ -101,7 +96,7 @@ class Outcome:
 
 
 def refused_results(results: bytes) -> int:
-    """How many of the results, 16 bytes each, are not OK."""
+    """Returns the number of results that are not OK."""
     if results.count(0) == len(results):
         return 0
     zero = bytes(RESULT_BYTES)
@@ -111,7 +106,7 @@ def refused_results(results: bytes) -> int:
 
 
 def headers(envelopes: bytes) -> Iterator[bytes]:
-    """The 192-byte header of each envelope, back to back, as `format.md` section 5."""
+    """Yields the 192-byte header of each concatenated envelope (format.md section 5)."""
     at = 0
     while at < len(envelopes):
         header = envelopes[at : at + ENVELOPE_HEADER_BYTES]
@@ -121,10 +116,10 @@ def headers(envelopes: bytes) -> Iterator[bytes]:
 
 
 def header_digests(envelopes: bytes) -> list[bytes]:
-    """SHA-256 of the header of each envelope."""
+    """Returns the SHA-256 hash of each envelope's header."""
     return [hashlib.sha256(header).digest() for header in headers(envelopes)]
 
 
 def id_of(header: bytes) -> EnvelopeId:
-    """The envelope id in a header."""
+    """Returns the envelope id in an encoded header."""
     return EnvelopeId(header[_ID])

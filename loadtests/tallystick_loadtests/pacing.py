@@ -1,36 +1,35 @@
-"""When the next message leaves: as soon as there is room (closed loop), or by a schedule (open).
+"""Decides when each message is sent, in closed-loop or open-loop mode.
 
-A closed loop measures a client that waits for its answers. When the ledger stalls, such a client
-sends nothing, so the stall is counted once instead of once for every request that would have waited
-(coordinated omission). An open loop has a schedule: message i is due at `i * interval_s`,
-whatever happened to earlier ones, and its latency runs from that moment, not from the one at
-which there was room to send it.
+A closed loop sends the next message when a response arrives. If the ledger stalls, it sends
+nothing, so the stall is counted only once (coordinated omission). In an open loop, message i is due
+at `i * interval_s` regardless of earlier ones, and its latency counts from that time.
 
     pacer = Pacer(seconds=20, interval_s=0.01)
     pacer.start()
     while (turn := await pacer.next()) is not None:
         position, since_s = turn
-        … send message `position`; when it is answered, its latency is now - since_s …
+        … send message `position`; on its response, the latency is now - since_s …
 
-After the timed part an open loop still sends what was due in it, for as long again at most.
+After the measurement period, an open loop keeps sending overdue messages for at most the same time
+again.
 """
 
 import asyncio
 import time
 from dataclasses import dataclass
 
-# What an open loop still sends after its time, in multiples of that time.
+# How long an open loop keeps sending overdue messages, as a multiple of its duration.
 CATCH_UP_FACTOR = 1.0
 
 
 @dataclass(frozen=True, slots=True)
 class Arrears:
-    """How an open loop kept its schedule.
+    """How many messages of an open-loop run were due, late and never sent.
 
     Attributes:
-        due: Messages that should have left.
-        late: Of these, how many had not left when the time was over.
-        unsent: Of these, how many never left; their latencies are missing.
+        due: Number of messages that were scheduled.
+        late: Number of those not yet sent when the period ended.
+        unsent: Number of those never sent. Their latencies are missing.
     """
 
     due: int
@@ -39,22 +38,19 @@ class Arrears:
 
     @property
     def reached(self) -> bool:
-        """Whether the offered rate was served: hardly anything waited in the client at the end."""
+        """Whether the offered rate was sustained, with at most 1 % of messages late."""
         return self.late <= max(1, self.due // 100)
 
 
 class Pacer:
-    """Hands out turns to senders; belongs to one event loop."""
+    """Hands out message indexes on demand or at a fixed interval, on one event loop."""
 
     def __init__(
         self, *, seconds: float, interval_s: float | None = None, limit: int | None = None
     ) -> None:
-        """Makes a pacer.
+        """Creates a pacer that runs for `seconds` or until `limit` messages are sent.
 
-        Args:
-            seconds: Length of the timed part.
-            interval_s: Between two messages of an open loop; None for a closed loop.
-            limit: Messages that there are; None for as many as fit.
+        `interval_s` is the time between messages in an open loop, or None for a closed loop.
         """
         self._seconds = seconds
         self._interval_s = interval_s
@@ -65,23 +61,23 @@ class Pacer:
 
     @property
     def is_open(self) -> bool:
-        """Whether messages leave by a schedule."""
+        """Whether messages are sent at a fixed rate (open loop)."""
         return self._interval_s is not None
 
     def start(self) -> None:
-        """Starts the clock."""
+        """Starts the measurement clock."""
         self.started_s = time.perf_counter()
 
     @property
     def elapsed_s(self) -> float:
-        """Since the start."""
+        """The seconds since `start`."""
         return time.perf_counter() - self.started_s
 
     async def next(self) -> tuple[int, float] | None:
-        """Waits until a message is due.
+        """Waits until the next message is due.
 
         Returns:
-            Its position and the moment from which its latency counts; None when it is over.
+            The message's index and the time from which its latency counts, or None at the end.
         """
         position = self._taken
         if self._limit is not None and position >= self._limit:
@@ -103,7 +99,7 @@ class Pacer:
         return position, self.started_s + due_s
 
     def arrears(self) -> Arrears:
-        """How the schedule was kept; meant for an open loop that is over."""
+        """Returns how far a finished open-loop run fell behind its schedule."""
         due = self._taken
         if self._interval_s is not None:
             due = max(due, _due(self._seconds, self._interval_s))
@@ -114,7 +110,7 @@ class Pacer:
 
 
 def _due(seconds: float, interval_s: float) -> int:
-    """How many multiples of the interval lie in [0, seconds)."""
+    """Returns the number of messages that are scheduled within `seconds`."""
     count = int(seconds / interval_s)
     while count * interval_s < seconds:
         count += 1

@@ -1,8 +1,8 @@
-"""Measures the phases of a message inside the nodes, by the nodes' own histograms.
+"""Reads the nodes' per-phase latency histograms from their Prometheus metrics.
 
-Each node exposes one Prometheus histogram for each phase of the write path. Two scrapes and their
-difference give what happened in the timed part. Quantiles are read off the buckets, linearly
-within one, so they are as coarse as the buckets are.
+Each node exposes one histogram per phase of the write path. The difference between two scrapes
+covers one measurement. Quantiles are interpolated within buckets, so they are only as precise as
+the buckets.
 """
 
 import urllib.request
@@ -13,7 +13,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from tallystick_cluster.layout import ClusterLayout
 
-# In the order in which a message passes; `block_check` and later run on followers too.
+# In processing order. `block_check` and later phases also run on followers.
 PHASES: Final = (
     *("admit", "verify", "order", "block_check", "persist", "sync"),
     *("replicate", "apply", "answer"),
@@ -26,11 +26,9 @@ _VOUCHERS: Final = "tallystick_vouchers_verified_total"
 
 @dataclass(frozen=True, slots=True)
 class Histogram:
-    """One cumulative histogram.
+    """A Prometheus histogram: cumulative (upper bound, count) buckets and their sum.
 
-    Attributes:
-        buckets: Upper bound in seconds and how many were at or below it, ascending.
-        total_s: Sum of all durations.
+    Bounds and `total_s` are in seconds.
     """
 
     buckets: tuple[tuple[float, float], ...]
@@ -38,11 +36,11 @@ class Histogram:
 
     @property
     def count(self) -> int:
-        """How many durations there are."""
+        """The number of observations."""
         return int(self.buckets[-1][1]) if self.buckets else 0
 
     def since(self, before: "Histogram | None") -> "Histogram":
-        """What was added after `before`, an earlier state of the same histogram."""
+        """Returns the histogram of the observations made since `before`."""
         if before is None:
             return self
         pairs = zip(self.buckets, before.buckets, strict=True)
@@ -50,7 +48,10 @@ class Histogram:
         return Histogram(buckets, self.total_s - before.total_s)
 
     def quantile_s(self, share: float) -> float:
-        """The duration that this share stays below; the last finite bound for what is above it."""
+        """Estimates a quantile in seconds by linear interpolation within its bucket.
+
+        A quantile in the overflow bucket is reported as the last finite bound.
+        """
         wanted = share * self.count
         lower_s = below = 0.0
         for upper_s, until in self.buckets:
@@ -62,7 +63,7 @@ class Histogram:
         return 0.0
 
     def figures(self) -> dict[str, float]:
-        """Count, mean and two quantiles, in milliseconds."""
+        """Returns the count and the mean, p50 and p99 in milliseconds."""
         mean_s = self.total_s / self.count if self.count else 0.0
         return {
             "count": self.count,
@@ -73,14 +74,14 @@ class Histogram:
 
 
 Scrape = dict[str, dict[str, Histogram]]
-"""By node (`node1` …) and phase."""
+"""Histograms by node name and phase."""
 
 
 def scrape(layout: ClusterLayout) -> Scrape:
-    """Reads the histograms of all running nodes.
+    """Fetches the phase histograms of all nodes.
 
     Raises:
-        OSError: A node's metrics port does not answer.
+        OSError: A node's metrics port is unreachable.
     """
     return {f"node{node.raft_id}": parse(_get(node.metrics)) for node in layout.nodes}
 
@@ -93,10 +94,10 @@ def _get(address: str) -> str:
 
 
 def vouchers_verified(layout: ClusterLayout) -> dict[str, int]:
-    """Signatures of vouchers that each running node has verified since it started.
+    """Returns the number of voucher signatures that each node has verified.
 
     Raises:
-        OSError: A node's metrics port does not answer.
+        OSError: A node's metrics port is unreachable.
     """
     return {
         f"node{node.raft_id}": int(
@@ -112,7 +113,7 @@ def vouchers_verified(layout: ClusterLayout) -> dict[str, int]:
 
 
 def parse(text: str) -> dict[str, Histogram]:
-    """Finds the phases' histograms in a node's metrics, in Prometheus' text format."""
+    """Parses the phase histograms from Prometheus text format."""
     found = {}
     for family in text_string_to_metric_families(text):
         phase = family.name.removeprefix(_PREFIX).removesuffix(_SUFFIX)
@@ -129,7 +130,7 @@ def parse(text: str) -> dict[str, Histogram]:
 
 
 def figures(after: Scrape, before: Scrape) -> dict[str, dict[str, dict[str, float]]]:
-    """By node and phase: count, mean_ms, p50_ms, p99_ms of what happened between two scrapes."""
+    """Returns each node's per-phase statistics between two scrapes."""
     return {
         node: {
             phase: grown.figures()

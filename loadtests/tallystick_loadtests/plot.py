@@ -1,4 +1,4 @@
-"""Throughput against latency, as a picture."""
+"""Plots latency against throughput for a rate sweep."""
 
 from pathlib import Path
 from typing import Any
@@ -7,12 +7,7 @@ LINES = (("p50", "#1f6f8b", "median"), ("p99", "#c8553d", "99th percentile"))
 
 
 def plot_sweep(content: dict[str, Any], path: Path) -> None:
-    """Draws a sweep's file as a PNG.
-
-    Args:
-        content: What `sweep-PROFILE.json` holds.
-        path: Where the picture goes.
-    """
+    """Plots the contents of a `sweep-PROFILE.json` file and saves a PNG to `path`."""
     import matplotlib as mpl  # noqa: PLC0415 - takes a second to load, and only sweeps need it
 
     mpl.use("Agg")

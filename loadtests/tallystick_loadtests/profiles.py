@@ -1,4 +1,4 @@
-"""What can be measured: the profiles, which loadtests/README.md describes, and their numbers."""
+"""The workload profiles of `tallystick bench`, described in loadtests/README.md."""
 
 from dataclasses import dataclass
 from enum import StrEnum
@@ -14,18 +14,18 @@ from tallystick_ledger.limits import (
 # An envelope of one transfer: 256 bytes of header and signature, 128 of record.
 SINGLE_ENVELOPE_BYTES: Final = 384
 PACKED_PER_MESSAGE: Final = MAX_ENVELOPE_BYTES // SINGLE_ENVELOPE_BYTES
-# Payees of vouchers, holds and usage: the last of the parties. For vouchers, all others have a
-# channel to each of them.
+# The last parties are the payees of vouchers, holds and usage. For vouchers, every other party has
+# a channel to each payee.
 PAYEES: Final = 10
 PAYERS: Final = 100
-# A message of two envelopes with equally many records.
+# Records in a full message of two equally sized envelopes.
 HELD_RECORDS: Final = (MAX_ENVELOPE_BYTES - 2 * ENVELOPE_PREFIX_BYTES) // (2 * RECORD_BYTES) * 2
 # A METER of two meters takes a head and two CONTs.
 METER_RECORDS: Final = 3
 
 
 class Profile(StrEnum):
-    """What is sent, and how."""
+    """A benchmark workload."""
 
     BULK = "bulk"
     PACKED = "packed"
@@ -39,19 +39,19 @@ class Profile(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Shape:
-    """The numbers of a profile.
+    """The population, message size and concurrency of a profile.
 
     Attributes:
-        parties: Principals with a key and accounts; all pay, but for vouchers, holds and
-            usage the last `PAYEES` of them, who are paid.
-        accounts_each: Accounts of each.
-        transfers_per_message: In what one latency is measured of.
-        window: Messages under way at once when the next one leaves as soon as one is answered.
-        open_window: The same when messages leave by a schedule; what is due beyond it waits in the
-            client, and its wait counts.
-        messages_per_s: Prepared for each second of a closed loop: above what two cores have ever
-            settled. Zero where nothing is prepared.
-        records_per_request: Records that settle one metered request; zero where a record is none.
+        parties: Number of principals. All pay, except the last `PAYEES` in the vouchers, holds and
+            usage profiles.
+        accounts_each: Number of accounts per principal.
+        transfers_per_message: Records per message, the unit in which latency is measured.
+        window: Maximum number of messages in flight in a closed loop.
+        open_window: The same for an open loop. Further messages queue in the client, and the wait
+            counts as latency.
+        messages_per_s: Messages to sign in advance per second of a closed loop, above the best rate
+            seen on two cores. Zero if none are signed in advance.
+        records_per_request: Records per metered request. Zero for plain transfers.
     """
 
     parties: int
@@ -64,13 +64,13 @@ class Shape:
 
     @property
     def may_be_open(self) -> bool:
-        """Whether messages can leave by a schedule."""
+        """Whether the profile can run at a fixed rate (open loop)."""
         return self.open_window > 0
 
 
 SHAPES: Final[dict[Profile, Shape]] = {
-    # Three messages under way are the knee: more only wait in the node (measured: 1, 3 and 8 give
-    # 0.65, 1.1 and 1.1 M transfers/s).
+    # More than three messages in flight only queue in the node (measured: 1, 3 and 8 give 0.65, 1.1
+    # and 1.1 M transfers/s).
     Profile.BULK: Shape(1, 10_000, MAX_RECORDS, 3, 8, 110),
     Profile.PACKED: Shape(256, 40, PACKED_PER_MESSAGE, 3, 8, 36),
     Profile.UNARY: Shape(256, 40, 1, 64, 512, 6_000),

@@ -1,4 +1,4 @@
-"""Shows the progress: phases with their time, and bars."""
+"""Progress output for the benchmarks."""
 
 import threading
 import time
@@ -12,25 +12,25 @@ TICK_S = 0.25
 
 
 class Screen:
-    """Progress on a console."""
+    """Prints status lines and progress bars to a console."""
 
     def __init__(self, console: Console) -> None:
         self._console = console
 
     def say(self, text: str) -> None:
-        """One line."""
+        """Prints a dimmed status line."""
         self._console.print(f"[dim]{text}[/dim]", highlight=False)
 
     @contextmanager
     def phase(self, name: str) -> Iterator[None]:
-        """Prints the duration of a phase."""
+        """Prints `name` with the elapsed time when the block completes."""
         started_s = time.perf_counter()
         yield
         self.say(f"{name}: {time.perf_counter() - started_s:.1f} s")
 
     @contextmanager
     def progress(self, name: str, total: int) -> Iterator[Callable[[int], None]]:
-        """A bar for a known amount of work."""
+        """Shows a progress bar and yields a callback that accepts the completed count."""
         columns = (
             TextColumn(f"{name:<10}"),
             BarColumn(),
@@ -43,7 +43,7 @@ class Screen:
 
     @contextmanager
     def clock(self, name: str, seconds: float) -> Iterator[None]:
-        """A bar that moves with time, from a thread of its own."""
+        """Shows a bar that fills over `seconds` while the block runs."""
         over = threading.Event()
         with Progress(
             TextColumn(f"{name:<10}"),

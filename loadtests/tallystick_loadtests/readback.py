@@ -1,8 +1,8 @@
-"""Reads acknowledged envelopes back from a node's own store, after it was stopped.
+"""Checks that all acknowledged envelopes are in a stopped node's store.
 
-An acknowledged envelope must be in the log: the same header, or at least the same id where the
-SDK made the envelope. All others are lost. The store is read without the checks of a start: a
-damaged entry is one that no reader will find, and the others still count.
+Envelopes are matched by header digest, or by id if the SDK created them. Any that are missing count
+as lost. The store is read without the startup checks, so a corrupt entry counts as missing and the
+others are still read.
 """
 
 import hashlib
@@ -17,57 +17,51 @@ from tallystick_node.storage.database import Database
 from tallystick_node.storage.log import STATE_KEY
 from tallystick_node.storage.rows import EntryMeta, StateRow, index_key
 
-# Where a store keeps its database.
+# The subdirectory that contains a store's database.
 ROCKS_DIRECTORY = "rocks"
 
 
 @dataclass(frozen=True, slots=True)
 class Acknowledged:
-    """What was acknowledged in one or more timed parts.
+    """The envelopes that the cluster acknowledged, by header digest or by id.
 
     Attributes:
-        digests: Header digests of the envelopes whose bytes are known.
-        ids: Ids of those that the SDK made.
+        digests: Header digests of the pre-signed envelopes.
+        ids: Ids of the envelopes that the SDK created.
     """
 
     digests: list[bytes] = field(default_factory=list)
     ids: list[EnvelopeId] = field(default_factory=list)
 
     def add(self, outcome: Outcome, messages: list[bytes]) -> None:
-        """Adds what a timed part sent and had acknowledged."""
+        """Adds the envelopes that were acknowledged in one measurement."""
         self.digests.extend(outcome.digests(messages))
         self.ids.extend(outcome.ids)
 
     def add_digests(self, digests: list[bytes]) -> None:
-        """Adds what others had acknowledged."""
         self.digests.extend(digests)
 
 
 @dataclass(frozen=True, slots=True)
 class Stored:
-    """What stands in one node's log.
-
-    Attributes:
-        digests: SHA-256 of each envelope's header.
-        ids: The envelope ids.
-    """
+    """The header digests and ids of all envelopes in a node's log."""
 
     digests: set[bytes] = field(default_factory=set)
     ids: set[EnvelopeId] = field(default_factory=set)
 
     def lost(self, acknowledged: Acknowledged) -> int:
-        """How many of the acknowledged envelopes do not stand in it."""
+        """Returns the number of acknowledged envelopes that are missing from the log."""
         return sum(digest not in self.digests for digest in acknowledged.digests) + sum(
             each not in self.ids for each in acknowledged.ids
         )
 
 
 def read_stored(node_directory: Path) -> Stored:
-    """Reads the log of a node that does not run.
+    """Reads the envelope headers from a stopped node's database.
 
     Raises:
-        NodeError: RocksDB cannot open it.
-        ValueError: The row that says how long the log is, is missing or damaged.
+        NodeError: RocksDB could not open the database.
+        ValueError: The row that stores the log's length is missing or corrupt.
     """
     database = Database.open(node_directory / DATABASE_DIRECTORY / ROCKS_DIRECTORY)
     stored = Stored()
@@ -83,7 +77,7 @@ def read_stored(node_directory: Path) -> Stored:
 
 
 def _payload(database: Database, index: int) -> bytes:
-    """The payload of an entry; empty where it or its meta row is missing or damaged."""
+    """Returns a log entry's payload, or empty bytes if it is missing or corrupt."""
     key = index_key(index)
     payload: bytes | None = database.log.get(key)
     row: bytes | None = database.meta.get(key)

@@ -1,8 +1,4 @@
-"""The figures of one run, as one object and as a table.
-
-`as_json` gives the fields of `Report` under their own names. Some are left out where they were not
-asked for or the profile has none.
-"""
+"""Builds and prints the report of a benchmark run."""
 
 from dataclasses import asdict, dataclass
 
@@ -26,13 +22,13 @@ Phases = dict[str, dict[str, dict[str, float]]]
 
 @dataclass(frozen=True, slots=True)
 class OpenLoop:
-    """How an offered rate was kept.
+    """The offered rate of an open-loop run and whether it was sustained.
 
     Attributes:
-        offered_per_s: Transfers that the schedule asked for.
-        reached: Whether hardly anything waited in the client at the end of the time.
-        late: Messages that were due in the time and had not left at its end.
-        unsent: Of these, those that never left; their latencies are missing.
+        offered_per_s: The scheduled transfers per second.
+        reached: Whether at most 1 % of the messages were late.
+        late: Number of due messages not yet sent when the period ended.
+        unsent: Number of those never sent. Their latencies are missing.
     """
 
     offered_per_s: float
@@ -43,9 +39,10 @@ class OpenLoop:
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """The figures of one run; loadtests/README.md says what each field means.
+    """The results of one benchmark run.
 
-    Rates are per second of the timed part; latencies are of messages.
+    Rates are per second of measurement, and latencies are per message. loadtests/README.md explains
+    each field.
     """
 
     profile: str
@@ -73,16 +70,12 @@ class Report:
     phases: Phases | None = None
 
     def as_json(self) -> dict[str, object]:
-        """The object that `--json` prints."""
+        """Returns the object that `--json` prints, omitting fields that are None."""
         return {name: value for name, value in asdict(self).items() if value is not None}
 
 
 def require_valid(outcome: Outcome) -> None:
-    """Checks that at least 99 % of the records were answered OK.
-
-    Raises:
-        InvalidRunError: They were not, or nothing was answered.
-    """
+    """Raises `InvalidRunError` if nothing completed or more than 1 % was rejected."""
     total = outcome.ok_records + outcome.refused
     if total == 0 or outcome.refused * 100 > total * MAX_REFUSED_SHARE_PERCENT:
         raise InvalidRunError(
@@ -91,16 +84,12 @@ def require_valid(outcome: Outcome) -> None:
 
 
 def make_report(settings: Settings, session: Session, step: Step, machine: Machine) -> Report:
-    """Puts the figures of a run together.
+    """Validates a finished run, checks it for lost envelopes and builds its report.
 
-    Args:
-        settings: What was measured.
-        session: Where; its nodes are stopped.
-        step: Its timed part.
-        machine: The machine's own figures.
+    The session's nodes must already be stopped.
 
     Raises:
-        InvalidRunError: More than 1 % was not answered OK.
+        InvalidRunError: More than 1 % of the records were rejected.
     """
     profile, offered_per_s = settings.profile, settings.transfers_per_s
     caught_up_s = session.caught_up_s
@@ -114,7 +103,8 @@ def make_report(settings: Settings, session: Session, step: Step, machine: Machi
         open_loop = OpenLoop(offered_per_s, arrears.reached, arrears.late, arrears.unsent)
     is_vouchers = profile is Profile.VOUCHERS
     per_request = SHAPES[profile].records_per_request
-    # An answer waits for the leader only; a rate that all nodes keep up with counts the rest too.
+    # Responses do not wait for followers to apply, so a sustainable rate includes their catch-up
+    # time.
     by_all_per_s = outcome.ok_records / (outcome.elapsed_s + caught_up_s)
     return Report(
         profile=str(profile),
@@ -146,7 +136,7 @@ def make_report(settings: Settings, session: Session, step: Step, machine: Machi
 
 
 def print_report(report: Report, console: Console) -> None:
-    """The figures as tables; the last line is a summary."""
+    """Prints a report as tables followed by a summary line."""
     table = Table(title=f"{report.profile}, {report.nodes} nodes", show_header=False)
     for name, value in report.as_json().items():
         if name != "phases":
@@ -189,7 +179,7 @@ def _shown(value: object) -> str:
 
 
 def _phase_table(figures: Phases) -> Table:
-    """One row a phase, one column a node: mean and p99 in milliseconds."""
+    """Builds a table of each phase's latency on each node."""
     table = Table("phase", *figures, title="mean / p99 ms (count) by phase, at each node")
     for phase in PHASES:
         cells = []

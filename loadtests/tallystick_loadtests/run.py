@@ -1,4 +1,4 @@
-"""One run: a new cluster, one timed part, and a look at the disk."""
+"""Runs one benchmark from cluster startup to the report."""
 
 from pathlib import Path
 
@@ -9,16 +9,11 @@ from tallystick_loadtests.session import Session, Settings
 
 
 def run(settings: Settings, directory: Path, screen: Screen) -> Report:
-    """Makes one run.
-
-    Args:
-        settings: What is measured.
-        directory: Where the cluster is made; it stays.
-        screen: Shows the progress.
+    """Runs one benchmark on a new cluster in `directory`.
 
     Raises:
-        BenchError: The run could not be made, or does not count.
-        ClusterError: The cluster could not be made or started.
+        BenchError: The run failed or is invalid.
+        ClusterError: The cluster could not be created or started.
     """
     with Session.open(directory, settings.nodes, settings.profile, screen) as session:
         machine = session.machine()
@@ -28,7 +23,7 @@ def run(settings: Settings, directory: Path, screen: Screen) -> Report:
 
 
 def better(report: Report, best: Report | None) -> bool:
-    """Whether a run is the best so far: by rate, or by median latency where one waits alone."""
+    """Returns whether `report` beats `best`: by p50 for `lone`, otherwise by throughput."""
     if best is None:
         return True
     if report.profile == Profile.LONE:

@@ -1,13 +1,15 @@
-"""A running cluster of its own with a population, ready for one or more timed parts.
+"""Manages a benchmark's cluster, its test data and its measurements.
+
+Example:
 
     with Session.open(directory, nodes=3, profile=Profile.BULK, screen=screen) as session:
         step = session.step(seconds=20)
         session.stop()
         lost = session.lost()
 
-Making it: a fresh cluster on a real disk, mutual TLS between its nodes, accounts and money for the
-profile. A step signs its messages first; only then the clock starts. What was acknowledged in any
-step is looked for in the end in the store of one stopped node, once all nodes have applied it.
+Opening a session creates a cluster on a real disk, with mutual TLS and funded accounts for the
+profile. Each step signs its messages before its clock starts. At the end, once all nodes have
+caught up, every acknowledged envelope is looked up in one stopped node's store.
 """
 
 import math
@@ -45,7 +47,7 @@ from tallystick_loadtests.setup import apply_plan, submit_plan, target_of
 from tallystick_loadtests.signing import Signers
 from tallystick_loadtests.usage import Usage
 
-# The node whose store is read in the end; all have the same by then.
+# The node whose store is checked at the end. All stores are equal by then.
 READ_NODE: Final = 1
 START_TIMEOUT_S: Final = 60.0
 _NS_PER_S: Final = 1_000_000_000
@@ -53,15 +55,13 @@ _STREAMED: Final = frozenset(Profile) - {Profile.UNARY, Profile.CALLERS, Profile
 
 
 def start_cluster(directory: Path, *, nodes: int) -> ClusterLayout:
-    """Makes a cluster on a real disk and starts it.
+    """Creates and starts a cluster, stopping its nodes again if startup fails.
 
-    Args:
-        directory: Where; it must hold no cluster yet.
-        nodes: How many.
+    `directory` must not contain a cluster yet.
 
     Raises:
-        UnsuitableDiskError: The directory is in memory.
-        ClusterError: The cluster could not be made or started.
+        UnsuitableDiskError: The directory is on a memory file system.
+        ClusterError: The cluster could not be created or started.
     """
     require_disk(directory)
     layout = create_cluster(directory, node_count=nodes, now_ns=time.time_ns())
@@ -75,7 +75,7 @@ def start_cluster(directory: Path, *, nodes: int) -> ClusterLayout:
 
 @contextmanager
 def running_cluster(directory: Path, *, nodes: int) -> Iterator[ClusterLayout]:
-    """`start_cluster`; all nodes are stopped in the end."""
+    """Runs a new cluster for the duration of the block."""
     layout = start_cluster(directory, nodes=nodes)
     try:
         yield layout
@@ -85,14 +85,14 @@ def running_cluster(directory: Path, *, nodes: int) -> Iterator[ClusterLayout]:
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """What is measured.
+    """The parameters of one benchmark run.
 
     Attributes:
-        nodes: Of the cluster.
-        profile: What is sent.
-        seconds: Length of a timed part.
-        transfers_per_s: Offered by a schedule; None for a closed loop.
-        with_phases: Whether the nodes' histograms are wanted.
+        nodes: Number of nodes in the cluster.
+        profile: The workload.
+        seconds: Duration of each measurement.
+        transfers_per_s: The offered rate, or None for a closed loop.
+        with_phases: Whether to report the nodes' per-phase latencies.
     """
 
     nodes: int
@@ -102,7 +102,7 @@ class Settings:
     with_phases: bool = False
 
     def __post_init__(self) -> None:
-        """Raises BenchError if the profile cannot be offered by a schedule."""
+        """Rejects a fixed rate for a profile that does not support one."""
         if self.transfers_per_s is not None and not SHAPES[self.profile].may_be_open:
             able = ", ".join(profile for profile, shape in SHAPES.items() if shape.may_be_open)
             raise BenchError(f"{self.profile} waits for its answers; --rate is for: {able}")
@@ -110,14 +110,14 @@ class Settings:
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """One timed part.
+    """The raw results of one timed measurement.
 
     Attributes:
-        outcome: What was answered.
-        before, after: Counters around it.
-        phases: The nodes' histograms; see phases.py.
-        arrears: How the schedule was kept; None for a closed loop.
-        raw: `lone` only: the outcome without the SDK.
+        outcome: The response counts and latencies.
+        before, after: Resource counters at the start and the end.
+        phases: The nodes' per-phase latencies; see phases.py.
+        arrears: How far the run fell behind its schedule, or None for a closed loop.
+        raw: For the `lone` profile only, the outcome without the SDK.
     """
 
     outcome: Outcome
@@ -130,7 +130,7 @@ class Step:
 
 @dataclass
 class Session:
-    """A cluster under measurement; made by `open`."""
+    """A running, populated cluster on which measurements can be taken."""
 
     layout: ClusterLayout
     profile: Profile
@@ -154,18 +154,13 @@ class Session:
         *,
         funds: int = FUNDS,
     ) -> Iterator[Self]:
-        """Makes and starts a cluster; stops it in the end.
+        """Starts and populates a cluster for a profile, and stops it after the block.
 
-        Args:
-            directory: Where; it must hold no cluster yet.
-            nodes: How many.
-            profile: What will be sent.
-            screen: Shows the progress.
-            funds: Money in each account.
+        `directory` must not contain a cluster yet. `funds` is each account's initial balance.
 
         Raises:
-            BenchError: The disk is none, or accounts and money were refused.
-            ClusterError: The cluster could not be made or started.
+            BenchError: The directory is not on a real disk, or the setup was rejected.
+            ClusterError: The cluster could not be created or started.
         """
         with running_cluster(directory, nodes=nodes) as layout:
             shape = SHAPES[profile]
@@ -186,7 +181,7 @@ class Session:
                 yield cls(layout, profile, plan.population, signers, screen)
 
     def machine(self) -> Machine:
-        """Measures the machine, on the cluster's disk."""
+        """Measures the machine's baseline speeds."""
         with self.screen.phase("measuring the machine"):
             shape = SHAPES[Profile.PACKED]
             plan = plan_population(
@@ -203,14 +198,12 @@ class Session:
     # -- timed parts -----------------------------------------------------------------------------
 
     def step(self, seconds: float, transfers_per_s: float | None = None) -> Step:
-        """Signs, then measures.
+        """Runs one measurement, at `transfers_per_s` or else as fast as possible.
 
-        Args:
-            seconds: Length of the timed part.
-            transfers_per_s: Offered by a schedule; None for as many as are answered.
+        Messages are signed before the clock starts.
 
         Raises:
-            NodeSilentError: A node does not answer.
+            NodeSilentError: A node is unreachable.
         """
         interval_s = None
         if transfers_per_s is not None:
@@ -252,7 +245,7 @@ class Session:
             return self.signers.prepare(self.profile, self.population, count, update, first=first)
 
     def _wait_for_prices(self) -> None:
-        """A card prices nothing before its notice is over."""
+        """Waits until the rate cards, if any, are in effect."""
         offers = self.population.offers
         if offers is not None:
             with self.screen.phase("until the cards are in force"):
@@ -277,14 +270,14 @@ class Session:
     # -- the end ---------------------------------------------------------------------------------
 
     def stop(self) -> None:
-        """Stops all nodes as soon as each has applied all that was acknowledged.
+        """Waits for all nodes to catch up, then stops them.
 
-        From then on `caught_up_s` is how long after the last answer that was, and
-        `vouchers_verified`, where vouchers were sent, what each node has verified in the session.
+        Sets `caught_up_s` to the time from the last response until all nodes had caught up. For the
+        vouchers profile, also sets `vouchers_verified`.
 
         Raises:
-            NotCaughtUpError: A node stays silent or behind.
-            OSError: A node's metrics port does not answer.
+            NotCaughtUpError: A node stays unreachable or behind.
+            OSError: A node's metrics port is unreachable.
         """
         with self.screen.phase("catching up"):
             wait_for_all(self.layout)
@@ -294,7 +287,7 @@ class Session:
         stop_nodes(self.layout)
 
     def lost(self) -> int:
-        """How many acknowledged envelopes of all steps are not in the stopped node's store."""
+        """Returns the number of acknowledged envelopes missing from a stopped node's log."""
         with self.screen.phase("reading back"):
             stored = read_stored(self.layout.node_directory(READ_NODE))
             return stored.lost(self.acknowledged)

@@ -1,4 +1,4 @@
-"""Brings a population into a running cluster, or into a kernel of this process."""
+"""Submits a benchmark's setup envelopes to a cluster or a kernel."""
 
 import time
 from collections.abc import Iterable, Iterator
@@ -18,19 +18,19 @@ from tallystick_loadtests.outcome import header_digests
 
 
 def leader_first(layout: ClusterLayout) -> list[str]:
-    """Endpoints, the leader's first."""
+    """Returns the cluster's client addresses with the leader first."""
     states = [state for state in node_states(layout) if state.status is not None]
     leading = [state.address for state in states if state.status and state.status.role == "leader"]
     return leading + [address for address in layout.endpoints if address not in leading]
 
 
 def target_of(layout: ClusterLayout) -> Target:
-    """Where drivers find a running cluster."""
+    """Returns the connection details that load drivers need for a cluster."""
     return Target(tuple(leader_first(layout)), layout.ca_pem, layout.genesis)
 
 
 def populate(layout: ClusterLayout, *, parties: int, accounts_each: int) -> Plan:
-    """Brings new payers into a running cluster; raises what `submit_plan` does."""
+    """Creates funded parties and accounts on a cluster and returns their plan."""
     owner = (layout.ledger_id, layout.operator_key)
     plan = plan_population(*owner, parties=parties, accounts_each=accounts_each)
     submit_plan(layout, plan)
@@ -38,19 +38,19 @@ def populate(layout: ClusterLayout, *, parties: int, accounts_each: int) -> Plan
 
 
 def submit_plan(layout: ClusterLayout, plan: Plan) -> None:
-    """Submits a population's envelopes, group by group, and insists on success.
+    """Submits a plan's envelopes, group by group.
 
     Raises:
-        SetupFailedError: Something was refused, or nobody answered.
+        SetupFailedError: A record was rejected, or the cluster is unreachable.
     """
     submit_messages(layout, (message for group in plan.groups for message in packed(group)))
 
 
 def submit_messages(layout: ClusterLayout, messages: Iterable[bytes]) -> None:
-    """Submits one message after the other to the leader, and insists that every record is OK.
+    """Submits messages to the leader one at a time and requires every record to succeed.
 
     Raises:
-        SetupFailedError: Something was refused, or nobody answered.
+        SetupFailedError: A record was rejected, or the cluster is unreachable.
     """
     try:
         submit_all(layout, messages)
@@ -59,7 +59,7 @@ def submit_messages(layout: ClusterLayout, messages: Iterable[bytes]) -> None:
 
 
 def packed(envelopes: Iterable[bytes]) -> Iterator[bytes]:
-    """Envelopes joined into messages of at most 1 MiB."""
+    """Concatenates envelopes into messages of at most 1 MiB."""
     message = bytearray()
     for envelope in envelopes:
         if message and len(message) + len(envelope) > MAX_ENVELOPE_BYTES:
@@ -71,7 +71,7 @@ def packed(envelopes: Iterable[bytes]) -> Iterator[bytes]:
 
 
 def apply_plan(kernel: Kernel, plan: Plan) -> None:
-    """Applies a population's envelopes to a kernel in this process."""
+    """Applies a plan's envelopes directly to a kernel."""
     for message in (message for group in plan.groups for message in packed(group)):
         envelopes = len(header_digests(message))
         records = (len(message) - 256 * envelopes) // 128

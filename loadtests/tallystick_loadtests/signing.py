@@ -1,7 +1,6 @@
-"""Makes and signs all messages before the clock starts, in worker processes.
+"""Generates and signs benchmark messages in advance, in worker processes.
 
-`Signers` keeps the processes; `prepare` returns messages of a profile. The single functions are
-also what a locust process calls to fill its own pool.
+Locust workers also call the per-profile functions directly to fill their pools.
 """
 
 import math
@@ -26,7 +25,7 @@ from tallystick_loadtests.profiles import PACKED_PER_MESSAGE, Profile
 
 MAX_TRANSFER: Final = 1_000
 MAX_PROCESSES: Final = 2
-# Unary messages of one job of a worker process.
+# Number of single-transfer messages that one worker job signs.
 SINGLES_PER_JOB: Final = 1_000
 INTERRUPTING: Final = (signal.SIGINT, *ENDING)
 
@@ -34,17 +33,16 @@ Job = Callable[[int, Population], list[bytes]]
 
 
 class Signers:
-    """Worker processes that sign; a context manager."""
+    """A process pool that signs benchmark messages."""
 
     def __init__(self) -> None:
-        # Not forked: this process has gRPC's threads.
+        # Spawn instead of fork, because this process has gRPC threads.
         self._pool = ProcessPoolExecutor(
             min(MAX_PROCESSES, os.cpu_count() or 1),
             mp_context=get_context("spawn"),
         )
 
     def __enter__(self) -> Self:
-        """Processes start when they are needed."""
         return self
 
     def __exit__(
@@ -53,7 +51,6 @@ class Signers:
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        """Ends the processes."""
         self._pool.shutdown(cancel_futures=True)
 
     def prepare(
@@ -65,19 +62,15 @@ class Signers:
         *,
         first: int = 0,
     ) -> list[bytes]:
-        """Makes and signs messages for a timed part.
+        """Signs `count` messages for a profile.
 
         Args:
-            profile: `BULK`, `PACKED`, `VOUCHERS`, `HOLDS`, `USAGE`; for all others, messages of
-                one transfer.
-            population: Who pays.
-            count: How many messages.
-            progress: Called with the number of messages made so far.
-            first: Number of the first message. Vouchers grow with it, so it must not be less than
-                `first + count` of the call before.
-
-        Returns:
-            The messages, each of distinct envelopes.
+            profile: The workload. `UNARY`, `CALLERS` and `LONE` get single-transfer messages.
+            population: The parties and their accounts.
+            count: Number of messages.
+            progress: Called with the number of messages signed so far.
+            first: The first message's number. Voucher amounts grow with it, so it must be at least
+                the previous call's `first + count`.
         """
         job, jobs = _jobs(profile, count)
         seeds = [int.from_bytes(os.urandom(8), "little") for _ in range(jobs)]
@@ -95,9 +88,9 @@ class Signers:
 
 @contextmanager
 def _signals_held_back() -> Iterator[None]:
-    """Keeps what ends a process from those that start meanwhile, for good: they inherit the mask.
+    """Blocks interrupt signals, so that workers started in the block never get them.
 
-    A terminal signals the whole group, and a pool that lost a process would never end.
+    A terminal signals the whole process group, and a pool that loses a worker never shuts down.
     """
     before = signal.pthread_sigmask(signal.SIG_BLOCK, INTERRUPTING)
     try:
@@ -107,7 +100,7 @@ def _signals_held_back() -> Iterator[None]:
 
 
 def _jobs(profile: Profile, count: int) -> tuple[Job, int]:
-    """The function that makes messages of a profile, and how often it has to be called."""
+    """Returns the signing function for a profile and the number of calls needed."""
     whole: dict[Profile, Job] = {
         Profile.BULK: bulk_messages,
         Profile.PACKED: packed_messages,
@@ -121,7 +114,7 @@ def _jobs(profile: Profile, count: int) -> tuple[Job, int]:
 
 
 def bulk_messages(seed: int, population: Population) -> list[bytes]:
-    """One envelope of 8,190 transfers between random accounts of the first party."""
+    """Returns one full envelope of random transfers among the first party's accounts."""
     generator = random.Random(seed)  # noqa: S311 - a workload, no secret
     party = population.parties[0]
     ids = party.account_ids
@@ -138,12 +131,12 @@ def bulk_messages(seed: int, population: Population) -> list[bytes]:
 
 
 def packed_messages(seed: int, population: Population) -> list[bytes]:
-    """As many one-transfer envelopes as fit into 1 MiB, from random parties."""
+    """Returns one message filled with single-transfer envelopes."""
     return [b"".join(single_messages(seed, population, PACKED_PER_MESSAGE))]
 
 
 def single_messages(seed: int, population: Population, count: int = SINGLES_PER_JOB) -> list[bytes]:
-    """Envelopes of one transfer, from an account of a random party to a random other account."""
+    """Returns `count` envelopes with one random transfer each."""
     generator = random.Random(seed)  # noqa: S311 - a workload, no secret
     parties = population.parties
     keys = [SigningKey(party.seed) for party in parties]

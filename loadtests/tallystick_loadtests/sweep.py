@@ -1,7 +1,7 @@
-"""A sweep: one cluster, a closed loop to find its limit, then offered rates up to it.
+"""Measures latency at a range of rates, up to and beyond the maximum throughput.
 
-It gives the curve that matters for planning capacity: the latency at each rate, measured
-from when a message was due.
+A closed loop first finds the maximum. The resulting curve of latency against rate, measured from
+each message's scheduled time, is the basis for capacity planning.
 """
 
 import json
@@ -17,20 +17,20 @@ from tallystick_loadtests.report import require_valid
 from tallystick_loadtests.session import Session, Settings, Step
 from tallystick_loadtests.usage import growth
 
-# Offered rates, as shares of what the closed loop reached.
+# Offered rates, as fractions of the closed-loop throughput.
 SHARES: Final = (0.1, 0.25, 0.4, 0.55, 0.7, 0.8, 0.9, 1.0, 1.1)
 
 
 @dataclass(frozen=True, slots=True)
 class Point:
-    """One rate.
+    """The throughput, latency and CPU time measured at one offered rate.
 
     Attributes:
-        offered_per_s: Transfers that the schedule asked for; None for the closed loop.
-        transfers_per_s: Transfers that were made.
-        latency_ms: Of messages, from when they were due.
-        reached: Whether the rate was served.
-        cpu_s: By process.
+        offered_per_s: The scheduled transfers per second, or None for the closed loop.
+        transfers_per_s: The achieved transfers per second.
+        latency_ms: Message latency, from the scheduled send time.
+        reached: Whether the offered rate was sustained.
+        cpu_s: CPU time by process.
     """
 
     offered_per_s: float | None
@@ -42,17 +42,17 @@ class Point:
 
 @dataclass(frozen=True, slots=True)
 class Sweep:
-    """All rates of one sweep.
+    """The results of a rate sweep.
 
     Attributes:
-        profile: What was sent.
-        nodes: Of the cluster.
-        seconds: Length of each step.
-        closed: The closed loop that the rates are shares of.
-        points: The rates, ascending.
-        lost: Acknowledged envelopes that were not found on disk.
-        machine: The machine's own figures.
-        git_commit: What was measured.
+        profile: The workload.
+        nodes: Number of nodes in the cluster.
+        seconds: Duration of each step.
+        closed: The closed-loop result, from which the rates are derived.
+        points: The results in ascending order of rate.
+        lost: Number of acknowledged envelopes not found on disk.
+        machine: The machine's baseline speeds.
+        git_commit: The commit that was measured.
     """
 
     profile: str
@@ -66,16 +66,11 @@ class Sweep:
 
 
 def sweep(settings: Settings, directory: Path, screen: Screen) -> Sweep:
-    """Measures a profile at rising rates.
-
-    Args:
-        settings: What is measured; each step takes `seconds`.
-        directory: Where the cluster is made; it stays.
-        screen: Shows the progress.
+    """Measures the maximum throughput, then the latency at fractions of it.
 
     Raises:
-        BenchError: The sweep could not be made, or does not count.
-        ClusterError: The cluster could not be made or started.
+        BenchError: The sweep failed or is invalid.
+        ClusterError: The cluster could not be created or started.
     """
     with Session.open(directory, settings.nodes, settings.profile, screen) as session:
         machine = session.machine()
@@ -115,7 +110,7 @@ def _point(step: Step, offered_per_s: float | None) -> Point:
 
 
 def write_sweep(found: Sweep, directory: Path) -> list[Path]:
-    """Writes `sweep-PROFILE.json` and the plot beside it; returns both paths."""
+    """Writes a sweep as JSON and as a PNG plot, and returns both paths."""
     directory.mkdir(parents=True, exist_ok=True)
     data = directory / f"sweep-{found.profile}.json"
     data.write_text(json.dumps(asdict(found), indent=1) + "\n")

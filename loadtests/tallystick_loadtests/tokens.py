@@ -1,8 +1,8 @@
-"""Converts a rate of settled requests into tokens a day.
+"""Converts a request rate to LLM tokens per day.
 
-A voucher or a hold settles one request; how many tokens that is, is not for the ledger to know. To
-compare a rate with what is used in the world, each request is taken for a mean one of the public
-trace that tallystick_demo ships (its NOTICE.md names it): tokens in and out.
+A voucher or hold settles one request, whose token count the ledger does not know. To compare a rate
+with real-world usage, each request is assumed to have the mean input plus output tokens of the
+public trace in tallystick_demo (see its NOTICE.md).
 """
 
 from dataclasses import dataclass
@@ -11,20 +11,20 @@ from typing import Final
 
 from tallystick_demo.data import TRACE_ROWS, load_usage
 
-# A national figure, 140 trillion tokens a day: the size that a ledger for all has to settle.
+# A national total of 140 trillion tokens a day: the scale that a shared ledger must handle.
 NATIONAL_TOKENS_PER_DAY: Final = 140e12
 SECONDS_PER_DAY: Final = 86_400
 
 
 @dataclass(frozen=True, slots=True)
 class Tokens:
-    """A rate of requests, as tokens.
+    """A request rate expressed as tokens per day.
 
     Attributes:
-        requests_per_s: Requests settled, by second.
-        tokens_per_request: The trace's mean.
-        tokens_per_day: What this rate settles in a day.
-        ratio: That, by `NATIONAL_TOKENS_PER_DAY`.
+        requests_per_s: Requests settled per second.
+        tokens_per_request: The mean request size in the trace.
+        tokens_per_day: The tokens that this rate settles in a day.
+        ratio: `tokens_per_day` divided by `NATIONAL_TOKENS_PER_DAY`.
     """
 
     requests_per_s: float
@@ -34,12 +34,12 @@ class Tokens:
 
 
 def mean_request_tokens() -> float:
-    """Tokens in and out of a mean request of the trace."""
+    """Returns the mean number of tokens per request in the Azure trace."""
     return fmean(usage.tokens for usage in load_usage(TRACE_ROWS))
 
 
 def tokens_of(requests_per_s: float) -> Tokens:
-    """What a rate would be if each request were a mean one of the trace."""
+    """Converts requests per second to tokens per day, using the trace's mean request."""
     mean = mean_request_tokens()
     per_day = requests_per_s * mean * SECONDS_PER_DAY
     return Tokens(

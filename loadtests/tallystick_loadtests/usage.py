@@ -1,4 +1,4 @@
-"""Reads the counters of the nodes and processes."""
+"""Samples the resource use of the client and the nodes."""
 
 from dataclasses import dataclass
 from pathlib import Path
@@ -13,23 +13,25 @@ from tallystick_node.storage.disk_space import RESERVE_FILE
 
 Count = TypeVar("Count", int, float)
 MIB: Final = 1 << 20
-# What `stat` calls a block, whatever the file system's own.
+# The unit of `st_blocks`, regardless of the file system's block size.
 STAT_BLOCK_BYTES: Final = 512
-# A node that waits for its disk after a load answers late.
+# After heavy load, a node that is waiting for its disk responds slowly.
 PATIENCE_S: Final = 30.0
 
 
 @dataclass(frozen=True, slots=True)
 class Usage:
-    """Counters at one moment; processes are `client`, `node1` and so on.
+    """A snapshot of the CPU, memory, disk and counters of the client and nodes.
+
+    Processes are named `client`, `node1` and so on.
 
     Attributes:
-        signatures: Verified so far, by node.
-        syncs: fsyncs of the log so far, by node.
-        cpu_s: User and system time so far, by process.
+        signatures: Number of signatures verified so far, by node.
+        syncs: Number of log fsyncs so far, by node.
+        cpu_s: User plus system CPU time so far, by process.
         rss_mib: Resident memory, by process.
-        disk_bytes: Of node 1's directory, without free room that it keeps.
-        leader: Name of the node that leads; empty if nobody does.
+        disk_bytes: Disk use of node 1, excluding its reserved free space.
+        leader: The leader's name, or empty if there is none.
     """
 
     signatures: dict[str, int]
@@ -41,14 +43,9 @@ class Usage:
 
     @classmethod
     def of(cls, layout: ClusterLayout, client: psutil.Process | None = None) -> "Usage":
-        """Reads the counters.
+        """Takes a snapshot, raising `NodeSilentError` if a node does not respond.
 
-        Args:
-            layout: The cluster.
-            client: The process that makes the load; None for this one.
-
-        Raises:
-            NodeSilentError: A node does not answer.
+        `client` is the load-generating process, by default the current one.
         """
         process = psutil.Process() if client is None else client
         cpu_s = {"client": cpu_seconds(process)}
@@ -70,30 +67,30 @@ class Usage:
 
 
 def cpu_seconds(process: psutil.Process) -> float:
-    """User and system time of a process."""
+    """Returns a process's user plus system CPU time in seconds."""
     times = process.cpu_times()
     return float(times.user + times.system)
 
 
 def rounded_mib(process: psutil.Process) -> float:
-    """Resident memory of a process."""
+    """Returns a process's resident memory in MiB."""
     return round(process.memory_info().rss / MIB, 1)
 
 
 def directory_bytes(directory: Path) -> int:
-    """Bytes on disk below a node's directory, without the free room that its store keeps."""
+    """Returns the disk space that a directory uses, excluding the reserve file."""
     total = 0
     for path in directory.rglob("*"):
         if path.name == RESERVE_FILE:
             continue
         try:
             status = path.stat()
-        except FileNotFoundError:  # a running node removes files
+        except FileNotFoundError:  # a running node may delete files during the scan
             continue
         total += status.st_blocks * STAT_BLOCK_BYTES
     return total
 
 
 def growth(after: dict[str, Count], before: dict[str, Count]) -> dict[str, Count]:
-    """By how much counters grew; CPU times to a hundredth of a second."""
+    """Returns the increase of each counter between two snapshots."""
     return {name: round(after[name] - before[name], 2) for name in after}

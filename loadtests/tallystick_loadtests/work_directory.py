@@ -1,4 +1,4 @@
-"""What the commands share: a directory for each measurement, and how they fail."""
+"""Working directory and error handling shared by the benchmark commands."""
 
 import shutil
 import tempfile
@@ -15,7 +15,7 @@ from tallystick_loadtests.errors import BenchError
 
 @contextmanager
 def complaints(command: str) -> Iterator[None]:
-    """Ends a command with exit code 1 and the reason on stderr if it fails."""
+    """Prints a benchmark or cluster error to stderr and exits with 1."""
     try:
         yield
     except (BenchError, ClusterError) as error:
@@ -25,16 +25,13 @@ def complaints(command: str) -> Iterator[None]:
 
 @contextmanager
 def working_directory(tool: str, given: Path | None = None) -> Iterator[Path]:
-    """The given directory, or a new one below the current one that is removed in the end.
+    """Yields `given`, or else a temporary directory that is removed afterwards.
 
-    Not one for temporary files: they may be in memory, where fsync means nothing.
-
-    Args:
-        tool: Part of the new one's name.
-        given: Made if it is not there; kept.
+    The temporary directory is created under the current one, because /tmp may be in memory, where
+    fsync has no effect. `given` is created if necessary and kept.
 
     Raises:
-        KeyboardInterrupt: SIGTERM or SIGHUP came, so that nodes in it are stopped.
+        KeyboardInterrupt: SIGTERM or SIGHUP was received, so that callers stop their nodes.
     """
     with ended_by_signals():
         if given is not None:

@@ -1,4 +1,4 @@
-"""``python -m tallystick_node DIRECTORY``: runs one node until SIGTERM or SIGINT."""
+"""``python -m tallystick_node DIRECTORY`` runs one node until SIGTERM or SIGINT."""
 
 import gc
 import sys
@@ -10,12 +10,12 @@ from tallystick_node.launch import restart_with_environment
 
 
 def main() -> int:
-    """Runs the node; returns the process's exit code."""
+    """Runs the node until it is stopped and returns the process exit code."""
     if len(sys.argv) != 2:
         sys.stderr.write("usage: python -m tallystick_node DIRECTORY\n")
         return ExitCode.USAGE
     restart_with_environment()
-    gc.disable()  # imports make no garbage, and looking for it takes a tenth of their time
+    gc.disable()  # Imports create no garbage, and collection would take a tenth of their time.
     from tallystick_node.process import run_node  # noqa: PLC0415 - takes seconds, so last
 
     gc.freeze()

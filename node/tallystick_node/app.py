@@ -1,9 +1,9 @@
-"""A node: everything wired together, from its directory to its ports.
+"""Wires a node's components together, and starts and stops them.
 
-Start: open the store (it refuses what is not this node's own, whole directory) → newest checkpoint
-→ replay of the committed tail → Raft → services. Stop: leadership handed over, open calls ended,
-everything applied, a checkpoint written. A kill at any moment is as good as a stop, only slower to
-come back from.
+Startup opens the store (rejecting a foreign or incomplete directory), loads the latest snapshot,
+replays the committed entries after it, and starts Raft and then the services. Shutdown transfers
+leadership, ends open calls, applies all committed entries and writes a snapshot. Killing the
+process at any point is equally safe; the next start just takes longer.
 """
 
 import asyncio
@@ -97,18 +97,12 @@ def recover(
     chunk_records: int = HISTORY_CHUNK_RECORDS,
     machine: Environment = THIS_MACHINE,
 ) -> tuple[Kernel, int, History]:
-    """State as of the last entry that is known to be committed, and the history index.
+    """Rebuilds the state at startup from the latest snapshot and the committed log.
 
-    Where an index on disk does not reach the checkpoint, the whole log is replayed.
-
-    Args:
-        genesis: The ledger's genesis bytes.
-        store: The node's store.
-        chunk_records: Of the history index.
-        machine: For the index's worker.
+    Replays the whole log if an on-disk index is behind the snapshot.
 
     Returns:
-        The kernel, the Raft index it has applied, the history index.
+        The kernel, the last applied log index and the history index.
     """
     kernel, applied = Kernel(genesis), 0
     store.index_operators(_operators(kernel))
@@ -130,19 +124,19 @@ def recover(
 
 
 def _operators(kernel: Kernel) -> list[PrincipalId]:
-    """Principals of the operators, in the order of the genesis."""
+    """Returns the ids of the operators' principals, in genesis order."""
     ledger_id = LedgerId(kernel.ledger_id)
     principals = [operator_principal(ledger_id, position) for position in range(MAX_OPERATORS)]
     return [each for each in principals if kernel.row(Table.PRINCIPAL, each) is not None]
 
 
 def _who_decides(kernel: Kernel) -> Operators:
-    """What a kernel knows of the operators, at any time."""
+    """Returns a live view of the ledger's active operators and their quorum."""
     return Operators(partial(_office_of, kernel), lambda: kernel.status().operator_quorum)
 
 
 def _office_of(kernel: Kernel, key: PublicKey) -> bytes | None:
-    """The principal of an operator in office whose key this is; None for all other keys."""
+    """Returns the principal of an active operator key, or None for any other key."""
     row = kernel.row(Table.KEY, key)
     if row is None:
         return None
@@ -152,14 +146,14 @@ def _office_of(kernel: Kernel, key: PublicKey) -> bytes | None:
 
 
 async def announce_stop(servicer: health.aio.HealthServicer) -> None:
-    """Tells health watchers that the node stops; one that takes no answers is not waited for."""
+    """Reports NOT_SERVING to health watchers, waiting at most `STOP_GRACE_S`."""
     with suppress(TimeoutError):
         async with asyncio.timeout(STOP_GRACE_S):
             await servicer.enter_graceful_shutdown()
 
 
 def _indexes_reach(store: Store, checkpoint: KernelStatus, chunk_records: int) -> bool:
-    """Whether all indexes on disk have what a checkpoint has behind it."""
+    """Returns whether the on-disk indexes cover everything in the snapshot."""
     indexed = covered_until(store, chunk_records)
     if indexed < checkpoint.next_sequence:
         store.reset_history()
@@ -181,7 +175,7 @@ def _indexes_reach(store: Store, checkpoint: KernelStatus, chunk_records: int) -
 
 
 class Node:
-    """One running node."""
+    """A ledger node: store, kernel, Raft replica and client services."""
 
     def __init__(
         self,
@@ -192,14 +186,14 @@ class Node:
         connections: type[Connections] = Connections,
         database: type[Database] = Database,
     ) -> None:
-        """Makes it; `start` starts it.
+        """Creates the node without opening its store or any port.
 
         Args:
-            config: Its settings.
-            identity: Who it is.
-            machine: Clocks, chance and workers.
-            connections: What leads to the other nodes.
-            database: Where its store keeps rows.
+            config: The node's settings.
+            identity: The node's keys and ids.
+            machine: Provides clocks, randomness and worker threads.
+            connections: The transport to peers.
+            database: The store's database backend.
         """
         self.config = config
         self._machine, self._connections, self._rows = machine, connections, database
@@ -213,16 +207,17 @@ class Node:
         self._tasks: list[asyncio.Task[None]] = []
         self.stopped = asyncio.Event()
 
-    # -- life ------------------------------------------------------------------------------------
+    # -- lifecycle -------------------------------------------------------------------------------
 
     async def start(self) -> None:
-        """Recovers, joins its group and opens its ports."""
+        """Replays the log, starts the Raft replica and begins serving clients."""
         loop = asyncio.get_running_loop()
         identity, machine, now_s = self.identity, self._machine, self._machine.monotonic_s
         self.store = Store.open(
             self.config.directory / DATABASE_DIRECTORY, identity, database=self._rows
         )
-        check_replaced(self.config.directory)  # only now: who writes that has had the store open
+        # after the open: the marker is written under its lock
+        check_replaced(self.config.directory)
         log_end_first = range(self.store.last_index, 0, -1)
         rules = newest_rules(self.store.payload(index) or b"" for index in log_end_first)
         refuse_draft(self.config.directory, rules or self.genesis.rules_version)
@@ -288,18 +283,18 @@ class Node:
         log.info("serving", address=self.config.listen_client, raft_id=self.config.raft_id)
 
     def _recovered_membership(self) -> Membership:
-        """Returns the membership after the replay at startup."""
+        """Returns the membership in the state rebuilt at startup."""
         return self.config.membership(self.genesis, self.kernel.nodes())
 
     def _warn_of_strangers(self) -> None:
-        """Names nodes of the settings that the ledger never had: somebody may have mistyped one."""
+        """Warns about configured nodes that the ledger never had, which may be typos."""
         membership, own = self.membership, self.config.raft_id
         strangers = sorted(self.config.nodes.keys() - membership.known.keys())
         if strangers and own in membership.known:
             log.warning("the settings have nodes that the ledger does not", raft_ids=strangers)
 
     def _next_members(self) -> MembershipChanger:
-        """Makes what writes the next configuration of the nodes."""
+        """Creates the component that proposes membership changes while leader."""
         return MembershipChanger(
             raft_id=self.config.raft_id,
             membership=lambda: self.membership,
@@ -320,7 +315,6 @@ class Node:
         )
 
     def _make_applier(self, applied_index: int) -> Applier:
-        """Makes what applies committed entries, from the one behind this index on."""
         return Applier(
             kernel=self.kernel,
             store=self.store,
@@ -338,7 +332,6 @@ class Node:
         )
 
     def _make_pipeline(self) -> None:
-        """Makes the path of new envelopes."""
         self.pipeline = Pipeline(
             proposer=self.replica,
             verifier=self.verifier,
@@ -356,7 +349,7 @@ class Node:
         )
 
     def _make_readers(self, applied_index: int) -> None:
-        """Makes what answers questions about the state and the past."""
+        """Creates the components that serve reads and proofs."""
         self.reads = Reads(
             kernel=self.kernel,
             store=self.store,
@@ -405,7 +398,7 @@ class Node:
         )
 
     async def _serve(self) -> None:
-        """Opens the client port and the metrics port."""
+        """Starts the client gRPC server, the direct TLS listener and the metrics server."""
         self.server = client_server(self.connections)
         self.links = DirectConnections(self.identity, self.pipeline)
         self.authenticator = Authenticator(
@@ -464,7 +457,7 @@ class Node:
         credentials = server_credentials(self.identity, require_client_auth=False)
         try:
             self.server.add_secure_port(self.config.listen_client, credentials)
-        except RuntimeError as error:  # grpc has none of its own for it
+        except RuntimeError as error:  # grpc has no specific exception for a failed bind
             raise AddressTakenError("listen_client", self.config.listen_client) from error
         if self.config.links_address:
             try:
@@ -476,11 +469,11 @@ class Node:
             serve_metrics(self.metrics, self.config.listen_metrics)
 
     async def stop(self) -> None:
-        """Stops in good order: what was accepted is finished, then state is checkpointed."""
+        """Shuts down gracefully: finishes accepted requests, then writes a snapshot."""
         if self.stopped.is_set():
             return
         log.info("stopping")
-        # First of all: clients keep calls open, and nothing is ordered while a leader ends them.
+        # Transfer leadership first: draining open calls is slow, and would stall all writes.
         await self.replica.hand_over()
         await announce_stop(self.health)
         await asyncio.gather(self.server.stop(STOP_GRACE_S), self.links.close())
@@ -504,7 +497,7 @@ class Node:
 
     @staticmethod
     async def _guard(name: str, work: object) -> None:
-        """Ends the process if a task that must never end does."""
+        """Awaits a background task and terminates the process if the task fails."""
         try:
             await work  # type: ignore[misc]
         except asyncio.CancelledError:
@@ -513,9 +506,9 @@ class Node:
             fatal(name, error)
 
     def _ledger_now_ns(self) -> int:
-        """This node's clock, or log time where wrong clocks have taken that ahead.
+        """Returns the wall-clock time, but no earlier than the next block's minimum time.
 
-        No block can be dated before log time, so ids and their ends are measured by it, too.
+        No block can be dated before log time, so envelope ids and expiries use this clock too.
         """
         return max(self._machine.clock_ns(), self.replica.tip.min_next_timestamp_ns)
 
@@ -528,7 +521,7 @@ class Node:
         self.applier.hurry()
 
     def _on_new_nodes(self, rows: bytes) -> None:
-        """A block has changed the table of nodes; it counts as applied a moment later."""
+        """Passes a newly applied node table to the components that track membership."""
         former, self.membership = self.membership, self.config.membership(self.genesis, rows)
         self.lost_nodes.membership = self.membership
         self.replica.change_members(self.membership)
@@ -541,7 +534,7 @@ class Node:
             )
 
     def _on_applied(self, index: int, term: int, applied: Applied | None) -> None:
-        """A committed entry has been applied and its rows written."""
+        """Notifies the reads, the write pipeline and the replica of an applied entry."""
         if applied is None:
             self.reads.applied(index, 0, 0)
         else:
@@ -553,9 +546,9 @@ class Node:
     # -- status ----------------------------------------------------------------------------------
 
     def leader_hint(self) -> wire.LeaderHint | None:
-        """Where the leader answers clients, as far as this node knows.
+        """Returns the leader's id and client address, or None if unknown.
 
-        One that no longer belongs to the ledger hears of no leader: it names somebody who does.
+        A removed node receives no heartbeats, so it points clients to any current member instead.
         """
         members = self.membership.members
         leader = members.get(self.replica.leader_id)
@@ -564,7 +557,7 @@ class Node:
         return None if leader is None else wire.LeaderHint(leader.raft_id, leader.client_address)
 
     def status(self) -> pb.GetStatusResponse:
-        """The fields of GetStatus but the digest."""
+        """Returns the GetStatus response, without the state digest."""
         kernel, raft = self.kernel.status(), self.replica.status()
         hint = self.leader_hint()
         response = pb.GetStatusResponse(

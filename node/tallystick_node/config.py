@@ -1,7 +1,7 @@
-"""Settings of a node: `node.toml` in its directory, overridden by `TALLYSTICK_…` variables.
+"""Node settings, from `node.toml` and `TALLYSTICK_…` environment variables.
 
-A nested setting is `TALLYSTICK_SECTION__NAME`; a variable beats the file, the file beats the
-default. Unknown names are errors: a misspelt setting is not a default.
+Variables override the file, which overrides the defaults. Nested settings use the form
+`TALLYSTICK_SECTION__NAME`. Unknown names are errors, so a typo cannot silently select a default.
 """
 
 import os
@@ -43,15 +43,15 @@ from tallystick_node.limits import (
 )
 
 CONFIG_FILE: Final = "node.toml"
-# What the queue to a peer holds, with room for two that are a little longer.
+# The capacity of a peer's send queue, less headroom for two oversized messages.
 _MAX_INFLIGHT_MESSAGES: Final = MAX_BULK_QUEUE_BYTES // MAX_SIZE_PER_MESSAGE - 2
 
 
 # HOST:PORT with IPv6 in brackets.
 _PLAIN_ADDRESS: Final = re.compile(r"(\[[^\]]*\]|[^:/,\[\]]*):(?P<port>[0-9]{1,5})")
-# What gRPC takes besides for its own ports, such as unix:PATH.
+# Other address schemes that gRPC accepts, such as unix:PATH.
 _GRPC_ADDRESS: Final = re.compile(r"(unix|unix-abstract|dns|ipv4|ipv6):.+")
-# gRPC's longer ways to write HOST:PORT; settings of peers may have them since release 0.1.
+# gRPC's prefixed forms of HOST:PORT, accepted for peers since release 0.1.
 _LONGER_WAY: Final = re.compile(r"(dns:(///)?|ipv4:|ipv6:)(?=.*:)")
 _MAX_PORT: Final = 65_535
 
@@ -76,9 +76,9 @@ def _check_plain_address(address: str) -> str:
 
 
 def _check_metrics_address(address: str | None) -> str | None:
-    if not address:  # a variable without text switches off what the file has
+    if not address:  # an empty variable disables the file's setting
         return None
-    if address.isdecimal():  # a port of 127.0.0.1
+    if address.isdecimal():  # a bare port, on 127.0.0.1
         _check_plain_address(f":{address}")
         return address
     return _check_address(address)
@@ -97,11 +97,11 @@ class _Section(BaseModel):
 
 
 class PeerAddress(_Section):
-    """Where another node of the ledger is reached.
+    """The addresses at which one node accepts peers and clients.
 
     Attributes:
-        peer: host:port of its peer port.
-        client: host:port of its client port, given to clients as the leader's address.
+        peer: The host:port for Raft traffic.
+        client: The host:port for clients, returned to them as the leader hint.
     """
 
     peer: _PeerAddress
@@ -109,20 +109,20 @@ class PeerAddress(_Section):
 
 
 class RaftSettings(_Section):
-    """Time is counted in ticks.
+    """Raft timing and flow control settings. Timeouts are measured in ticks.
 
-    A follower stands for election after 1 to 2 times `election_ticks` without a leader's word.
+    A follower starts an election after 1 to 2 times `election_ticks` without hearing from a leader.
 
     Attributes:
-        tick_ms: length of a tick.
-        heartbeat_ticks: ticks between a leader's heartbeats.
-        election_ticks: shortest silence before an election.
-        max_inflight_messages: appends on the way to one peer (1 MiB each); above 30 counts as 30.
-        max_uncommitted_bytes: above this a proposal is dropped.
-        max_clock_ahead_ms: a block further ahead of this node's clock is not accepted, unless most
-            other nodes take it.
-        lead_with_any_clock: lead although this node's clock is far from the others', or more than a
-            year past the last block.
+        tick_ms: The length of one tick, in milliseconds.
+        heartbeat_ticks: The leader's heartbeat interval.
+        election_ticks: The minimum election timeout.
+        max_inflight_messages: Maximum appends in flight to one peer (1 MiB each). Capped at 30.
+        max_uncommitted_bytes: The size of the uncommitted log above which proposals are dropped.
+        max_clock_ahead_ms: How far a block's timestamp may be ahead of this node's clock. A later
+            block is rejected unless most other nodes accept it.
+        lead_with_any_clock: Allows this node to lead even if its clock is far from its peers'
+            clocks, or more than a year past the last block.
     """
 
     tick_ms: int = Field(default=50, ge=1, le=10_000)
@@ -146,15 +146,15 @@ class RaftSettings(_Section):
 
 
 class WorkSettings(_Section):
-    """How much the node works at once.
+    """Settings for CPU use, snapshots and rate limits.
 
     Attributes:
-        verify_threads: threads of one batch verification; 0: cores divided by `nodes_per_machine`,
-            but all cores for a small batch of the leader, for which the other nodes wait.
-        nodes_per_machine: nodes that share this machine's cores.
-        checkpoint_every_bytes: log applied between two checkpoints of state, at least.
-        daily_log_bytes: what each principal may write to the log in a day; the same on all nodes.
-        newcomer_bytes_per_s: old log that this node, as leader, gives to nodes without a vote.
+        verify_threads: Threads per batch signature verification. 0 uses the cores divided by
+            `nodes_per_machine`, or all cores for the leader's small batches, while followers wait.
+        nodes_per_machine: Number of nodes that share this machine's cores.
+        checkpoint_every_bytes: Minimum amount of log to apply between two state snapshots.
+        daily_log_bytes: Each principal's daily quota of log bytes. Must be the same on all nodes.
+        newcomer_bytes_per_s: The rate at which this node, as leader, sends old log to learners.
     """
 
     verify_threads: int = Field(default=0, ge=0, le=256)
@@ -164,20 +164,20 @@ class WorkSettings(_Section):
     newcomer_bytes_per_s: int = Field(default=NEWCOMER_BYTES_PER_S, ge=1024)
 
     def threads(self, core_count: int) -> int:
-        """Threads of one batch verification on a machine with so many cores."""
+        """Returns the threads per batch verification on a machine with `core_count` cores."""
         return self.verify_threads or max(1, core_count // self.nodes_per_machine)
 
     def usual_threads(self, core_count: int) -> int:
-        """The same for a small batch of the leader."""
+        """Returns the number of verification threads for the leader's small batches."""
         return self.verify_threads or core_count
 
 
 class LogSettings(_Section):
-    """What the node says while it runs.
+    """Logging settings.
 
     Attributes:
-        level: least severe message that is written.
-        format: `console` for people, `json` for machines.
+        level: The minimum severity to log.
+        format: `console` for human-readable output, or `json`.
     """
 
     level: Literal["debug", "info", "warning", "error"] = "info"
@@ -188,21 +188,21 @@ class NodeConfig(BaseSettings):
     """All settings of one node.
 
     Attributes:
-        directory: the node's directory (given by who loads it, not by the file).
-        raft_id: its id in the genesis.
-        listen_client: host:port of the public interface.
-        listen_peer: host:port for the other nodes.
-        listen_links: host:port for links of the SDK; without it any port of the public interface,
-            and none if it is empty.
-        listen_metrics: host:port of the Prometheus endpoint; none without it.
-        reflection: whether the client port tells tools such as grpcurl what it offers.
-        nodes: every node of the genesis by Raft id, this one included.
+        directory: The node's directory. Set by the loader, not in the file.
+        raft_id: The node's Raft id.
+        listen_client: The host:port of the client gRPC API.
+        listen_peer: The host:port for Raft traffic from peers.
+        listen_links: The host:port for the SDK's direct TLS connections. Defaults to a free port on
+            the host of `listen_client`. Empty disables them.
+        listen_metrics: The host:port of the Prometheus endpoint. Disabled if unset.
+        reflection: Whether to enable gRPC reflection, for tools such as grpcurl.
+        nodes: The addresses of every node in the genesis, including this one, by Raft id.
     """
 
     model_config: ClassVar[SettingsConfigDict] = SettingsConfigDict(
         env_prefix=PREFIX, env_nested_delimiter="__", extra="forbid", frozen=True
     )
-    # What the file says, while `load` reads it.
+    # The file's settings, set during `load`.
     _lines: ClassVar[dict[str, Any]] = {}
 
     directory: Path
@@ -219,7 +219,7 @@ class NodeConfig(BaseSettings):
 
     @property
     def links_address(self) -> str:
-        """Where links of the SDK are taken, host:port; empty for nowhere."""
+        """The listen address for clients' direct TLS connections, or "" if disabled."""
         if self.listen_links is not None:
             return self.listen_links
         host, _, _ = self.listen_client.rpartition(":")
@@ -227,10 +227,11 @@ class NodeConfig(BaseSettings):
 
     @classmethod
     def load(cls, directory: Path) -> "NodeConfig":
-        """Read `directory`/node.toml and the environment.
+        """Loads and validates `node.toml`, with overrides from the environment.
 
         Raises:
-            ConfigError: missing file, unknown or bad setting; the message names it and its line.
+            ConfigError: The file is missing, or a setting is unknown or invalid. The message names
+                the setting and its line.
         """
         path = directory / CONFIG_FILE
         misspelt = misspelt_variable(os.environ)
@@ -252,15 +253,15 @@ class NodeConfig(BaseSettings):
         return config
 
     def membership(self, genesis: Genesis, rows: bytes = b"") -> Membership:
-        """The nodes of a ledger, each where operators have ordered it, or else as the settings say.
+        """Returns the membership in `rows`, with missing addresses from the settings.
 
         Args:
-            genesis: of the ledger.
-            rows: the state's table of nodes; none for those of the genesis.
+            genesis: The ledger's genesis.
+            rows: The state's node table. Empty selects the genesis membership.
 
         Raises:
-            ConfigError: nobody says where a node is; the message names all that are missing. A node
-                that joined later need not know them: they may be gone by now.
+            ConfigError: A member's address is in neither the ledger nor the settings. Not raised on
+                a node that joined later, since those members may have been removed by now.
         """
         found = Membership.from_rows(genesis, rows)
         missing = ", ".join(
@@ -292,13 +293,13 @@ class NodeConfig(BaseSettings):
         dotenv_settings: PydanticBaseSettingsSource,
         file_secret_settings: PydanticBaseSettingsSource,
     ) -> tuple[PydanticBaseSettingsSource, ...]:
-        """The environment, then the file, then defaults."""
+        """Orders the sources by priority: arguments, environment, then the file."""
         del dotenv_settings, file_secret_settings
         return init_settings, env_settings, InitSettingsSource(settings_cls, cls._lines)
 
 
 def _reader(lines: dict[str, Any]) -> type[NodeConfig]:
-    """NodeConfig bound to a file's lines: pydantic-settings takes its sources from the class."""
+    """Returns a `NodeConfig` subclass that uses `lines` as the file's settings."""
 
     class FileConfig(NodeConfig):
         _lines = lines

@@ -1,27 +1,27 @@
-"""What fsync of a file leaves out: that its directory names it, which a power cut can undo."""
+"""Helpers for durable, atomic file writes.
+
+An fsync of a file does not persist its directory entry, which a power failure can undo.
+"""
 
 import os
 from pathlib import Path
 
 
 def private(path: str, flags: int) -> int:
-    """An `opener` for files that only their owner may read."""
+    """An `opener` for `open` that creates files accessible only to their owner."""
     return os.open(path, flags, 0o600)
 
 
 def replace_file(path: Path, content: bytes, *, is_private: bool = False) -> None:
-    """Gives a file new content, all of it or none, also if the power fails.
+    """Replaces a file's content atomically and durably.
 
-    Args:
-        path: Of the file.
-        content: What it is to have.
-        is_private: Whether only its owner may read it.
+    If `is_private` is set, only the file's owner can read it.
 
     Raises:
-        OSError: It has the content that it had.
+        OSError: The write failed. The file keeps its previous content.
     """
     unfinished = path.with_suffix(".new")
-    unfinished.unlink(missing_ok=True)  # a file that was left would keep its mode
+    unfinished.unlink(missing_ok=True)  # a leftover file would keep its permissions
     with open(unfinished, "xb", opener=private if is_private else None) as file:
         file.write(content)
         file.flush()
@@ -31,10 +31,10 @@ def replace_file(path: Path, content: bytes, *, is_private: bool = False) -> Non
 
 
 def sync_directory(directory: Path) -> None:
-    """Has the disk keep which files a directory holds.
+    """Fsyncs a directory, so that created and renamed files survive a crash.
 
     Raises:
-        OSError: it could not be synced.
+        OSError: The sync failed.
     """
     descriptor = os.open(directory, os.O_RDONLY)
     try:

@@ -1,13 +1,11 @@
-"""The machine under a node: clocks, chance, and workers beside the event loop.
+"""Clocks, randomness and worker threads, replaceable for simulation tests.
 
-Theory of operation
--------------------
-A node has nothing from outside but what it is given: a `Environment`, links to its peers
-(peers/connections.py), the rows under its store (storage/database.py), and the event loop with its
-timers and `run_in_executor`. tests/simulator gives it others, with which a whole ledger runs on one
-thread, time passes when it is told to, and disks forget.
+All of a node's outside dependencies are injected: an `Environment`, the peer transport
+(peers/connections.py), the database (storage/database.py), and the event loop with its timers and
+`run_in_executor`. tests/simulator replaces them, so that a whole cluster runs on one thread with
+virtual time and disks that lose writes.
 
-A `Worker` is for what nobody awaits, with little ado for each piece.
+A `Worker` runs fire-and-forget jobs with little overhead per job.
 """
 
 import asyncio
@@ -26,17 +24,20 @@ What = TypeVarTuple("What")
 
 
 class Worker:
-    """A thread that does one thing after the other. An error there ends the process."""
+    """A thread that runs jobs in order and posts callbacks to the event loop.
+
+    An exception in a job terminates the process.
+    """
 
     def __init__(
         self, name: str, *, limit: int = 0, idle: Callable[[], bool] | None = None
     ) -> None:
-        """Starts it.
+        """Starts the worker thread.
 
         Args:
-            name: of the thread.
-            limit: how much may wait before `put` does; 0 for any number.
-            idle: done again and again while nothing waits, until it says that nothing is left.
+            name: The thread's name.
+            limit: The queue length at which `put` blocks, or 0 for no limit.
+            idle: Called repeatedly while the queue is empty, until it returns False.
         """
         self._name = name
         self._idle = idle
@@ -44,19 +45,19 @@ class Worker:
         self._put_count = self._done_count = 0
         self._told: deque[tuple[Callable[..., object], tuple[Any, ...]]] = deque()
         self._is_on_loop = self._is_heard = False
-        with suppress(RuntimeError):  # without an event loop there is nobody to tell
+        with suppress(RuntimeError):  # without an event loop, `tell` is unavailable
             self._loop = asyncio.get_running_loop()
         self._thread = threading.Thread(target=self._run, name=name, daemon=True)
         self._thread.start()
 
     def put(self, work: Callable[[*What], object], *what: *What, is_small: bool = False) -> None:
-        """Has something done behind all that was put before.
+        """Queues a job. Jobs run in order.
 
         Args:
-            work: what is done.
-            what: its arguments.
-            is_small: whether it takes less than the way to a thread and back. Then it is done at
-                once, if nothing waits. Only from the event loop.
+            work: The function to call.
+            what: Its arguments.
+            is_small: Whether the job is cheaper than a thread handoff. If so, it runs inline when
+                the worker is idle. Set it only on the event loop.
         """
         if is_small and self._put_count == self._done_count:
             self._do_now(work, what)
@@ -65,16 +66,16 @@ class Worker:
         self._queue.put((work, what))
 
     def tell(self, hear: Callable[[*What], object], *what: *What) -> None:
-        """Has the event loop call something, behind all that was told before.
+        """Schedules a callback on the event loop from within a job.
 
-        Only from work that is being done. If that is on the loop, the call follows it at once.
+        Callbacks run in order. If the job itself runs on the loop, they run right after it.
         """
         self._told.append((hear, what))
         if not self._is_on_loop:
             self._loop.call_soon_threadsafe(self._hear)
 
     async def stop(self) -> None:
-        """Returns once all that was put is done. What is put later is not."""
+        """Finishes the queued jobs and stops the thread. Later jobs are never run."""
         self._queue.put(None)
         await asyncio.to_thread(self._thread.join)
 
@@ -88,7 +89,10 @@ class Worker:
         self._hear()
 
     def _hear(self) -> None:
-        """Makes the calls that were told. One of them may put more work, whose calls wait."""
+        """Runs the pending callbacks in order. Nested calls do nothing.
+
+        A callback may queue more jobs, whose callbacks run afterwards.
+        """
         if self._is_heard:
             return
         self._is_heard = True
@@ -120,13 +124,13 @@ class Worker:
 
 
 class Environment:
-    """The one that the process runs on.
+    """A node's source of time, randomness and worker threads.
 
     Attributes:
-        has_short_ways: Whether usual appends skip the queue, and followers gather small blocks. The
-            simulator runs with and without.
-        monotonic_s: A clock that nobody sets.
-        random: So many bytes that nobody can foresee.
+        has_short_ways: Whether to use the append fast path and batch small blocks on followers. The
+            simulator tests both settings.
+        monotonic_s: A monotonic clock.
+        random: Returns the given number of cryptographically secure random bytes.
     """
 
     worker = Worker
@@ -135,7 +139,7 @@ class Environment:
     random: Callable[[int], bytes] = staticmethod(os.urandom)
 
     def clock_ns(self) -> int:
-        """What the time is, ns since 1970; anybody may set it."""
+        """Returns the wall-clock time in ns since the Unix epoch. It is not monotonic."""
         return time.time_ns()
 
 

@@ -1,32 +1,32 @@
-"""Errors of a node.
+"""The exceptions that a node raises.
 
 NodeError
 ├── ConfigError                a setting is missing, unknown or out of range
-├── StartRefusedError          the node must not start in this state
-│   ├── NotInitialisedError    empty or wiped directory: `node recover` brings the node back
+├── StartRefusedError          the node cannot start safely
+│   ├── NotInitialisedError    the directory is empty or wiped: use `node recover`
 │   ├── AlreadyInitialisedError
-│   ├── WrongStoreError        belongs to another ledger, node or incarnation
-│   ├── DraftRulesError        follows a draft of the rules, which no release continues
-│   ├── AddressTakenError      a port is taken, or not this machine's (.address)
-│   ├── RefusedByPeerError     a peer knows this node with another incarnation
-│   ├── ReplacedError          the ledger was restored from a back-up without this node
-│   ├── JoiningError           the file by which it joins a ledger is damaged, old or not its own
-│   ├── RecoveryRefusedError   a node that has lost its directory may not come back (now, or so)
-│   └── DamagedLogError        acknowledged data is missing or damaged (.index)
-├── UnauthenticatedError       who asks is not known (clients/access.py)
-├── DeniedError                who asks is known, and may not (clients/access.py)
-├── UntracedError              a read with an AUDIT key cannot be noted (reading/audit_log.py)
-└── ReplicaError               this attempt failed; another may succeed
+│   ├── WrongStoreError        the data belongs to another ledger, node or incarnation
+│   ├── DraftRulesError        the ledger uses draft rules, which no release supports
+│   ├── AddressTakenError      a listen address is in use or not local (.address)
+│   ├── RefusedByPeerError     a peer knows this node with a different incarnation
+│   ├── ReplacedError          the ledger was restored from a backup without this node
+│   ├── JoiningError           the join file is corrupt, expired or for another node
+│   ├── RecoveryRefusedError   the recovery of a node that lost its directory was rejected
+│   └── DamagedLogError        acknowledged data is missing or corrupt (.index)
+├── UnauthenticatedError       the caller is not authenticated (clients/access.py)
+├── DeniedError                the caller is not authorized (clients/access.py)
+├── UntracedError              the audit log cannot be written (reading/audit_log.py)
+└── ReplicaError               a transient failure: a retry may succeed
     ├── NotLeaderError         (.leader_id, 0 when unknown)
     ├── ProposalRefusedError   too much is uncommitted
-    └── NoQuorumError          no majority answered in time
+    └── NoQuorumError          no quorum responded in time
 
-Broken invariants and failed writes are no errors to handle: `failure.fatal` ends the process.
+Broken invariants and failed writes are not recoverable: `fatal_errors.fatal` ends the process.
 """
 
 
 class NodeError(Exception):
-    """Root of all errors of this package."""
+    """Base class for all node errors."""
 
 
 class ConfigError(NodeError):
@@ -34,30 +34,30 @@ class ConfigError(NodeError):
 
 
 class StartRefusedError(NodeError):
-    """The node must not start in this state."""
+    """The node cannot start safely."""
 
 
 class NotInitialisedError(StartRefusedError):
-    """There is no node in this directory."""
+    """The directory has not been initialized as a node."""
 
 
 class AlreadyInitialisedError(StartRefusedError):
-    """There is a node in this directory already."""
+    """The directory already contains a node."""
 
 
 class WrongStoreError(StartRefusedError):
-    """What is in the directory belongs to another ledger, node or incarnation."""
+    """The directory's data belongs to a different ledger, node or incarnation."""
 
 
 class DraftRulesError(StartRefusedError):
-    """The ledger follows rules that were still a draft."""
+    """The ledger uses a draft rules version that this release cannot run."""
 
 
 class AddressTakenError(StartRefusedError):
-    """A port to listen on is taken, or the address is not this machine's.
+    """A listen address is already in use or is not local to this machine.
 
     Attributes:
-        address: host:port, as configured.
+        address: The configured host:port.
     """
 
     def __init__(self, setting: str, address: str) -> None:
@@ -74,15 +74,15 @@ class AddressTakenError(StartRefusedError):
 
 
 class RefusedByPeerError(StartRefusedError):
-    """A peer knows this id with another incarnation: the directory has forgotten its promises."""
+    """A peer knows this Raft id with a different incarnation, so Raft state was lost."""
 
 
 class ReplacedError(StartRefusedError):
-    """The ledger was restored from a back-up, and this is a node from before that."""
+    """The node was superseded by a restoration of the ledger from a backup."""
 
 
 class RemovedError(StartRefusedError):
-    """Operators have removed this node from the ledger, and nobody needs it any more."""
+    """The node was removed from the ledger's membership."""
 
     def __init__(self, raft_id: int) -> None:
         super().__init__(
@@ -91,18 +91,18 @@ class RemovedError(StartRefusedError):
 
 
 class JoiningError(StartRefusedError):
-    """The file by which a node joins a ledger is damaged, old, or that of another one."""
+    """A join file is corrupt, expired, not yet approved or for a different node."""
 
 
 class RecoveryRefusedError(StartRefusedError):
-    """A node that has lost its directory may not come back: not now, or not by these signatures."""
+    """A node recovery was rejected: a peer is unreachable or the approval is invalid."""
 
 
 class DamagedLogError(StartRefusedError):
-    """Acknowledged data is missing or damaged.
+    """Acknowledged log data is missing or corrupt.
 
     Attributes:
-        index: the log index concerned, 0 when it is not one entry.
+        index: The affected log index, or 0 if no single entry is affected.
     """
 
     def __init__(self, message: str, index: int = 0) -> None:
@@ -111,26 +111,26 @@ class DamagedLogError(StartRefusedError):
 
 
 class UnauthenticatedError(NodeError):
-    """Who asks is not known: no token, or not one that is good for this call and state."""
+    """A read has no valid token from an active key."""
 
 
 class DeniedError(NodeError):
-    """Who asks is known, and may not ask this, whatever the state is."""
+    """The caller is authenticated, but its key never permits this request."""
 
 
 class UntracedError(NodeError):
-    """This node cannot note who reads now, so it answers no AUDIT key; another node may."""
+    """The audit log cannot be written, so this node rejects reads with AUDIT keys."""
 
 
 class ReplicaError(NodeError):
-    """This attempt failed; another may succeed."""
+    """Base class for transient Raft failures, after which a retry may succeed."""
 
 
 class NotLeaderError(ReplicaError):
-    """Another node leads, or nobody does.
+    """This node is not the leader.
 
     Attributes:
-        leader_id: Raft id of the leader, 0 when unknown.
+        leader_id: The leader's Raft id, or 0 if unknown.
     """
 
     def __init__(self, leader_id: int) -> None:
@@ -139,8 +139,8 @@ class NotLeaderError(ReplicaError):
 
 
 class ProposalRefusedError(ReplicaError):
-    """Too much is uncommitted: try again after the next commit."""
+    """The leader dropped a proposal, usually for backpressure. Retry after a commit."""
 
 
 class NoQuorumError(ReplicaError):
-    """No leader or no majority answered in time."""
+    """A quorum did not confirm the leader in time for a linearizable read."""

@@ -1,27 +1,23 @@
-"""Who goes next, and who gets no more: queues and quotas between connections and signers.
+"""Fair queuing, and per-connection quotas and reputation.
 
-Theory of operation. Anyone can connect and anyone can quote a victim's key, so what a message costs
-before its signature is verified is charged to the *connection* that brought it, and only afterwards
-to the *signer*. Both are served in turn:
+Anyone can connect and claim a victim's key. A message is therefore charged to its *connection*
+until its signature is verified, and only then to its *signer*. Both are scheduled fairly:
 
-- `FairQueue` is deficit round robin (Shreedhar and Varghese, 1995): each party with something
-  queued gets a quantum of bytes a round, so one that queues a hundred messages waits for itself.
-- `ConnectionTable` knows what each connection has in flight, how many calls it has open, and what
-  it has shown of itself. Both kinds of room are shared by *dynamic thresholds* (Choudhury and
-  Hahne, 1998): a connection may take as much as is still free, so one alone may take half, a
-  hundred get a hundredth each, and a part as large as theirs stays free for whoever comes next.
-  Nobody can fill a node so that a newcomer's small message finds no room. The same holds for all
-  connections of one host together (`host_of`): whoever opens thousands gets no more of a node than
-  with one.
-- A connection that has not shown a good signature is *new*: a large message of it is first tried
-  by a sample (writing/verify.py), and it shares no batch with those that are *known*. One that
-  delivered a bad signature is *suspect*: its messages are verified one by one, so that it cannot
-  make honest neighbours' batches fail and be searched. After `MAX_STRIKES` such messages or
-  `MAX_BAD_SIGNATURES` such signatures, or with a sample that is bad throughout, it is *barred*:
-  nothing is taken from it any more.
+- `FairQueue` is deficit round robin (Shreedhar and Varghese, 1995). Each party with queued items
+  gets a quantum of bytes per round, so a party that queues many messages delays only itself.
+- `ConnectionTable` tracks each connection's in-flight bytes, open calls and reputation. Both
+  capacities are shared by *dynamic thresholds* (Choudhury and Hahne, 1998): a connection may use as
+  much as remains free. One connection gets half, a hundred get about a hundredth each, and an equal
+  share always stays free, so a new client's small message always fits. The same limit applies to
+  all connections of one host together (`host_of`), so opening more connections gains nothing.
+- A connection without a valid signature so far is *new*: its large messages are sampled first
+  (writing/verify.py), and it shares no batch with *known* connections. After an invalid signature
+  it is *suspect*: its messages are verified separately, so that they cannot make other clients'
+  batches fail. After `MAX_STRIKES` such messages, `MAX_BAD_SIGNATURES` such signatures or an
+  entirely invalid sample, it is *barred* (blocked).
 
-All state is bounded: a party without queued items and a connection without open calls or bytes in
-flight are forgotten; of what connections have shown, the oldest goes first.
+All state is bounded. Parties with empty queues and connections with no calls or bytes in flight are
+dropped, and the oldest reputation records are evicted first.
 """
 
 import time
@@ -50,10 +46,10 @@ Item = TypeVar("Item")
 
 
 class FairQueue(Generic[Item]):
-    """Items of many parties, handed out by deficit round robin.
+    """A deficit round-robin queue that gives each party an equal share of bytes.
 
     Attributes:
-        size_bytes: Bytes of all items in the queue.
+        size_bytes: The total size of all queued items.
     """
 
     def __init__(self, quantum_bytes: int = FAIR_QUANTUM_BYTES) -> None:
@@ -68,7 +64,7 @@ class FairQueue(Generic[Item]):
         return self._count
 
     def push(self, party: Hashable, item: Item, size_bytes: int) -> None:
-        """Queues an item of a party."""
+        """Appends an item to the party's queue."""
         queue = self._parties.get(party)
         if queue is None:
             queue = self._parties[party] = deque()
@@ -80,7 +76,7 @@ class FairQueue(Generic[Item]):
         self._count += 1
 
     def push_back(self, party: Hashable, item: Item, size_bytes: int) -> None:
-        """Puts an item that was popped back in front of its party's queue, at no cost."""
+        """Returns a popped item to the front of the queue and refunds its cost."""
         queue = self._parties.get(party)
         if queue is None:
             self.push(party, item, size_bytes)
@@ -93,14 +89,13 @@ class FairQueue(Generic[Item]):
         self._credit[party] += size_bytes
 
     def bytes_of(self, party: Hashable) -> int:
-        """Bytes that a party has queued."""
+        """Returns the number of bytes that `party` has queued."""
         return self._bytes_of.get(party, 0)
 
     def pop_fitting(self, room_bytes: int) -> tuple[Hashable, Item] | None:
-        """Takes the next item if it is not larger than ``room_bytes``; None otherwise.
+        """Pops the next item in turn, or returns None if there is none or it does not fit.
 
-        The turn is kept when it does not fit: nobody smaller overtakes, so large items cannot be
-        starved by a stream of small ones.
+        An item larger than `room_bytes` keeps its turn, so small items cannot starve large ones.
         """
         while self._parties:
             party, queue = next(iter(self._parties.items()))
@@ -122,7 +117,7 @@ class FairQueue(Generic[Item]):
         return None
 
     def drain(self) -> list[Item]:
-        """Takes everything."""
+        """Removes and returns all items."""
         items = [item for queue in self._parties.values() for _, item in queue]
         self._parties.clear()
         self._credit.clear()
@@ -133,12 +128,12 @@ class FairQueue(Generic[Item]):
 
 
 class Standing(Enum):
-    """What a connection has shown of itself."""
+    """A connection's reputation, based on the signatures that it has sent."""
 
-    NEW = auto()  # no good signature yet: it may be anybody
-    KNOWN = auto()  # it has delivered at least one good signature, and no bad one of late
-    SUSPECT = auto()  # it has delivered a bad one
-    BARRED = auto()  # it has delivered too many
+    NEW = auto()  # no valid signature yet
+    KNOWN = auto()  # at least one valid signature, and no recent invalid one
+    SUSPECT = auto()  # has sent an invalid signature
+    BARRED = auto()  # blocked for too many invalid signatures
 
 
 @dataclass(slots=True)
@@ -151,12 +146,10 @@ class _Record:
 
 @lru_cache(maxsize=MAX_TRACKED_CONNECTIONS)
 def host_of(connection: str) -> str:
-    """Who is behind a connection: its address without the port, of IPv6 the first 64 bits.
+    """Returns the host of a gRPC peer name. IPv6 addresses are grouped by /64.
 
-    One host commonly has all addresses of such a prefix to choose from.
-
-    Args:
-        connection: As gRPC names a peer: `ipv4:192.0.2.1:5000`, `ipv6:%5B2001:db8::1%5D:5000`.
+    A single host commonly controls a whole /64. Peer names look like `ipv4:192.0.2.1:5000` or
+    `ipv6:%5B2001:db8::1%5D:5000`.
     """
     address = connection.rpartition(":")[0] or connection
     if not address.startswith("ipv6:"):
@@ -169,10 +162,10 @@ def host_of(connection: str) -> str:
 
 
 class Room:
-    """Something that connections and hosts share by dynamic thresholds.
+    """A capacity that connections and hosts share by dynamic thresholds.
 
     Attributes:
-        taken: How much is.
+        taken: The total amount reserved.
     """
 
     def __init__(self, size: int, most_of_one: int) -> None:
@@ -184,13 +177,13 @@ class Room:
 
     @property
     def connections(self) -> KeysView[str]:
-        """Those that have taken some."""
+        """The connections that currently hold a share."""
         return self._of_connections.keys()
 
     def take(self, connection: str, amount: int) -> bool:
-        """Takes so much; False if that is above the share of the connection or of its host.
+        """Reserves `amount` for a connection and returns whether it was within quota.
 
-        The node itself has no connection; there is always room for it.
+        The node's own requests have an empty connection name and always succeed.
         """
         host, free = host_of(connection), self._size - self.taken
         of_connection = self._of_connections.get(connection, 0) + amount
@@ -203,7 +196,7 @@ class Room:
         return True
 
     def give_back(self, connection: str, amount: int) -> None:
-        """Gives back what was taken."""
+        """Releases an amount reserved by `take`."""
         self.taken -= amount
         for shares, name in (
             (self._of_connections, connection),
@@ -215,22 +208,14 @@ class Room:
 
 
 class ConnectionTable:
-    """What is known of each client connection.
+    """Tracks each client connection's in-flight bytes, open calls and reputation.
 
-    A connection's name holds its port, which another client may get once it is closed; nobody
-    tells this book of that. So strikes are forgotten after a while.
-
-    Attributes:
-        in_flight_bytes: What all connections are charged for.
-        open_calls: Calls in progress on all connections.
+    A connection's name includes its port, which another client may reuse after it closes. The table
+    is not notified of closes, so strikes expire instead.
     """
 
     def __init__(self, clock_s: Callable[[], float] = time.monotonic) -> None:
-        """Make it.
-
-        Args:
-            clock_s: Seconds that never go back.
-        """
+        """Creates an empty table. `clock_s` must be monotonic."""
         self._clock_s = clock_s
         self._records: OrderedDict[str, _Record] = OrderedDict()
         self._bytes = Room(MAX_IN_FLIGHT_BYTES, MAX_CONNECTION_BYTES)
@@ -239,41 +224,40 @@ class ConnectionTable:
     def __len__(self) -> int:
         return len(self._records.keys() | self._bytes.connections | self._calls.connections)
 
-    # -- room ------------------------------------------------------------------------------------
+    # -- quotas ----------------------------------------------------------------------------------
 
     @property
     def in_flight_bytes(self) -> int:
-        """What all connections are charged for."""
+        """The total size of the admitted messages that have no response yet."""
         return self._bytes.taken
 
     @property
     def open_calls(self) -> int:
-        """Calls in progress on all connections."""
         return self._calls.taken
 
     def admit(self, connection: str, size_bytes: int) -> bool:
-        """Charges a message to its connection; False if that would be above its share.
+        """Reserves capacity for a message and returns whether it was within quota.
 
-        The node's own messages have no connection; there is always room for them.
+        The node's own messages have an empty connection name and are always admitted.
         """
         return self._bytes.take(connection, size_bytes + MESSAGE_OVERHEAD_BYTES)
 
     def release(self, connection: str, size_bytes: int) -> None:
-        """A message that was admitted has left the node's hands."""
+        """Releases the capacity that `admit` reserved for a message."""
         self._bytes.give_back(connection, size_bytes + MESSAGE_OVERHEAD_BYTES)
 
     def enter(self, connection: str) -> bool:
-        """Opens a call; False if the connection or its host has its share of them open."""
+        """Counts a new call and returns whether it is within the connection's quota."""
         return self._calls.take(connection, 1)
 
     def leave(self, connection: str) -> None:
-        """A call that was opened has ended."""
+        """Releases a call counted by `enter`."""
         self._calls.give_back(connection, 1)
 
     # -- reputation ------------------------------------------------------------------------------
 
     def standing(self, connection: str) -> Standing:
-        """What the connection has shown of itself."""
+        """Returns the connection's reputation. Old strikes expire."""
         if not connection:
             return Standing.KNOWN
         record = self._records.get(connection)
@@ -285,17 +269,14 @@ class ConnectionTable:
         return record.standing
 
     def praise(self, connection: str) -> None:
-        """A message of the connection had good signatures and no bad one."""
+        """Marks a new connection as known after it has sent valid signatures."""
         if connection and connection not in self._records:
             self._record(connection).standing = Standing.KNOWN
 
     def strike(self, connection: str, bad_signatures: int, *, bar: bool = False) -> None:
-        """A message of the connection had bad signatures.
+        """Records invalid signatures from a connection, and blocks it if over the limit.
 
-        Args:
-            connection: Its name; never the node's own.
-            bad_signatures: How many were seen.
-            bar: Whether that is enough.
+        `bar` blocks it immediately. `connection` must not be the node's own (empty) name.
         """
         record = self._record(connection)
         record.strikes += 1
@@ -305,7 +286,7 @@ class ConnectionTable:
         record.standing = Standing.BARRED if bar else Standing.SUSPECT
 
     def is_barred(self, connection: str) -> bool:
-        """Whether nothing is taken from it any more."""
+        """Returns whether the connection is blocked for sending invalid signatures."""
         return self.standing(connection) is Standing.BARRED
 
     def _record(self, connection: str) -> _Record:

@@ -1,13 +1,11 @@
-"""The end of a process that cannot be trusted any more.
+"""Exit codes, and immediate termination on unrecoverable errors.
 
-Theory of operation
--------------------
-Some failures leave nothing to decide: a write or fsync that failed (the kernel may have dropped the
-dirty pages, so trying again proves nothing), a panic of the native core, a worker or task that
-died, a broken invariant. The only safe answer is silence. `fatal` writes one line to stderr and
-ends the process at once, without running any handler that might still acknowledge something.
+Some failures cannot be handled: a failed write or fsync (the OS may have dropped the dirty pages,
+so a successful retry proves nothing), a panic in the native core, a dead worker or task, or a
+broken invariant. `fatal` then writes one line to stderr and exits immediately, without running any
+handler that might still acknowledge something.
 
-Peers see a node that crashed, which is what the consensus protocol is made for.
+Peers see a crashed node, which Raft is designed to tolerate.
 """
 
 import asyncio
@@ -19,35 +17,35 @@ from typing import NoReturn
 
 
 class ExitCode(IntEnum):
-    """How a node process ends."""
+    """The exit codes of a node process."""
 
     OK = 0
     USAGE = 2
-    """The command line is wrong."""
+    """The command line is invalid."""
     REFUSED = 3
-    """The node must not run like this: settings, no or damaged store, or refused by its peers."""
+    """The node refused to run: bad settings, a missing or corrupt store, or peer rejection."""
     FATAL = 70
-    """A write, a sync, the core or a part of the node failed."""
+    """A write, an fsync, the native core or another component failed."""
 
 
 def fatal(part: str, error: BaseException | str, code: ExitCode = ExitCode.FATAL) -> NoReturn:
-    """End the process now, acknowledging nothing more.
+    """Writes one line to stderr and exits immediately, without cleanup.
 
     Args:
-        part: what failed, for example `persist`.
-        error: why.
-        code: exit code of the process.
+        part: The component that failed, such as `persist`.
+        error: The cause.
+        code: The process exit code.
     """
     why = error if isinstance(error, str) else f"{type(error).__name__}: {error}"
     line = f"tallystick node stops: {part}: {' '.join(why.split())}\n"
-    # Nowhere to say it does not mean staying.
+    # Exit even if stderr is not writable.
     with contextlib.suppress(OSError, ValueError):
         os.write(sys.stderr.fileno(), line.encode(errors="replace"))
     os._exit(code)
 
 
 def fatal_if_died(task: asyncio.Task[None]) -> None:
-    """End the process if a task has failed that must never end; for `add_done_callback`."""
+    """A done callback that terminates the process if the task raised an exception."""
     error = None if task.cancelled() else task.exception()
     if error is not None:
         fatal(f"task {task.get_name()}", error)

@@ -1,15 +1,15 @@
-"""What a node process must find in its environment when it starts.
+"""Process setup: environment variables, CPU quota and file descriptor limits.
 
-glibc gives the memory of a freed megabyte back to the system by default, and each new one then
-faults 256 pages in. Blocks are made and freed hundreds of times a second, so the three settings
-below are worth 15 to 20 % of throughput (measured on bulk transfers). They only work when set
-before the process starts: whoever launches a node merges `LAUNCH_ENV` into its environment, and a
-node that was started without it starts itself again.
+By default, glibc returns a freed megabyte to the OS, and each new one then causes 256 page faults.
+Blocks are allocated and freed hundreds of times per second, so the three malloc settings below add
+15 to 20 % throughput (measured on bulk transfers). They only work if set before the process starts.
+Launchers should merge `LAUNCH_ENV` into the environment; a node started without it re-executes
+itself.
 
-gRPC's own log tells of every connection that closes; the node says what matters itself.
+gRPC's own logging is reduced because it reports every closed connection.
 
-The common limit of 1,024 open files is too low for a store and some hundred clients. A process may
-raise it by itself, up to the hard limit.
+The common limit of 1,024 open files is too low for a store and a few hundred clients, so the node
+raises it, up to the hard limit.
 """
 
 import math
@@ -26,7 +26,7 @@ from tallystick_node.limits import FEWEST_FILES, MAX_CLIENT_LINKS, MAX_CONNECTIO
 OWN_GROUPS_FILE: Final = Path("/proc/self/cgroup")
 GROUPS_DIRECTORY: Final = Path("/sys/fs/cgroup")
 LAUNCH_ENV: Final[Mapping[str, str]] = {
-    "MALLOC_MMAP_THRESHOLD_": str(32 * 1024 * 1024),  # the most that glibc before 2.35 takes
+    "MALLOC_MMAP_THRESHOLD_": str(32 * 1024 * 1024),  # the maximum that glibc before 2.35 accepts
     "MALLOC_TRIM_THRESHOLD_": str(1024 * 1024 * 1024),
     "MALLOC_TOP_PAD_": str(64 * 1024 * 1024),
     "GRPC_VERBOSITY": "ERROR",
@@ -34,14 +34,14 @@ LAUNCH_ENV: Final[Mapping[str, str]] = {
 
 
 def launch_environment(environment: Mapping[str, str]) -> dict[str, str]:
-    """`environment` with the settings of a node process; what is set already stays."""
+    """Returns `environment` with the node's defaults added for unset variables."""
     return {**LAUNCH_ENV, **environment}
 
 
 def restart_with_environment() -> None:
-    """Starts this process again, under the same id, if it lacks a setting of `LAUNCH_ENV`.
+    """Re-executes the process if it lacks the node's default environment variables.
 
-    Does nothing where the command line is not that of the process, as in a test.
+    Keeps the process id. Does nothing if `sys.argv` is not the real command line, as in a test.
     """
     environment, arguments = launch_environment(os.environ), sys.argv[1:]
     is_own = sys.orig_argv[len(sys.orig_argv) - len(arguments) :] == arguments
@@ -50,20 +50,20 @@ def restart_with_environment() -> None:
 
 
 def start_again() -> None:
-    """Starts this process again, under the same id and with its arguments."""
+    """Re-executes this process, with the same process id and command line."""
     os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])  # noqa: S606
 
 
 def processor_count() -> int:
-    """How many processors this process may use: a container or service may have fewer than all."""
+    """Returns the number of usable CPUs, given CPU affinity and cgroup quotas."""
     quotas = [math.ceil(quota) for group in _control_groups() if (quota := _quota(group)) > 0]
     return min([len(os.sched_getaffinity(0)), *quotas])
 
 
 def _control_groups() -> Iterator[Path]:
-    """Where the limits of this process stand: those of its own groups and of all around them.
+    """Yields the directories of this process's CPU cgroups and their ancestors.
 
-    A container may see its own group as the outermost one, and its path as that on the machine.
+    A container may see its own cgroup as the root, although the listed path is the host's.
     """
     try:
         lines = OWN_GROUPS_FILE.read_text().splitlines()
@@ -71,7 +71,7 @@ def _control_groups() -> Iterator[Path]:
         lines = ["0::/"]
     for line in lines:
         _, controllers, path = line.split(":", 2)
-        if "cpu" in controllers.split(","):  # version 1 has a tree for each controller
+        if "cpu" in controllers.split(","):  # cgroup v1 has a separate tree per controller
             root = GROUPS_DIRECTORY / "cpu"
         elif not controllers:
             root = GROUPS_DIRECTORY
@@ -82,7 +82,7 @@ def _control_groups() -> Iterator[Path]:
 
 
 def _quota(group: Path) -> float:
-    """How many processors a control group has in each period; 0 without a limit."""
+    """Returns a cgroup's quota in CPUs, or at most 0 if it has none."""
     try:
         if (group / "cpu.max").exists():
             quota, period = (group / "cpu.max").read_text().split()
@@ -90,12 +90,12 @@ def _quota(group: Path) -> float:
             quota = (group / "cpu.cfs_quota_us").read_text()
             period = (group / "cpu.cfs_period_us").read_text()
         return int(quota) / int(period)
-    except (OSError, ValueError):  # no limit: there is no file, or it says `max`
+    except (OSError, ValueError):  # no limit: the file is missing or contains `max`
         return 0
 
 
 def raise_file_limit() -> int:
-    """Lets the process open as many files as it may need; returns how many it may open."""
+    """Raises the soft limit on open files as far as needed and returns the limit."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = MAX_CONNECTIONS + OWN_FILES
     if hard != resource.RLIM_INFINITY:
@@ -107,10 +107,10 @@ def raise_file_limit() -> int:
 
 
 def client_connections() -> int:
-    """How many clients may be connected, by the number of files that the process may open.
+    """Returns how many client connections the open file limit allows.
 
     Raises:
-        StartRefusedError: They do not even suffice for the node itself.
+        StartRefusedError: The limit is too low to run a node at all.
     """
     files = raise_file_limit()
     if files < FEWEST_FILES:
@@ -123,5 +123,5 @@ def client_connections() -> int:
 
 
 def client_links() -> int:
-    """How many links they may have besides: few where few files may be open."""
+    """Returns the maximum number of direct TLS connections from clients."""
     return min(MAX_CLIENT_LINKS, client_connections() // 4)

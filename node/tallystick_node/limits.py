@@ -1,6 +1,6 @@
-"""Every bound of a node, each with its reason.
+"""The node's size limits, timeouts and tuning constants, each with its rationale.
 
-Bounds of the format are in tallystick_ledger.limits.
+The limits of the data format are in tallystick_ledger.limits.
 """
 
 from typing import Final
@@ -12,328 +12,327 @@ _MIB: Final = 1024 * 1024
 
 # --- between nodes ------------------------------------------------------------------------------
 
-# Largest frame that is sent or taken: gRPC's default limit, and the core's own.
+# The largest frame sent or accepted. Matches the default limits of gRPC and the core.
 MAX_FRAME_BYTES: Final = 4 * _MIB
-# What waits to be sent to one peer. Raft bounds what is in flight by messages (16 of about 1 MiB);
-# a queue that is full drops, and Raft sends again.
+# Send queues per peer. Raft limits in-flight appends by count (16 of about 1 MiB). A full queue
+# drops messages, and Raft retries.
 MAX_BULK_QUEUE_BYTES: Final = 32 * _MIB
 MAX_CONTROL_QUEUE_BYTES: Final = 1 * _MIB
-# What one peer may have waiting here for its check or step; its lane is not read above that.
+# Per-peer backlog awaiting validation. Above it, the peer's stream is not read.
 MAX_UNSTEPPED_BYTES: Final = 16 * _MIB
-# The first reconnect comes soon, because most breaks are restarts; then ever slower.
+# Reconnect backoff. It starts short, because most disconnects are restarts.
 RECONNECT_FIRST_S: Final = 0.05
 RECONNECT_LONGEST_S: Final = 1.0
-# A peer that neither accepts nor refuses a lane within that is dialled again.
+# Redial a peer that neither accepts nor rejects a stream within this time.
 STREAM_OPEN_TIMEOUT_S: Final = 5.0
-# A peer that is away for so long is worth a warning; restarts take less.
+# Warn when a peer is unreachable for this long. A restart takes less.
 UNREACHABLE_S: Final = 15.0
-# What both sides do with a silent connection; Raft notices long before.
+# Keepalive for silent connections, on both sides. Raft detects failures much sooner.
 KEEPALIVE_MS: Final = 10_000
 KEEPALIVE_TIMEOUT_MS: Final = 5_000
-# For TLS and HTTP/2 to be agreed on; nobody who is not a peer keeps a connection for longer.
+# Timeout for the TLS and HTTP/2 handshakes, and so for any non-peer's connection.
 PEER_HANDSHAKE_TIMEOUT_MS: Final = 5_000
-# A peer opens one on each of its connections; a former one may not have ended yet.
+# A peer opens one stream per connection, but earlier ones may not have closed yet.
 MAX_PEER_STREAMS: Final = 4
-# How long an answer to the first bytes of a link may take. Who knows no links may stay silent.
+# Timeout for the reply to a direct connection's preface, which older nodes may ignore.
 LINK_ANSWER_S: Final = 2.0
-# Of a peer's addresses the next one is tried, too, when one has not answered for so long.
+# Also try a peer's next address if the current one has not responded in this time.
 NEXT_ADDRESS_S: Final = 0.25
-# Connections that the system keeps for a port of the node, most of all silent ones; it may allow
-# fewer.
+# The listen backlog, mostly filled by silent connections. The OS may cap it.
 BACKLOG: Final = 4_096
-# Connections taken at a port before the event loop does something else; some 20 us each.
+# Connections accepted per event loop iteration, at about 20 us each.
 CONNECTIONS_AT_ONCE: Final = 16
-# Connections to the peer port that have said nothing yet. With one more the first is closed; what a
-# node has to say comes with its connection, or a moment later.
+# Peer port connections that have sent nothing yet. Beyond this, the oldest is closed. A real peer
+# sends its first bytes immediately.
 MAX_SILENT_PEERS: Final = 128
-# Connections to the peer port without the proof that begins a link, in `PEER_HANDSHAKE_TIMEOUT_MS`:
-# of strangers, of repairs, and of nodes of earlier releases (two each). A host gets half of them.
+# Peer port connections without a direct connection's proof, per `PEER_HANDSHAKE_TIMEOUT_MS`:
+# unknown hosts, repairs and older nodes (two each). One host can use half.
 MAX_PEER_VISITORS: Final = 64
-# Links that one node may begin in `PEER_HANDSHAKE_TIMEOUT_MS`. It needs two, and as many each time
-# that it dials anew. All handshakes wait for one thread, which these keep busy for 0.1 s.
+# Direct connections that one peer may open per `PEER_HANDSHAKE_TIMEOUT_MS`. It needs two per dial.
+# All handshakes share one thread, which this many occupy for 0.1 s.
 MAX_PEER_DIALS: Final = 32
-# Proofs of each node that are remembered, so that each is good once.
+# Proofs remembered per peer, to prevent replay.
 MAX_SEEN_PROOFS: Final = 4_096
-# A link is given up when the peer has not answered on it for so long.
+# Close a direct connection after this long without a response from the peer.
 SILENT_LINK_S: Final = 15.0
 
-# How long before its end a node warns of its certificate, and how often it looks.
+# How long before expiry to warn about the certificate, and how often to check.
 CERTIFICATE_WARNING_DAYS: Final = 60
 CERTIFICATE_CHECK_S: Final = 600.0
-# All authorities of a ledger, and some of its own. One of P-256 takes 600 bytes, of RSA 2,000.
+# Enough for all CAs plus a few node certificates. P-256 takes 600 bytes, RSA 2,000.
 MAX_OFFERED_CERTIFICATES: Final = 8
 MAX_CERTIFICATE_BYTES: Final = 4096
 
 # --- consensus ------------------------------------------------------------------------------------
 
-# Appends in flight to one peer; a message is about 1 MiB and there is no bound in bytes.
+# The size of one append. Raft limits in-flight appends by count, not by bytes.
 MAX_SIZE_PER_MESSAGE: Final = 1 * _MIB
-# An append of that size has no block, but may have what a new leader's term begins with: nodes
-# without room take it.
+# An append this small has no block, but may carry a new leader's no-op entry. A node accepts it
+# even with a full disk.
 MAX_EMPTY_APPEND_BYTES: Final = 256
-# A read that no quorum confirmed in that time is answered with an error; a leader change is over.
+# Fail a read that no quorum confirms in this time, which covers a leader change.
 READ_INDEX_TIMEOUT_S: Final = 3.0
-# One that was lost with a message or a leader is asked for again after that.
+# Retry a ReadIndex request after this long, in case it was lost.
 READ_INDEX_RETRY_S: Final = 0.2
-# Leading without a commit for that long while something waits: step down and let another try.
+# A leader with pending entries and no commit for this long steps down.
 STALLED_LEADER_S: Final = 10.0
-# A node that lost leadership that way, or whose clock is off, stands for no election for that long.
+# How long a node does not campaign after stalling as leader or with a wrong clock.
 NO_CAMPAIGN_S: Final = 30.0
-# Logged at most that often for each kind of alarm and peer; the counters count all.
+# Minimum log interval per alarm kind and peer. The metrics count every alarm.
 ALARM_LOG_INTERVAL_S: Final = 1.0
-# Evidence files of blocks that failed their check; more of them prove nothing more.
+# Evidence files kept for invalid blocks. More would add no information.
 MAX_EVIDENCE_FILES: Final = 16
 # How long a stopping leader waits for its successor.
 TRANSFER_TIMEOUT_S: Final = 2.0
-# So many heartbeats a leader that is to stop waits for somebody who follows it.
+# Heartbeat intervals that a stopping leader waits for an active follower.
 HEARTBEATS_TO_HAND_OVER: Final = 3
 
 # --- clocks and disks, compared (peers/health_probes.py, consensus/leader_eligibility.py) ---------
 
-# How often the others are asked, how long one may take to answer, and for how long that counts.
+# Health probes: interval, timeout, and how long a response stays valid.
 VITALS_INTERVAL_S: Final = 1.0
 VITALS_TIMEOUT_S: Final = 1.0
 VITALS_VALID_NS: Final = 10_000_000_000
-# A node that has heard no other for so long says what may be the reason.
+# Raise an alarm after this long without a response from any peer.
 ALONE_NS: Final = 30_000_000_000
-# How long a node that was removed stays connected: others may need its vote, and it asks them.
+# How long a removed node stays connected: peers may need its vote, and it probes them.
 DEPARTURE_S: Final = 30.0
-# How long open links last whose keys have ended: the node hears of that by them, and signs it.
+# Grace period for connections with replaced keys, so the node can learn and sign the change.
 OLD_KEYS_S: Final = 10.0
-# How often the leader looks whether the nodes of the ledger may take their next step, and each node
-# whether it lacks the proof of one.
+# How often the leader checks whether the next membership change can proceed, and each node checks
+# for missing proofs.
 MEMBERS_CHECK_S: Final = 1.0
-# How long a peer may take to sign a checkpoint: it notes durably what it has signed.
+# Timeout for a peer to sign a checkpoint, which includes a durable write.
 NOTE_TIMEOUT_S: Final = 5.0
-# Receipts of such steps in one answer, some 3 KiB each. Anybody may ask, so it is little.
+# Size of a page of membership proofs (about 3 KiB each). Small, as the RPC is public.
 STEP_PAGE_BYTES: Final = 64 * _KIB
-# So many rounds of questions a follower has to have kept up with the log before it may get a vote.
+# Probe rounds for which a learner must keep up with the log before promotion.
 ROUNDS_TO_KEEP_UP: Final = 3
-# How long a node listens after its start before it takes another one for silent: that one is asked
-# three times.
+# Startup grace period before a peer counts as silent. It covers three probes.
 LISTEN_NS: Final = 3_000_000_000
-# What a sync took says nothing of the disk after so long.
+# How long an fsync latency sample remains meaningful.
 SYNCS_VALID_S: Final = 60.0
-# A leader so far behind refuses ids that are made now: they may be 5 s ahead, half of which is left
-# to the clocks of clients.
+# A leader this far behind would reject fresh ids. Ids may be 5 s ahead, and half of that is
+# reserved for client clock skew.
 CLOCK_BEHIND_NS: Final = 2_500_000_000
-# Of two clocks that differ and have no third to decide, the later one counts up to there. An
-# envelope lives for a minute by default.
+# If two clocks disagree and no third breaks the tie, the later one is trusted up to this
+# difference. It matches the default envelope lifetime.
 MAX_UNDECIDED_NS: Final = 60_000_000_000
-# A clock so far past the last block is wrong if another node's is not: ledgers are idle for days.
+# A clock this far past the last block is wrong, but only if a peer's is not: a ledger can be idle
+# for days.
 CLOCK_FAR_NS: Final = 24 * 3600 * 1_000_000_000
-# And so far past it, it is taken for wrong although the others agree: all may have one source.
+# This far past it, a clock is wrong even if peers agree: they may share a time source.
 CLOCK_LEAP_NS: Final = 366 * CLOCK_FAR_NS
-# A leader whose syncs take so long, and so many times as long as the others', hands over.
+# A leader transfers leadership if its fsyncs exceed both this and this multiple of its peers'.
 SLOW_SYNC_NS: Final = 200_000_000
 SLOW_SYNC_FACTOR: Final = 5
-# That is the median of so many: one slow sync says nothing.
+# Samples for the median fsync latency. One slow fsync is not significant.
 SYNCS_REMEMBERED: Final = 5
-# So little is written and applied on the event loop: two hand-overs between threads cost more.
+# Work up to this size runs on the event loop, where it is cheaper than two thread handoffs.
 SMALL_WORK_BYTES: Final = 64 * 1024
-# It is written there only while the median of the last syncs was short, and none was long. A single
-# one between the two is no reason: mostly the node has waited for a processor, as a thread would.
+# Write on the loop only if the median recent fsync was short and none was long. One in between is
+# tolerated: it is usually a wait for a CPU, which a thread would also incur.
 SHORT_SYNC_S: Final = 0.002
 LONG_SYNC_S: Final = 0.02
-# Committed blocks that nobody waits for gather so long, up to so many and so much.
+# Limits for batching committed blocks that no request waits for: delay, count and size.
 GATHER_S: Final = 0.02
 GATHERED_BLOCKS: Final = 16
 GATHERED_BYTES: Final = 16 * 1024
-# For so long without a leader a node that should rather not lead leaves it to the others.
+# How long a reluctant node, with no leader, lets other nodes campaign first.
 RELUCTANT_S: Final = 5.0
-# Log time further ahead than that of the clocks is worth an alarm.
+# Raise an alarm if log time is further ahead of the clocks than this.
 LOG_TIME_AHEAD_NS: Final = 5_000_000_000
-# An alarm about something that lasts is repeated after that.
+# The repeat interval for alarms about ongoing conditions.
 LASTING_ALARM_S: Final = 60.0
 
 # --- storage --------------------------------------------------------------------------------------
 
 # Measured: larger write buffers cost page faults, smaller ones more flushes.
 LOG_WRITE_BUFFER_BYTES: Final = 64 * _MIB
-# All nodes have the same log, so what comes once in so much log would slow them down at the same
-# moment. Each node does it in one of so many turns, by its Raft id: for each turn its buffer of the
-# log is that much smaller, and a chunk of the history index rests for a third of the next one.
+# All nodes have the same log, so size-triggered work would slow them all at once. It is staggered
+# over this many turns, by Raft id: each turn shrinks the log's write buffer by one step and delays
+# a history index chunk by a third of a chunk.
 WRITE_TURNS: Final = 3
 LOG_WRITE_BUFFER_STEP_BYTES: Final = 10 * _MIB
 TABLE_WRITE_BUFFER_BYTES: Final = 16 * _MIB
-# Of the history index, which is written in bursts; its thread waits while half of them are full.
+# The history index is written in bursts. Its thread waits while half of its buffers are full.
 HISTORY_WRITE_BUFFERS: Final = 8
 HISTORY_PAUSE_S: Final = 0.005
 HISTORY_WAIT_S: Final = 30.0
-# Files that RocksDB keeps open; it opens others as they are read. The log has one for each 64 MiB.
+# Files that RocksDB keeps open; others are opened on demand. The log has one per 64 MiB.
 MAX_STORE_FILES: Final = 512
-# Old WAL files are released once all families are flushed; this forces the small ones along.
+# A WAL file is freed once all column families are flushed. This limit flushes the small ones.
 MAX_WAL_BYTES: Final = 512 * _MIB
-# The system is told to forget the synced log once a second, if so much has been added.
+# Evict the synced WAL from the page cache, at most once per second, after this much growth.
 CACHED_WAL_BYTES: Final = 4 * _MIB
-# One piece of log read at a time.
+# The amount of log to read at a time.
 READ_CHUNK_BYTES: Final = 4 * _MIB
-# A segment ends with the entry that brings it to one of these. All nodes have to cut alike, so both
-# are part of the format. A start reads a row for each entry behind the last segment: 0.2 s.
+# A segment ends at the entry that reaches either limit. Both are part of the format, since all
+# nodes must cut identically. Startup reads one row per unsealed entry, in at most 0.2 s.
 SEGMENT_ENTRIES: Final = 65_536
 SEGMENT_BYTES: Final = 64 * _MIB
-# Sealing a log takes this share of one processor at most, so that it does not slow payments down.
+# The maximum share of one CPU for sealing, so that it does not slow down payments.
 SEALING_SHARE: Final = 0.1
-# Where so much comes in that this share is too little, payments need the processor: sealing takes
-# this share, and catches up later.
+# The share under a load that sealing cannot keep up with. Payments need the CPU then, and sealing
+# catches up later.
 BUSY_SEALING_SHARE: Final = 0.02
-# Entries are sealed in pieces of so many, or as many as `SEALED_AT_ONCE_BYTES` have: a piece takes
-# less than a millisecond of the interpreter, which payments wait for.
+# A sealing batch, limited by count and by size. It holds the GIL, and so delays payments, for less
+# than a millisecond.
 SEALED_AT_ONCE: Final = 32
 SEALED_AT_ONCE_BYTES: Final = 1 * _MIB
-# Sealed rows stay on the disk until their segments have so much: removing them costs reading them.
+# Delete sealed rows only once this much has accumulated, since deleting them requires a read.
 SEALED_ROWS_BYTES: Final = 128 * _MIB
-# What is decompressed for a single entry; also part of the format. Larger ones save no more room.
+# The unit of decompression, also part of the format. Larger chunks compress no better.
 SEGMENT_CHUNK_BYTES: Final = 256 * _KIB
-# One group of writes under a single sync; bounds the memory of a batch.
+# The maximum size of one group commit, which bounds the memory of a batch.
 MAX_GROUP_BYTES: Final = 16 * _MIB
-# The sync mark is synced that long after it moved: a power cut leaves it so much behind.
+# The delay before the sync mark is synced, and so how far it can lag after a power failure.
 MARK_SYNC_S: Final = 1.0
-# How often a node that writes marks its directory anew (consensus/stale_replica.py): a small synced
-# file beside hundreds of syncs of the log, whose rate and delays stay the same (measured).
+# How often a busy node rewrites its ORIGINAL marker (consensus/stale_replica.py). Measured: one
+# small fsync per second does not affect the log's fsync rate or latency.
 ORIGINAL_INTERVAL_S: Final = 1.0
-# What stays free of a disk: one part of so many, but never more than that (storage/disk_space.py).
+# Disk space to keep free: 1/MARGIN_SHARE of the disk, up to a cap (storage/disk_space.py).
 MARGIN_SHARE: Final = 10
 MAX_MARGIN_BYTES: Final = 1024 * _MIB
-# The file that holds room for a start grows in such steps; the smallest suffices to open a store.
+# Growth step of the file that reserves space for startup. One step suffices to open a store.
 RESERVE_STEP_BYTES: Final = 8 * _MIB
-# A read that blocks come into is made again so often.
+# Attempts for a read that is invalidated by concurrently applied blocks.
 READS_OF_ONE_STATE: Final = 5
-# How often a node looks at its disk, and what waits for room looks again.
+# How often to check free disk space and retry writes that are waiting for it.
 DISK_CHECK_S: Final = 0.5
-# A leader with a full disk hands over no more often: all may be full.
+# Minimum interval between leadership transfers for a full disk, as all disks may be full.
 FULL_LEADER_S: Final = 60.0
-# How long clients are asked to wait before they send again to a full disk.
+# The retry delay suggested to clients while the disk is full.
 FULL_RETRY_MS: Final = 1_000
-# A checkpoint is written in pieces so that hashing and writing overlap with other threads.
+# Snapshots are written in chunks, so that hashing and writing overlap with other threads.
 CHECKPOINT_CHUNK_BYTES: Final = 4 * _MIB
 CHECKPOINT_SYNC_BYTES: Final = 16 * _MIB
-# The newest and the one before it, should the newest turn out damaged.
+# Keep the previous snapshot too, in case the latest is corrupt.
 CHECKPOINTS_KEPT: Final = 2
-# The power-of-two span of envelope id times (ms) that one row of the id index may cover. A lookup
-# reads the keys of one span.
+# Log2 of the span of envelope id times (ms) that one id index row may cover. A lookup reads the
+# keys of one span.
 ID_SPAN_BITS: Final = 13
 
 # --- the leader's write path ----------------------------------------------------------------------
 
-# Half an entry waits for nobody; up to three such are uncommitted at once (window of bulk load).
+# A half-full block is proposed without waiting. Under bulk load, three can be uncommitted.
 BULK_BLOCK_BYTES: Final = 512 * _KIB
 BULK_ENTRIES_IN_FLIGHT: Final = 3
-# After a group of more messages than that, the next one waits for company
-# (writing/group_commit.py): as many times as long as a commit takes, within these bounds.
+# After a group with more messages than this, the next group waits for more messages
+# (writing/group_commit.py), for a multiple of the commit latency within these bounds.
 GROUP_WAIT_ABOVE: Final = 3
 GROUP_WAIT_COMMITS: Final = 2
 GROUP_WAIT_S: Final = 0.005
 GROUP_WAIT_LONGEST_S: Final = 0.025
-# Messages behind an uncommitted group are verified after that time even so, or when there are as
-# many bytes: who sent bad ones is told, and the checks keep ahead of bulk load.
+# Messages queued behind an uncommitted group are verified anyway after this time or size, so that
+# bad signatures are reported promptly and verification keeps ahead of bulk load.
 UNCOMMITTED_WAIT_S: Final = 0.05
 UNVERIFIED_BYTES: Final = 64 * _KIB
-# What one block holds besides its header.
+# The maximum size of a block, excluding its header.
 MAX_BLOCK_BODY_BYTES: Final = 1 * _MIB
-# As many corrections fill a block as it may cite records; what nets a unit weighs as 16 of them.
+# The weight of a correction, so a block stays within its citation limit. A netting weighs 16.
 CORRECTION_BYTES: Final = MAX_BLOCK_BODY_BYTES // MAX_CITED_RECORDS
-# Messages between arrival and answer; above, clients are told to come back. Each is charged for
-# what it costs besides its bytes, so that many small ones are bounded, too.
+# Total size of messages awaiting a response; above it, clients are told to retry. Each message is
+# charged an overhead, which also bounds the number of small ones.
 MAX_IN_FLIGHT_BYTES: Final = 64 * _MIB
 MESSAGE_OVERHEAD_BYTES: Final = 2 * _KIB
 RETRY_AFTER_MS: Final = 50
-# One verification batch; a small one is verified on the loop, since a thread hop costs more.
+# One verification batch. Small ones run on the loop, since a thread handoff costs more.
 MAX_VERIFY_BATCH_BYTES: Final = 2 * _MIB
 SMALL_VERIFY_BYTES: Final = 1024
-# Up to 84 payments are verified on the loop if they come from the leader or a known connection.
-# That stops the loop for 1 ms; a follower's for 20 ms if all records register keys.
+# Up to 84 payments from the leader or a known connection are verified on the loop. This blocks it
+# for 1 ms, or for 20 ms on a follower if every record registers a key.
 USUAL_VERIFY_BYTES: Final = 32 * _KIB
-# Of a message of a stranger so many signatures are checked first, each alone: half a millisecond.
+# Signatures sampled individually from a new connection's message, in about 0.5 ms.
 STRANGER_SAMPLE: Final = 8
-# A message of a stranger above that is verified in a batch of its own.
+# A larger message from a new connection is verified in a batch of its own.
 STRANGER_ALONE_BYTES: Final = 4 * _KIB
-# What is read to tell one message how its envelopes were answered before, and for how long ids are
-# looked up for it; a block counts for at least the smaller figure. The rest is told to come back.
+# Budgets for looking up the original results of one message's duplicates: bytes read, minimum cost
+# per block, and time. Envelopes beyond the budget must be retried.
 MAX_ORIGINAL_BYTES: Final = 16 * _MIB
 MIN_BLOCK_COST_BYTES: Final = 64 * _KIB
 MAX_ID_LOOKUP_S: Final = 0.05
-# The kernel may know an envelope a moment before its rows can be read.
+# The kernel may know of an envelope shortly before its rows are readable.
 ORIGINAL_WAIT_S: Final = 10.0
 
 # --- the history index ----------------------------------------------------------------------------
 
-# Records whose postings are gathered in memory before they are packed: 8 bytes a posting, two or so
-# a record. More makes runs that need less merging, and a longer piece of memory to search.
+# Records per in-memory chunk, at about two 8-byte postings each. Larger chunks need less merging,
+# but take longer to search in memory.
 HISTORY_CHUNK_RECORDS: Final = 1 << 19
-# Chunks on their way to disk. Above, applying waits: so far may the index be behind.
+# Chunks queued for disk. Beyond this, applying waits, which bounds the index's lag.
 HISTORY_CHUNKS_WAITING: Final = 4
-# So many runs of a level become one of the next. Above the highest level (with 2^19 and 8 that is
-# 268 million records) they stay as they are, so that no merge takes for ever.
+# Runs of one level that merge into one of the next. Runs at the top level (268 million records,
+# with 2^19 and 8) are never merged, which bounds the duration of a merge.
 HISTORY_FANOUT: Final = 8
 MAX_HISTORY_LEVEL: Final = 4
-# Pages (of about 32 KiB) in one write. A write holds the GIL, and may wait for a sync under way:
-# fewer and larger ones cost the event loop less.
+# Pages (about 32 KiB each) per write. A write holds the GIL and may wait for an fsync, so fewer,
+# larger writes stall the event loop less.
 HISTORY_PAGES_A_WRITE: Final = 64
-# Of one answer: records, and the bytes after which no further record is added. One record may bring
-# the effects of 10,000 swept holds along, so an answer stays below 2.5 MiB.
+# Records per page, and the size after which no record is added. One record can carry the effects of
+# 10,000 swept holds, so a response stays below 2.5 MiB.
 MAX_PAGE_RECORDS: Final = 1_000
 DEFAULT_PAGE_RECORDS: Final = 100
 MAX_PAGE_BYTES: Final = 1 * _MIB
-# Log read for one answer, and records looked at for one that are filtered: then it says where to go
-# on, however little was found.
+# Log bytes read and candidate records scanned per page. At either limit, the response has a page
+# token, however few records it contains.
 MAX_PAGE_BLOCK_BYTES: Final = 32 * _MIB
 MAX_PAGE_CANDIDATES: Final = 4_096
-# Records of the asker that are compared with those of a counterparty for one answer: some ms.
+# Records compared with a counterparty's per page, which takes a few milliseconds.
 MAX_PAGE_COMPARED: Final = 1 << 18
-# Searches at the same time; the others wait.
+# Concurrent history searches. Further ones wait.
 HISTORY_READERS: Final = 2
-# The same for envelopes that are looked up.
+# Concurrent envelope lookups. Further ones wait.
 ENVELOPE_READERS: Final = 2
-# Watches at the same time, of which one principal alone gets half; how long one waits after an
-# answer for more to gather, and how often it hears that nothing has come.
+# Concurrent watches (one principal can use half), the batching delay after a response, and the
+# interval of progress responses when idle.
 MAX_WATCHES: Final = 512
 WATCH_INTERVAL_S: Final = 0.1
 WATCH_PROGRESS_S: Final = 5.0
 
 # --- clients --------------------------------------------------------------------------------------
 
-# Links of clients, beside their other connections. A host gets half of what is free.
+# Clients' direct TLS connections, in addition to gRPC. A host can use half of the free slots.
 MAX_CLIENT_LINKS: Final = 1_024
-# Connections to the client port; further ones are closed as they come. Fewer where the system does
-# not allow the process so many files beside its own: those of the store, peers, links, metrics. Of
-# few files a quarter is for clients, and with fewer than `FEWEST_FILES` no node starts.
+# Connections to the client port; excess ones are closed. Reduced if the open file limit is too low
+# for these plus the node's own files (store, peers, direct connections, metrics). With a low limit,
+# clients get a quarter. Below `FEWEST_FILES`, the node does not start.
 MAX_CONNECTIONS: Final = 8_192
 OWN_FILES: Final = 768 + MAX_CLIENT_LINKS
 FEWEST_FILES: Final = 200
-# With fewer a node warns at its start.
+# The node warns at startup if it can accept fewer connections than this.
 FEW_CONNECTIONS: Final = 256
-# Of one connection; the client queues the rest. Enough for a process full of lone callers.
+# Streams per connection; the client queues the rest. Enough for many unbatched callers.
 MAX_CONNECTION_STREAMS: Final = 100
-# A connection that has not said hello by then is closed.
+# Close a connection that has not completed its handshake in this time.
 HANDSHAKE_TIMEOUT_MS: Final = 10_000
-# A connection without a call for that long is closed.
+# Close a connection that has had no call for this long.
 IDLE_CONNECTION_MS: Final = 15 * 60 * 1000
-# No connection is older: it is told to go, and closed with what is still open on it after the
-# grace. That ends what nothing else can: a call whose client takes no answer and stays.
+# At this age a connection gets a GOAWAY, and is closed after the grace period. Nothing else can end
+# a call whose client stays connected but does not read.
 MAX_CONNECTION_AGE_MS: Final = 60 * 60 * 1000
 CONNECTION_GRACE_MS: Final = 60_000
-# A silent connection is asked whether it is still there, and closed without an answer.
+# Ping a silent connection, and close it if there is no response.
 CLIENT_KEEPALIVE_MS: Final = 60_000
 CLIENT_KEEPALIVE_TIMEOUT_MS: Final = 20_000
-# Clients may ask as often, also between calls; those who ask more often are sent away.
+# Clients may ping this often, also between calls. Those that ping more are disconnected.
 CLIENT_PING_INTERVAL_MS: Final = 10_000
-# Call metadata: a read token has some hundred bytes.
+# Call metadata. A read token takes a few hundred bytes.
 MAX_METADATA_BYTES: Final = 8 * _KIB
-# What a stream may have sent without being read. While a message is read, gRPC widens the window
-# to that message by itself; more would only be memory that clients fill (measured: 16 MiB here let
-# 60 streams hold 940 MiB, and moved 1.2 GiB/s; this moves 2 GiB/s).
+# The flow control window of an unread stream. gRPC widens it for the message being read, so a
+# larger one only lets clients fill memory (measured: 16 MiB let 60 streams hold 940 MiB, at 1.2
+# GiB/s; this value reaches 2 GiB/s).
 UNREAD_STREAM_BYTES: Final = 64 * _KIB
 CLIENT_SERVER_OPTIONS: Final = (
-    # The message of a Submit, its overhead and room: gRPC's own limit is the last line of defence.
+    # A Submit message plus overhead and headroom. gRPC's limit is only a backstop.
     ("grpc.max_receive_message_length", MAX_BLOCK_BODY_BYTES + 4 * _KIB),
     ("grpc.max_send_message_length", 16 * _MIB),
     ("grpc.max_metadata_size", MAX_METADATA_BYTES),
     ("grpc.absolute_max_metadata_size", 2 * MAX_METADATA_BYTES),
     ("grpc.max_allowed_incoming_connections", MAX_CONNECTIONS),
     ("grpc.max_concurrent_streams", MAX_CONNECTION_STREAMS),
-    # It counts calls that have ended a moment ago, too, and breaks off others that the client was
-    # allowed to make. What calls cost is bounded by their connection's share (clients/port.py).
+    # This feature also counts calls that just ended, and so resets legitimate ones. Per-connection
+    # quotas bound the cost of calls instead (clients/port.py).
     ("grpc.http.overload_protection", 0),
     ("grpc.server_handshake_timeout_ms", HANDSHAKE_TIMEOUT_MS),
     ("grpc.max_connection_idle_ms", IDLE_CONNECTION_MS),
@@ -341,124 +340,124 @@ CLIENT_SERVER_OPTIONS: Final = (
     ("grpc.max_connection_age_grace_ms", CONNECTION_GRACE_MS),
     ("grpc.keepalive_time_ms", CLIENT_KEEPALIVE_MS),
     ("grpc.keepalive_timeout_ms", CLIENT_KEEPALIVE_TIMEOUT_MS),
-    ("grpc.http2.ping_timeout_ms", CLIENT_KEEPALIVE_TIMEOUT_MS),  # the one that gRPC minds
+    ("grpc.http2.ping_timeout_ms", CLIENT_KEEPALIVE_TIMEOUT_MS),  # the option that gRPC honors
     ("grpc.keepalive_permit_without_calls", 1),
     ("grpc.http2.min_ping_interval_without_data_ms", CLIENT_PING_INTERVAL_MS),
     ("grpc.http2.max_frame_size", 1 * _MIB),
     ("grpc.http2.lookahead_bytes", UNREAD_STREAM_BYTES),
     ("grpc.http2.write_buffer_size", 1 * _MIB),
     ("grpc.http2.bdp_probe", 0),
-    # Two processes on one port would each get half of the clients.
+    # Otherwise two processes could share the port, each getting half of the clients.
     ("grpc.so_reuseport", 0),
 )
-# Answers that a client has not taken: of so many bytes its link ends.
+# Close a direct connection whose client leaves this many bytes of responses unread.
 MAX_UNTAKEN_BYTES: Final = 256 * _KIB
-# A call whose request has not arrived by then is ended: 1 MiB in that time is a slow line.
+# Timeout for a request to arrive. Even a slow network delivers 1 MiB in this time.
 REQUEST_TIMEOUT_S: Final = 20.0
-# A stream without a message for that long is ended; its client opens another when it needs one.
+# End a stream that is idle for this long. The client reopens it on demand.
 STREAM_IDLE_S: Final = 300.0
-# Calls of a barred connection are answered only after that, which slows down who does not care.
+# The delay before rejecting a blocked connection's call, which throttles its retries.
 BARRED_DELAY_S: Final = 1.0
-# Messages of one stream between arrival and answer; beyond, the stream is not read.
+# Messages per stream that may await a response. Beyond this, the stream is not read.
 STREAM_WINDOW: Final = 8
-# Rows of one read. The largest answers are of GetCards, 3.1 MiB, and GetHolds with terms, 2.7 MiB:
-# within the 4 MiB that a client takes.
+# Rows per read. The largest responses, GetCards (3.1 MiB) and GetHolds with terms (2.7 MiB), fit
+# within a client's 4 MiB limit.
 MAX_READ_IDS: Final = 8_192
-# A read of more takes a turn on a thread: by then it takes about half a millisecond.
+# Larger reads take over half a millisecond, and run on a thread.
 MAX_QUICK_ROWS: Final = 256
-# Such reads at the same time; the others wait.
+# Concurrent reads on such threads. Further ones wait.
 STATE_READERS: Final = 2
-# Zones of one read, 848 bytes each.
+# Time zones per read, 848 bytes each.
 MAX_READ_ZONES: Final = 64
-# Lines of one answer: all that a card may have, 736 KiB.
+# Price lines per response: a full card, 736 KiB.
 MAX_READ_LINES: Final = 4_096
-# Names of one answer, each up to 292 bytes and looked up for itself.
+# Names per response, each up to 292 bytes and looked up separately.
 MAX_READ_NAMES: Final = 1_024
-# Rows of mandates, claims or disputes in one answer, up to 136 bytes each: half a message.
+# Mandates, claims or disputes per response, up to 136 bytes each: about 0.5 MiB.
 MAX_READ_ROWS: Final = 4_096
-# Grants in one answer, 336 bytes each with their accounts.
+# Grants per response, 336 bytes each with their accounts.
 MAX_READ_GRANTS: Final = 1_024
-# A read's request: so many ids and a little. More is refused before it is hashed.
+# A read request: the maximum ids plus overhead. Larger ones are rejected before hashing.
 MAX_READ_REQUEST_BYTES: Final = MAX_READ_IDS * 16 + 1 * _KIB
-# Between two digests of all state pass so many times as long as one takes.
+# The pause between two state digests, as a multiple of the time to compute one.
 DIGEST_PAUSES: Final = 4
-DIGEST_VALID_S: Final = 60.0  # for those who need no new one
+DIGEST_VALID_S: Final = 60.0  # for callers that accept a cached digest
 # How long a read waits for a quorum and for this node to catch up.
 READ_TIMEOUT_S: Final = 5.0
-# How long a stopping node lets calls in progress end.
+# How long a stopping node waits for calls in progress.
 STOP_GRACE_S: Final = 1.0
 
 # --- log time and checkpoints ---------------------------------------------------------------------
 
-# An idle leader looks that often whether log time has to move on.
+# How often an idle leader checks whether log time must advance.
 TICK_CHECK_S: Final = 0.5
-# `valid_until` of a tick's envelope; what was not ordered by then is not needed any more.
+# The lifetime of a tick's envelope. A tick that is not ordered by then is obsolete.
 TICK_LIFETIME_NS: Final = 60_000_000_000
-# Log applied between two checkpoints of state: replaying that much takes about ten seconds.
+# Log applied between two state snapshots. Replaying it takes about ten seconds.
 CHECKPOINT_EVERY_BYTES: Final = 256 * _MIB
-# ... and at least so many times the size of the last one, so that writing them stays a small share.
+# ... and at least this multiple of the last snapshot's size, to bound the write overhead.
 CHECKPOINT_SIZE_FACTOR: Final = 4
 
 # --- signed checkpoints ---------------------------------------------------------------------------
 
-# How old the newest one may be that is given to whoever does not name a size: each new one takes
-# two signatures and a sync.
+# Maximum age of the checkpoint served when no size is requested. A new one costs two signatures and
+# an fsync.
 CHECKPOINT_INTERVAL_S: Final = 1.0
-# How often a node syncs what it is about to sign, whoever asks for whatever: each such sync delays
-# those of the log by one.
+# Minimum interval between the fsyncs that precede signing, regardless of demand. Each one delays
+# the log by one fsync.
 CHECKPOINT_WRITE_INTERVAL_S: Final = 0.1
-# Signed ones that are kept: the nodes are asked for the same ones shortly after one another.
+# Signed checkpoints to cache. Clients request the same one from each node in quick succession.
 CHECKPOINTS_REMEMBERED: Final = 256
 
-# --- what auditors read and operators did ---------------------------------------------------------
+# --- audit log and operator actions ---------------------------------------------------------------
 
-# A million reads or so. Above, the oldest sixteenth goes.
+# About a million entries. Above this, the oldest sixteenth is deleted.
 MAX_TRAIL_BYTES: Final = 256 * _MIB
 TRAIL_SHARE_DROPPED: Final = 16
-# It is written and synced no more often: each sync delays those of the log. A crash loses so much.
+# Minimum interval between syncs, which delay the Raft log's. A crash loses this much.
 TRAIL_INTERVAL_S: Final = 1.0
-# Reads that wait to be written; above, AUDIT keys are sent to another node.
+# Entries waiting to be written. Above this, calls with AUDIT keys must use another node.
 MAX_UNWRITTEN_READS: Final = 10_000
-# What is kept of one read: ids, and characters of its request in words.
+# Limits per audit log entry: ids, and characters of the request's description.
 MAX_CONCERNED_IDS: Final = 256
 MAX_ASKED_CHARACTERS: Final = 500
-# Records and effects of an envelope that are searched for the accounts that it concerns.
+# Records and effects per envelope that are scanned for account ids.
 MAX_SEARCHED_RECORDS: Final = 256
-# Reads of one answer, each with up to 4.6 KiB.
+# Audit log entries per response, up to 4.6 KiB each.
 MAX_PAGE_READS: Final = 500
-# Envelopes of operators in one answer; for each a block is read from the log.
+# Operators' envelopes per response. Each requires reading a block from the log.
 MAX_PAGE_ACTS: Final = 100
 
 # --- fairness -------------------------------------------------------------------------------------
 
-# What a party may send in one round while others wait too: small messages go several at a time,
-# one of 1 MiB waits for sixteen rounds.
+# Bytes per party and round. Several small messages fit in one round; a 1 MiB message waits for
+# sixteen.
 FAIR_QUANTUM_BYTES: Final = 64 * _KIB
-# Of one connection between arrival and answer, before anything of it is verified.
+# Bytes per connection that may await a response, charged before verification.
 MAX_CONNECTION_BYTES: Final = 16 * _MIB
-# Of one signer between verification and ordering: it gets no more of the node by more connections.
+# Bytes per signer between verification and ordering, however many connections it uses.
 MAX_SIGNER_BYTES: Final = 24 * _MIB
-# Messages with bad signatures, or so many of those, after which nothing more is taken from a
-# connection: a gateway may pass on some of others' mistakes.
+# Block a connection after this many messages with bad signatures, or this many bad signatures. Some
+# are tolerated, as a gateway may relay its clients' mistakes.
 MAX_STRIKES: Final = 8
 MAX_BAD_SIGNATURES: Final = 256
 STRIKES_FORGOTTEN_S: Final = 60.0
-# What each principal may write to the log in a day, unless `[work]` says otherwise: two thousand
-# priced requests a second. Who writes only to fill the disks needs days for each TB.
+# The default daily log quota per principal (see `[work]`): 2,000 priced requests per second. An
+# attacker needs days to fill each TB.
 DAILY_LOG_BYTES: Final = 256 * 1024 * _MIB
-# Old log that a leader gives newcomers in a second, unless `[work]` says otherwise. Each MiB takes
-# the leader less than 10 ms, so this is at most a sixth of a processor, and a TB takes 17 hours.
+# The default catch-up rate for learners (see `[work]`). Each MiB costs the leader under 10 ms, so
+# this uses at most a sixth of a CPU, and one TB takes 17 hours.
 NEWCOMER_BYTES_PER_S: Final = 16 * _MIB
-# Principals whose use is remembered; beyond, the one that wrote least recently is forgotten.
+# Principals whose quota usage is tracked. The least recently active one is evicted.
 MAX_BUDGETS: Final = 65_536
-# Connections of which is known what they have shown; beyond, the oldest are forgotten.
+# Connections whose reputation is tracked. The oldest are evicted.
 MAX_TRACKED_CONNECTIONS: Final = 65_536
-# Calls in progress on the client port, shared by its connections: each may hold a message that has
-# partly arrived. Above, and above the share, calls are turned away: see there.
+# Concurrent calls on the client port, shared by its connections. Each may hold a partly received
+# message. Calls over this limit or their connection's share are rejected.
 MAX_OPEN_CALLS: Final = 2_048
-# So many of them are read first, to be answered in full: at most as many MiB.
+# Rejected calls that are read first, to respond with OVERLOADED. Each uses up to 1 MiB.
 MAX_TURNED_AWAY: Final = 64
-# The same, of gRPC itself, with room for those that are about to be refused.
+# gRPC's own limit on concurrent calls, with headroom for those about to be rejected.
 MAX_CONCURRENT_CALLS: Final = 8_192
-# A client that took an answer of a stream later than that is cut off.
+# End a stream whose client takes longer than this to read a response.
 ANSWER_WRITE_TIMEOUT_S: Final = 20.0

@@ -1,4 +1,4 @@
-"""A port whose connections the node takes itself, from the system."""
+"""A TCP listener that passes accepted sockets to a callback."""
 
 import asyncio
 import errno
@@ -17,22 +17,18 @@ _ANY_HOST: Final = frozenset({"", "0.0.0.0", "::"})  # noqa: S104 - as the opera
 
 
 class Listener:
-    """Belongs to the event loop."""
+    """Accepts TCP connections. Use only on the event loop."""
 
     def __init__(self, take: Callable[[socket.socket, str], None]) -> None:
-        """Make it; `open` opens the port.
-
-        Args:
-            take: gets each connection, which does not block, and its host.
-        """
+        """Calls `take` with each accepted non-blocking socket and its remote host."""
         self._take = take
         self._listening: list[socket.socket] = []
 
     def open(self, address: str) -> int:
-        """Listen on host:port; returns the port.
+        """Starts listening on HOST:PORT and returns the bound port.
 
         Raises:
-            OSError: the address is taken or not this machine's.
+            OSError: The address is in use or is not local.
         """
         self._listening = listen(address)
         for each in self._listening:
@@ -41,7 +37,7 @@ class Listener:
         return port
 
     def close(self) -> None:
-        """Take no more connections."""
+        """Stops listening. Accepted connections stay open."""
         for each in self._listening:
             asyncio.get_running_loop().remove_reader(each)
             each.close()
@@ -57,7 +53,7 @@ class Listener:
                 connection, (host, *_) = listening.accept()
             except BlockingIOError:
                 return
-            except OSError as error:  # as when no more files may be open
+            except OSError as error:  # for example, too many open files
                 _log.warning("a port takes nobody for a moment", why=str(error))
                 loop.remove_reader(listening)
                 loop.call_later(1, self._watch, listening)
@@ -67,12 +63,12 @@ class Listener:
 
 
 def listen(address: str) -> list[socket.socket]:
-    """Sockets for host:port: one, or one for each address that the host has here, on one port.
+    """Returns a listening socket for each local address that HOST:PORT resolves to.
 
-    The system hands on only connections on which something has been sent, where it can.
+    Where supported, the OS reports a connection only after it has received data.
 
     Raises:
-        OSError: There is none.
+        OSError: No address could be bound.
     """
     host, _, number = address.rpartition(":")
     host, port = host.strip("[]"), int(number)
@@ -83,11 +79,11 @@ def listen(address: str) -> list[socket.socket]:
     for family, where in dict.fromkeys((family, where) for family, _, _, _, where in found):
         try:
             listening.append(_server((where[0], port, *where[2:]), family))
-            port = listening[0].getsockname()[1]  # of 0 the system makes one
+            port = listening[0].getsockname()[1]  # port 0 gets an ephemeral port
         except OSError as error:
             if error.errno not in (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT):
                 raise
-            missing = error  # as where /etc/hosts names ::1, and IPv6 is switched off
+            missing = error  # for example, /etc/hosts lists ::1 but IPv6 is disabled
     if not listening:
         raise missing
     return listening

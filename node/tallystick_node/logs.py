@@ -1,7 +1,7 @@
-"""The node's log: one event a line to stderr, as JSON for machines or in columns for people.
+"""The node's structured logging: one event per line on stderr, as JSON or text.
 
-Events are for operators: roles, refusals, alarms, starts and stops. Nothing is logged per message
-or block; what happens often is counted in the metrics. No key, seed or record content is ever
+Events are for operators: role changes, rejections, alarms, starts and stops. Nothing is logged per
+message or block; frequent events are counted in metrics. Keys, seeds and record contents are never
 logged.
 """
 
@@ -17,14 +17,9 @@ _LEVELS: Final = logging.getLevelNamesMapping()
 
 
 def configure_logs(settings: LogSettings, raft_id: int) -> None:
-    """Set the process's log up; every line names the node.
-
-    Args:
-        settings: level and format.
-        raft_id: this node.
-    """
+    """Sends log lines to stderr in the configured format, tagged with the Raft id."""
     renderers: list[structlog.typing.Processor] = (
-        # The renderer for people writes tracebacks by itself.
+        # The console renderer formats tracebacks itself.
         [structlog.processors.format_exc_info, structlog.processors.JSONRenderer()]
         if settings.format == "json"
         else [structlog.dev.ConsoleRenderer(colors=sys.stderr.isatty())]

@@ -1,7 +1,7 @@
-"""Prometheus metrics: one histogram for each phase of the write path, and a few gauges.
+"""Prometheus metrics: a histogram for each phase of the write path, and gauges.
 
-Metrics belong to a registry of their own, not to the process: several nodes can live in one test
-process. Durations are in seconds, as Prometheus wants them.
+Each node has its own registry, so that several can run in one test process. Durations are in
+seconds, by Prometheus convention.
 """
 
 import errno
@@ -28,36 +28,36 @@ BUCKETS_S: Final = (
 
 
 class Phase(Collector):
-    """A histogram that one thread at a time adds to.
+    """A lock-free latency histogram that only one thread at a time may update.
 
-    That of the library takes two locks and five calls, and a payment passes sixteen of them.
+    The library's histogram costs two locks and five calls per observation, and a payment makes
+    sixteen observations.
     """
 
     def __init__(self, name: str, text: str) -> None:
-        """Begins with nothing counted."""
         self._name, self._text = name, text
         self._counts = [0] * (len(BUCKETS_S) + 1)
         self._sum_s = 0.0
 
     @property
     def count(self) -> int:
-        """How many durations it has."""
+        """The number of observations."""
         return sum(self._counts)
 
     def observe(self, took_s: float) -> None:
-        """Counts one duration."""
+        """Records one duration, in seconds."""
         self._counts[bisect_left(BUCKETS_S, took_s)] += 1
         self._sum_s += took_s
 
     def collect(self) -> list[HistogramMetricFamily]:
-        """Returns what a scrape shows. From any thread."""
+        """Returns the histogram for a scrape. Safe to call from any thread."""
         bounds = map(floatToGoString, (*BUCKETS_S, math.inf))
         buckets = list(zip(bounds, accumulate(self._counts.copy()), strict=True))
         return [HistogramMetricFamily(self._name, self._text, buckets, self._sum_s)]
 
 
 class _SyncedGroups(Collector):
-    """Counts what the histogram of syncs has observed."""
+    """Exports the number of fsyncs as a counter."""
 
     def __init__(self, syncs: Phase) -> None:
         self._syncs = syncs
@@ -68,19 +68,19 @@ class _SyncedGroups(Collector):
 
 
 class WritePathMetrics:
-    """Histograms of one node's write path, in the order in which a message passes.
+    """Latency histograms for the phases of the write path.
 
     Attributes:
-        admit: arrival of a message to the end of admission and verification.
-        verify: one verification batch (leader).
-        block_check: one frame's blocks (follower).
-        order: making a block and handing it to Raft.
-        persist: writing a group of log entries, before its sync.
-        sync: the fsync of a group.
-        replicate: proposal to commit.
-        apply: kernel and derived rows of one block.
-        answer: proposal to answer.
-        vouchers_verified: signatures inside of VOUCHER records, verified by the block.
+        admit: From a message's arrival to the end of its admission and verification.
+        verify: Verifying one batch of signatures, on the leader.
+        block_check: Validating the blocks of one append, on a follower.
+        order: Building a block and proposing it to Raft.
+        persist: Writing a group of log entries, excluding the fsync.
+        sync: The fsync of a group.
+        replicate: From proposal to commit.
+        apply: Applying one block and writing its derived rows.
+        answer: From proposal to response.
+        vouchers_verified: Number of VOUCHER signatures that were batch-verified with their block.
     """
 
     def __init__(self, registry: CollectorRegistry) -> None:
@@ -107,14 +107,14 @@ class WritePathMetrics:
 
 
 class ReplicaMetrics:
-    """Counters and gauges of the consensus half.
+    """Metrics for Raft state, elections and alarms.
 
     Attributes:
-        term, leader: as the last change left them.
-        commit_index, applied_index, last_index: read whenever somebody scrapes.
-        elections: times this node became leader.
-        refused_frames: frames of a peer that were not stepped, by reason.
-        alarms: events that a person has to look at, by kind.
+        term, leader: Updated on each change of role or term.
+        commit_index, applied_index, last_index: Read at each scrape.
+        elections: Number of times this node became the leader.
+        refused_frames: Number of rejected frames from peers, by reason.
+        alarms: Number of alarms, by kind.
     """
 
     def __init__(self, registry: CollectorRegistry) -> None:
@@ -141,7 +141,7 @@ class ReplicaMetrics:
 
 
 class NodeMetrics:
-    """All metrics of one node and the registry that exposes them."""
+    """All metrics of one node, in a registry of their own."""
 
     def __init__(self) -> None:
         self.registry = CollectorRegistry()
@@ -149,17 +149,19 @@ class NodeMetrics:
         self.replica = ReplicaMetrics(self.registry)
 
     def watch(self, name: str, text: str, read: Callable[[], float]) -> None:
-        """Expose a value that is read whenever somebody scrapes."""
+        """Registers a gauge whose value is computed by `read` at each scrape."""
         Gauge(f"tallystick_{name}", text, registry=self.registry).set_function(read)
 
 
 def serve_metrics(metrics: NodeMetrics, address: str) -> Callable[[], None]:
-    """Answer scrapes on host:port, IPv6 in brackets, from a thread; returns what ends it.
+    """Starts the Prometheus HTTP endpoint and returns a function that stops it.
+
+    `address` is HOST:PORT, with IPv6 hosts in brackets.
 
     Raises:
-        AddressTakenError: the address is taken or not this machine's.
-        StartRefusedError: the system allows no port now, for example because it has no files left.
-        ValueError: `address` is no host:port.
+        AddressTakenError: The address is in use or is not local.
+        StartRefusedError: The socket cannot be opened, for example for lack of file descriptors.
+        ValueError: `address` is not HOST:PORT.
     """
     host, _, port = address.rpartition(":")
     try:

@@ -1,4 +1,4 @@
-"""A node as a process: from its directory to SIGTERM, or to the day on which nobody needs it."""
+"""Runs a node as a process: signals, shutdown and restart after key rotation."""
 
 import asyncio
 import signal
@@ -22,7 +22,7 @@ log = structlog.get_logger(__name__)
 
 
 async def serve(directory: Path) -> bool:
-    """Runs the node in ``directory`` until SIGTERM or SIGINT; returns whether to start it again."""
+    """Runs a node until SIGTERM or SIGINT, and returns whether to restart with new keys."""
     config = NodeConfig.load(directory)
     configure_logs(config.log, config.raft_id)
     connections = client_connections()
@@ -60,10 +60,12 @@ def _known(node: Node) -> Known:
 
 
 def run_node(directory: Path) -> None:
-    """Runs the node in ``directory``; the body of ``tallystick node run``.
+    """Runs a node on uvloop, and re-executes the process after a key rotation.
+
+    Implements ``tallystick node run``.
 
     Raises:
-        NodeError: The directory, its settings or its data do not allow a start.
+        NodeError: The node's directory, settings or data prevent it from starting.
     """
     if uvloop.run(serve(directory)):
         start_again()

@@ -1,14 +1,14 @@
-"""Two clusters pay each other through agents while everything goes wrong.
+"""Two clusters pay each other through relayers while faults are injected.
 
     python -m tests.bridge.campaign [--payments 10000] [--cut-s 120] [--copies]
 
-The ledgers' clocks are 30 s apart, and each agent has one of them. While payments go both ways,
-one of two agents dies every second, nodes die, and each ledger is cut off from the agents in turn.
-Then the agents die between paying and capturing, and come back after three days, when the ledgers
-have forgotten their references. Some payees refund.
+The ledgers' clocks are 30 s apart, and each relayer uses one of them. While payments flow both
+ways, one of two relayers is killed every second, nodes are killed, and each ledger in turn is
+partitioned from the relayers. Then the relayers die between paying and capturing, and return three
+days later, when their idempotency keys have expired. Some payees issue refunds.
 
-The verdict comes from the histories of payers and payees and from all balances, and then from
-`tallystick audit` of both logs.
+The result is checked against payer and payee histories and all balances, and then with `tallystick
+audit` on both logs.
 """
 
 import argparse
@@ -47,7 +47,7 @@ from tallystick import (
 )
 
 DAY_S = 86_400
-MARGIN_HOURS = 48  # after three days a hold of six still lives long enough to be paid
+MARGIN_HOURS = 48  # after three days, a six-day hold still has enough time left to be paid
 HOLD_S = 6 * DAY_S
 AGAIN = (OutcomeUnknown, ConnectionFailed, Refused)
 
@@ -62,11 +62,11 @@ class Way:
     payer: Party
     payee: Party
     frozen: bytes
-    # By the payer's reference: the agent's company, the price, the destination, whether it is good.
+    # By payer's reference: the relayer's company, the price, the destination, whether it is valid.
     sent: dict[int, tuple[Company, int, Destination, bool]] = field(default_factory=dict)
 
     async def pay(self, company: Company, chance: random.Random, numbers: list[int]) -> None:
-        """Reserves a payment for each number, one in ten of which cannot be made."""
+        """Reserves a payment for each number. One in ten is invalid."""
         records, expiry_ns = [], self.here.client.now_ns() + HOLD_S * 10**9
         for number in numbers:
             amount, flaw = chance.randint(1, 9_999), chance.randrange(30)
@@ -159,7 +159,7 @@ class Campaign:
             await asyncio.gather(*(each.stop() for each in self.clusters))
 
     async def trouble(self) -> None:
-        """Pays while agents and nodes die: a calm, a cut, a calm, the other cut, and a calm."""
+        """Pays while relayers and nodes are killed, and each ledger in turn is partitioned."""
         calm_s, is_over = self.cut_s / 2, asyncio.Event()
 
         async def load(way: Way) -> None:
@@ -174,7 +174,7 @@ class Campaign:
             for cluster in self.clusters:
                 await asyncio.sleep(calm_s)
                 self.network.cut_off = cluster
-                await asyncio.sleep(self.cut_s / 2)  # by then nothing is on its way any more
+                await asyncio.sleep(self.cut_s / 2)  # by then nothing is in flight
                 before = [len(await way.paid()) for way in self.ways]
                 await asyncio.sleep(self.cut_s / 2)
                 if self.cut_s > 10 and before != [len(await way.paid()) for way in self.ways]:
@@ -200,7 +200,7 @@ class Campaign:
             tasks.create_task(kill_agents())
             tasks.create_task(kill_nodes())
             await asyncio.gather(cuts(), *map(load, self.ways))
-            with suppress(TimeoutError):  # on a slow machine no agent lives long enough
+            with suppress(TimeoutError):  # on a slow machine no relayer lives long enough
                 await self.drained(calm_s)
             is_over.set()
         self.figures["paid while agents died"] = sum([len(await way.paid()) for way in self.ways])
@@ -214,7 +214,7 @@ class Campaign:
         await until(is_empty, within_s)
 
     async def three_days(self) -> None:
-        """The agents die when they have paid and not captured, and the world goes on."""
+        """Kills the relayers between paying and capturing, then skips ahead three days."""
         way, company = self.ways[0], self.companies[0]
         for agent in self.agents:
             agent.kill()
@@ -229,11 +229,11 @@ class Campaign:
             async with aclosing(watch) as news:
                 await anext(news)
                 self.agents[0].kill()
-            await asyncio.sleep(1)  # for what it had sent
+            await asyncio.sleep(1)  # let its requests in flight finish
             captures = await executed(way.here, way.payer, Kind.CAPTURE)
             stranded = len(await way.paid()) - len(captures)
             self.figures["paid and not captured for three days"] = stranded
-        for each in self.ways:  # and some that no agent has seen
+        for each in self.ways:  # plus some that no relayer has seen
             await each.pay(company, self.chance, [next(self.numbers) for _ in range(20)])
         probe = Transfer(way.payee.account, await way.there.account(way.payee.signer), 1, 7, True)
         back = Transfer(probe.credit_account, probe.debit_account, 2)
@@ -255,7 +255,7 @@ class Campaign:
         await self.drained(300)
 
     async def refunds(self) -> None:
-        """Payees return a third of some payments, while an agent dies."""
+        """Payees refund a third of the amount of some payments, while a relayer is killed."""
         for way in self.ways:
             for entry in self.chance.sample(await self.deliveries(way), 10):
                 third = -(-entry.record.amount // 3)
@@ -272,12 +272,12 @@ class Campaign:
             await until(are_back, 120)
 
     async def deliveries(self, way: Way) -> list:
-        """What the agents have paid the payee."""
+        """Returns the relayers' transfers to the payee."""
         pools = {company.parties[1 - way.start].account for company in self.companies}
         return [entry for entry in await way.paid() if entry.record.debit_account in pools]
 
     async def judge(self, way: Way) -> None:
-        """Each payment is paid once or given back once; notes what that does to all balances."""
+        """Checks that each payment was paid or released once, and tracks expected balances."""
         entries = await executed(way.here, way.payer, Kind.RESERVE, Kind.CAPTURE, Kind.RELEASE)
         holds = {it.record.reference: it.made for it in entries if it.kind is Kind.RESERVE}
         ends, paid = defaultdict(list), defaultdict(list)
@@ -308,7 +308,7 @@ class Campaign:
         self.moved.update({source: -amount, target: amount})
 
     async def judge_agents(self) -> None:
-        """All balances, to the last step."""
+        """Checks that all balances match exactly."""
         accounts = [(way.here, way.payer, way.payer.account, MONEY) for way in self.ways]
         accounts += [(way.there, way.payee, way.payee.account, 0) for way in self.ways]
         for company in self.companies:

@@ -1,4 +1,4 @@
-"""Two ledgers of one node each for all tests; each test gets a payer, a payee and an agent."""
+"""Two shared single-node ledgers. Each test gets its own payer, payee and relayer."""
 
 import re
 from collections.abc import AsyncIterator, Iterator
@@ -18,7 +18,7 @@ from tallystick_cluster.manage import start_node, stop_nodes, wait_ready
 
 @dataclass
 class Scene:
-    """A payer in the south, a payee without money in the north, and an agent's accounts."""
+    """A payer on the south ledger, an unfunded payee on the north, and a relayer's accounts."""
 
     south: Side
     north: Side
@@ -55,7 +55,7 @@ class Scene:
     async def pay_by_hand(
         self, hold: HoldId, amount: int = 700, to: AccountId | None = None
     ) -> int:
-        """Does what an earlier life of the agent did before it died."""
+        """Simulates a payment that the relayer made before it crashed."""
         receipt = await self.north.client.payments.transfer(
             *(self.pool.account, to or self.payee.account, amount),
             reference=int.from_bytes(hold, "little"),

@@ -1,4 +1,4 @@
-"""Ledgers and agents as processes with clocks of their own, and the network between them."""
+"""Ledgers and relayers as processes with separate clocks, and the network between them."""
 
 import asyncio
 import os
@@ -14,7 +14,7 @@ from tallystick import AsyncClient, Environment
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import kill_node, start_node, stop_nodes, wait_ready
 
-# The SDK takes no proxy to nodes on its own machine; here it has to, to be cut off.
+# The SDK bypasses proxies for local nodes. Here it must use one, to allow partitions.
 _AGENT = """
 from tallystick.transport import grpc_channels
 grpc_channels.is_this_machine = lambda address: False
@@ -48,7 +48,7 @@ class Cluster:
         start_node(self.layout, victim, extra_env=_clock(self.ahead_s))
 
     def client(self) -> AsyncClient:
-        """Signs as the operator, on a machine with this ledger's clock."""
+        """Returns a client that signs as the operator and uses this ledger's clock."""
         layout = self.layout
         clock = replace(Environment(), now_ns=lambda: time.time_ns() + self.ahead_s * 10**9)
         return AsyncClient(
@@ -61,7 +61,7 @@ class Cluster:
 
 
 class Network:
-    """A proxy between agents and nodes. Nothing passes to or from a cluster that is cut off."""
+    """A proxy between relayers and nodes that can partition a cluster."""
 
     def __init__(self, clusters: list[Cluster]) -> None:
         self._clusters = {at: each for each in clusters for at in each.layout.endpoints}

@@ -1,9 +1,9 @@
-"""A payment between two clusters beside a local one: time, rate, and bytes of log.
+"""Compares cross-ledger and local payments by latency, throughput and log size.
 
     python -m tests.bridge.measure [--payments 10000]
 
-Six nodes, an agent and this program share the machine. The time until the payee has its money runs
-from the payer's call to the answer of a read that shows the money; the payee reads without a pause.
+Six nodes, a relayer and this program share the machine. Latency runs from the payer's call to the
+first read that shows the payee's money. The payee polls continuously.
 """
 
 import argparse
@@ -30,13 +30,13 @@ Pay = Callable[[], Awaitable[object]]
 
 
 class Log:
-    """Reads how a ledger's log grows."""
+    """Measures the growth of a ledger's log."""
 
     def __init__(self, client: AsyncClient) -> None:
         self.client, self.key, self.sequence = client, SigningKey(os.urandom(32)), 0
 
     async def grown(self) -> int:
-        """Bytes of the blocks since the last call."""
+        """Returns the bytes of blocks added since the last call."""
         if not self.sequence:
             await self.client.keys.add(self.key, Scope.AUDIT)
         first, size = self.sequence, 0
@@ -57,7 +57,8 @@ async def alone(pay: Pay, side: Side, payee: Party) -> tuple[list[float], list[f
         calls.append(1_000 * (time.perf_counter() - began_s))
 
     for _ in range(ALONE):
-        await asyncio.sleep(random.uniform(0, 0.2))  # at any moment of a watch's pause
+        # start at a random point in the watch's polling interval
+        await asyncio.sleep(random.uniform(0, 0.2))
         before, began_s = await side.balance(payee), time.perf_counter()
         paying = asyncio.create_task(call(began_s))
         while await side.balance(payee) == before:
@@ -68,7 +69,7 @@ async def alone(pay: Pay, side: Side, payee: Party) -> tuple[list[float], list[f
 
 
 async def together(pay: Pay, count: int, is_over: Pay) -> float:
-    """Payments a second of many callers, until all is paid and captured."""
+    """Returns payments per second for concurrent callers, until all are paid and captured."""
     numbers, began_s = iter(range(count)), time.perf_counter()
 
     async def caller() -> None:

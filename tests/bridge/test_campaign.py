@@ -1,4 +1,4 @@
-"""The campaign of two ledgers, in short."""
+"""A short run of the two-ledger fault campaign."""
 
 import pytest
 from tests.bridge.campaign import run_campaign

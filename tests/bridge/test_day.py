@@ -1,4 +1,4 @@
-"""docs/guides/cross-ledger.md: the day between two regions, with its commands as they are typed."""
+"""Runs the commands of the two-region walkthrough in docs/guides/cross-ledger.md."""
 
 import re
 import shlex

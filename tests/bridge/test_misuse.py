@@ -1,4 +1,4 @@
-"""What payers, payees, holders of weak keys, one node and strangers cannot do to an agent."""
+"""A relayer withstands misuse by payers, payees, weak keys, one node and outsiders."""
 
 import asyncio
 import os
@@ -54,7 +54,7 @@ async def refusals(side, party: Party, kind: Kind) -> int:
 
 
 def lie_about_account(monkeypatch, account, /, **fields):
-    """The node that answers single reads changes an account's row."""
+    """Makes the node that serves single reads falsify an account's row."""
     honest = Accounts.get
 
     async def lying(self, asked, **more):
@@ -65,7 +65,7 @@ def lie_about_account(monkeypatch, account, /, **fields):
 
 
 def announce(monkeypatch, *entries):
-    """The node that the agent watches adds entries."""
+    """Makes the node that the relayer watches report extra entries."""
     honest = Ledger.follow
 
     async def lying(self, account, wanted, sequence):
@@ -148,7 +148,8 @@ async def test_a_hold_that_appears_between_two_reads_keeps_its_destination(scene
 
     monkeypatch.setattr(Confirmed, "rows", rows)
     async with scene.agent():
-        assert await ended(scene, hold) is not ReturnReason.NO_ROUTE  # a copy could have paid it
+        # another replica could have paid it
+        assert await ended(scene, hold) is not ReturnReason.NO_ROUTE
 
 
 async def test_a_payment_and_a_mark_count_after_their_references_are_forgotten(scene, monkeypatch):
@@ -215,7 +216,7 @@ async def test_a_dispute_and_a_refund_together_return_no_more_than_the_payees_sh
     async with scene.agent() as agent:
         capture = await ended(scene, await scene.send())
         cited = (await newest(scene.south, scene.payer)).sequence
-        await south.payments.refund(cited, 30, signer=scene.inbox.signer)  # a person's answer
+        await south.payments.refund(cited, 30, signer=scene.inbox.signer)  # a manual response
         await north.payments.refund(capture.delivered, 350, signer=scene.payee.signer)
         await until(lambda: metric(agent, "payments_total", "refunded"))
     assert await scene.south.balance(scene.payer) == MONEY - 105 + 52

@@ -1,4 +1,4 @@
-"""An agent on real nodes pays once, or gives back once and says why."""
+"""A relayer on real nodes pays once, or releases the hold once with a reason."""
 
 import asyncio
 import os
@@ -50,7 +50,7 @@ async def test_the_payee_is_paid_and_the_hold_captured(scene):
         (offer,) = await offers(scene, agent)
         assert offer.price(1_400) == 200 + 5 + 2
         after = await scene.send(1_400, 207)
-        assert await scene.ended(before) is ReturnReason.PRICE  # it lacks the one per cent
+        assert await scene.ended(before) is ReturnReason.PRICE  # it is one per cent short
         capture = await scene.ended(after)
         assert (capture.amount, capture.final) == (207, True)
         url = f"{agent.url}/receipts/{scene.north.client.ledger_id.hex()}/{capture.delivered}"
@@ -102,7 +102,8 @@ async def test_what_cannot_be_paid_comes_back_with_its_reason_and_is_never_paid_
     async with scene.agent(min_amount="1 CNY"):
         assert {hold: await scene.ended(hold) for hold in expected} == expected
         assert [await scene.ended(hold) for hold in unrouted] == [ReturnReason.NO_ROUTE] * 2
-    for hold in expected:  # as a slower copy of the agent would, or an envelope still under way
+    # as a slower replica of the relayer would, or an envelope still in flight
+    for hold in expected:
         with pytest.raises(ReferenceUsed):
             await scene.pay_by_hand(hold)
     row = await scene.south.client.accounts.get(scene.payer.account, signer=scene.payer.signer)
@@ -140,7 +141,7 @@ async def test_a_new_life_goes_on_where_the_last_one_died(scene):
     sequence = await scene.pay_by_hand(paid)
     await scene.pay_by_hand(marked, 1, scene.company.spares[1])
     stranger = await scene.north.party("stranger")
-    await scene.north.client.payments.transfer(  # looks like the agent's own, but comes in
+    await scene.north.client.payments.transfer(  # looks like the relayer's own, but is incoming
         *(stranger.account, scene.pool.account, 700),
         reference=int.from_bytes(paid, "little"),
         unique=True,
@@ -279,7 +280,7 @@ async def test_status_finds_a_hold_that_was_paid_and_has_expired(scene):
     await scene.pay_by_hand(lost)
 
     async def items():
-        await scene.south.issue(scene.payer.account, 1)  # moves the ledger's time on
+        await scene.south.issue(scene.payer.account, 1)  # advances the ledger's time
         (status,) = await read_status(scene.company.settings(), lost_days=1)
         return [(it.what, it.amount) for it in status.items if it.needs_person]
 
@@ -303,7 +304,7 @@ async def test_refunds_find_their_way_back_once_in_proportion(scene):
         for amount in (1, 9):  # the first alone is worth less than a cent
             await north.payments.refund(sequence, amount, signer=scene.payee.signer)
         await until(lambda: returned(16))
-    await north.payments.refund(sequence, 590, signer=scene.payee.signer)  # no agent runs
+    await north.payments.refund(sequence, 590, signer=scene.payee.signer)  # no relayer is running
     async with scene.agent():
         await until(lambda: returned(105))
     assert await scene.south.balance(scene.inbox) == await scene.north.balance(scene.pool) == MONEY

@@ -1,4 +1,4 @@
-"""Wrong settings stop an agent at its start, with the line that is wrong."""
+"""Invalid settings stop a relayer at startup, and the error names the line."""
 
 import pytest
 from tests.bridge.conftest import get

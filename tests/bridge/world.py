@@ -1,4 +1,4 @@
-"""Two ledgers of real nodes, with companies that have accounts on them, and agents between them."""
+"""Two ledgers of real nodes, companies with accounts on them, and relayers between them."""
 
 import asyncio
 import json
@@ -34,8 +34,8 @@ from tallystick_cluster.commands.cluster import make_cluster
 from tallystick_cluster.genesis_terms import Terms
 from tallystick_cluster.layout import ClusterLayout
 
-MONEY = 10**10  # of each account, in hundredths
-HOLD_S = 4 * 86_400 + 600  # the default margin, and ten minutes
+MONEY = 10**10  # per account, in hundredths
+HOLD_S = 4 * 86_400 + 600  # the default margin plus ten minutes
 _NUMBERS = count(1)
 
 
@@ -114,7 +114,7 @@ class Side:
         return row
 
     async def ended(self, payer: Party, hold: HoldId) -> Any:
-        """Waits for the end of a hold; returns its CAPTURE, or the reason of its RELEASE."""
+        """Waits for a hold to end. Returns its CAPTURE, or the reason for its RELEASE."""
 
         async def end() -> Any:
             wanted = HistoryFilter((Kind.CAPTURE, Kind.RELEASE), Outcome.EXECUTED)
@@ -127,7 +127,7 @@ class Side:
 
 @dataclass
 class Company:
-    """An agent's accounts on both ledgers, and the file of its settings."""
+    """A relayer's accounts on both ledgers, and its settings file."""
 
     name: str
     sides: tuple[Side, Side]
@@ -142,7 +142,7 @@ class Company:
         return cls(name, (south, north), (here, there), spares)
 
     def lines(self, *, both_ways: bool = False, **terms: Any) -> dict[str, Any]:
-        """Settings by which 1 USD buys 7 CNY, for a fee of 5 hundredths."""
+        """Returns settings in which 1 USD buys 7 CNY, for a fee of 0.05."""
         names = [side.directory.name for side in self.sides]
         routes = {}
         for start, end in [(0, 1), (1, 0)][: 1 + both_ways]:
@@ -180,7 +180,7 @@ class Company:
 
 
 async def until(ask: Callable[[], Awaitable[Any]], within_s: float = 60) -> Any:
-    """Asks until the answer is true, and returns it."""
+    """Polls until the result is truthy, and returns it."""
     async with asyncio.timeout(within_s):
         while not (answer := await ask()):  # noqa: ASYNC110 - another process does it
             await asyncio.sleep(0.02)

@@ -1,13 +1,13 @@
-"""A kill campaign: nodes of a loaded cluster die by SIGKILL, and nothing acknowledged is lost.
+"""Kills nodes of a loaded cluster with SIGKILL and checks that nothing acknowledged is lost.
 
     python -m tests.campaign --kills 30
 
-Theory of operation. Workers (clients.py) submit envelopes of one transfer each and send the same
-bytes again, to any node, until they are decided. A witness (tallystick_demo/acknowledgements.py)
-keeps all answers outside the nodes, and the workers send some decided envelopes once more on
-purpose. Meanwhile the nemesis (nemesis.py) waits for a number of acknowledgements, kills a node at
-a random moment (every second time the leader, at the end all at once), sometimes once more while it
-recovers, and starts it again. At the end all nodes are stopped, and their stores must show
+Workers (clients.py) submit single-transfer envelopes and resend the same bytes to any node until
+the outcome is known. A witness (tallystick_demo/acknowledgements.py) records all responses outside
+the nodes, and workers deliberately resend some decided envelopes. Meanwhile the nemesis
+(nemesis.py) waits for a number of acknowledgements, kills a node at a random moment (the leader
+every second time, finally all nodes at once), sometimes kills it again during recovery, and
+restarts it. At the end all nodes are stopped, and their stores must show
 (tallystick_demo/stores.py):
 
 1. every acknowledged envelope was executed exactly once in every node's log, with the sequence
@@ -16,7 +16,7 @@ recovers, and starts it again. At the end all nodes are stopped, and their store
 3. no client ever received two different outcomes for one id;
 4. an envelope first sent after an acknowledgement has a higher sequence number than it.
 
-Nothing is refused in this traffic, so a refusal is a fault as well.
+All of this traffic is valid, so a rejection also counts as a fault.
 """
 
 import argparse

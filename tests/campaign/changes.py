@@ -1,12 +1,12 @@
-"""Kills nodes while the nodes of the ledger change: one joins, then the oldest one leaves.
+"""Kills nodes during membership changes: a node joins, then the oldest one leaves.
 
-Each change has one kill. It comes after the table of nodes has changed a given number of times
-since the command began, which is another number each time, and at a random moment after that. So
-it hits each step: the order, the new node that copies the log, its first vote, the old node's last
-one. The victims take turns, too: the leader, the node that joins or leaves, another one, and all.
+Each change gets one kill, at a random moment after the membership table has changed a given number
+of times. That number varies, so the kills hit every phase: the proposal, the new node's catch-up,
+its first vote, and the old node's last vote. The victim rotates too: the leader, the joining or
+leaving node, another node, and all nodes.
 
-A change that has failed is repeated by the same call, which has to finish it. Then payments pause,
-and all nodes have to report one digest, and to know every payment that the SDK has a receipt for.
+A failed change is retried with the same call, which must complete it. Then payments pause, and all
+nodes must report the same digest and have every payment that the SDK has a receipt for.
 """
 
 import asyncio
@@ -49,27 +49,27 @@ _log = logging.getLogger(__name__)
 BETWEEN: Final = 50
 WORKERS: Final = 8
 VICTIMS: Final = ("leader", "changing", "other", "all")
-# The table of nodes changes so often while one joins (invited, learns, votes), and one leaves.
+# Membership table changes per join (invited, learner, voter) and per removal.
 JOINING: Final = 3
 LEAVING: Final = 2
 SCATTER_S: Final = 0.3
 POLL_S: Final = 0.1
-# The call after the nodes are back has to finish the change, unless they still elect a leader.
+# The first call after the restart must complete the change, unless an election is running.
 CALLS: Final = 5
 
 
 def run_changes(directory: Path, *, kills: int, seed: int = 1) -> Findings:
-    """Makes a cluster in `directory`, and kills nodes during `kills` changes of its nodes.
+    """Creates a cluster in `directory`, and kills nodes during `kills` membership changes.
 
     Args:
-        directory: Empty or not there yet.
-        kills: How many, each with a change of its own.
-        seed: Decides all random choices.
+        directory: Must be empty or not exist.
+        kills: Number of kills, one per change.
+        seed: Seed for all random choices.
 
     Raises:
-        ClusterError: The cluster did not come up, or not back.
-        ExceptionGroup: A change cannot be finished, or the SDK gave up.
-        StartRefusedError: A node's directory is not whole at the end.
+        ClusterError: The cluster did not start or did not recover.
+        ExceptionGroup: A change could not be completed, or the SDK gave up.
+        StartRefusedError: A node's directory is damaged at the end.
     """
     layout = create_cluster(directory, node_count=3, now_ns=time.time_ns())
     witness = AcknowledgementLog()
@@ -86,7 +86,7 @@ def run_changes(directory: Path, *, kills: int, seed: int = 1) -> Findings:
 async def _change_and_kill(
     layout: ClusterLayout, witness: AcknowledgementLog, kills: int, seed: int
 ) -> tuple[Kills, int]:
-    """Changes the nodes, and kills some; returns the kills and how many receipts were looked up."""
+    """Runs the changes and kills. Returns the kills and the number of receipts looked up."""
     traffic = await asyncio.to_thread(setup_traffic, layout)
     client = SdkClient(layout, traffic, witness)
     generator = random.Random(seed)
@@ -117,15 +117,15 @@ async def _change_and_kill(
 
 @dataclass(slots=True)
 class _Change:
-    """One change of the nodes, and the kill in it.
+    """One membership change, and the kill during it.
 
     Attributes:
-        layout: The cluster before it.
+        layout: The cluster before the change.
         witness: Counts acknowledgements.
-        generator: Chooses victims and moments.
+        generator: Chooses victims and timing.
         found: The kills so far.
-        leaving: Whether the oldest node leaves; else a new one joins.
-        back: Set once the nodes run again that were killed.
+        leaving: True if the oldest node leaves, False if a new one joins.
+        back: Set once the killed nodes are running again.
     """
 
     layout: ClusterLayout
@@ -136,10 +136,10 @@ class _Change:
     back: asyncio.Event = field(default_factory=asyncio.Event)
 
     async def run(self, steps: int, victim: str) -> None:
-        """Changes the nodes, and kills `victim` after the table of nodes has changed `steps` times.
+        """Runs the change, and kills `victim` after `steps` updates of the membership table.
 
         Raises:
-            ClusterError, NodeError, TallystickError, OSError: The change cannot be finished.
+            ClusterError, NodeError, TallystickError, OSError: The change could not be completed.
         """
         what = f"node {self.layout.nodes[0].raft_id} leaves" if self.leaving else "a node joins"
         _log.info("%s; a kill after %d changes of the table", what, steps)
@@ -154,7 +154,7 @@ class _Change:
             await self._kill(victim)
 
     async def _until_done(self) -> None:
-        """Repeats one call until the change is made."""
+        """Retries the same call until the change completes."""
         leaver = self.layout.nodes[0].raft_id
         call = partial(remove_node, raft_id=leaver) if self.leaving else add_node
         for left in reversed(range(CALLS)):
@@ -170,14 +170,14 @@ class _Change:
                 return
 
     async def _kill(self, victim: str) -> None:
-        """Kills some of the nodes that run, and starts them again."""
+        """Kills some of the running nodes and restarts them."""
         now = _with_former(self.layout)
         running = [each.raft_id for each in now.nodes if process_of(now, each.raft_id)]
         victims = await asyncio.to_thread(self._choose, victim, running)
         self.found.count[victim] += 1
         _log.info("killed: %s, nodes %s of %s", victim, victims, running)
         for raft_id in victims:
-            with suppress(NodeStateError):  # one that leaves may just have ended
+            with suppress(NodeStateError):  # a leaving node may have just exited
                 await asyncio.to_thread(kill_node, now, raft_id, signal.SIGKILL)
         recovered = asyncio.create_task(recovery(self.witness, self.found))
         await asyncio.sleep(self.generator.random() * AWAY_S)
@@ -191,7 +191,7 @@ class _Change:
         await recovered
 
     def _choose(self, victim: str, running: list[int]) -> list[int]:
-        """The nodes to kill; if there is no such node at this moment, any other."""
+        """Returns the nodes to kill, or any other node if none currently matches."""
         if victim == "all":
             return running
         statuses = [ask_status(self.layout, node.client) for node in self.layout.nodes]
@@ -202,13 +202,13 @@ class _Change:
         return [self.generator.choice([each for each in wanted if each in running] or rest)]
 
     def _table(self) -> bytes:
-        """The ledger's table of nodes; nothing if no node answers."""
+        """Returns the ledger's membership table, or nothing if no node responds."""
         statuses = all_statuses(self.layout.ca_pem, self.layout.endpoints)
         return bytes(statuses[0].nodes) if statuses else b""
 
 
 def _still_running(layout: ClusterLayout) -> list[str]:
-    """Nodes that have left and do not end by themselves, in sentences."""
+    """Returns a message for each removed node that did not exit by itself."""
     former = {each.raft_id for each in _with_former(layout).nodes}
     former -= {each.raft_id for each in layout.nodes}
     deadline_s = time.monotonic() + READY_TIMEOUT_S
@@ -220,6 +220,6 @@ def _still_running(layout: ClusterLayout) -> list[str]:
 
 
 def _with_former(layout: ClusterLayout) -> ClusterLayout:
-    """The cluster with all nodes that it has or had; it does not say where they are reached."""
+    """Returns the cluster with all current and former nodes, without their addresses."""
     found = sorted(int(each.name.removeprefix("node-")) for each in layout.directory.glob("node-*"))
     return replace(layout, nodes=tuple(NodeAddress(each, "", "", "") for each in found))

@@ -1,8 +1,7 @@
-"""Clients that do not give up: each envelope is sent until it is decided, through every failure.
+"""Clients that resend each envelope through any failure until its outcome is known.
 
-`RawClient` speaks the wire format and does by hand what an SDK does. It knows no more than the
-interface promises, so its findings are faults of the nodes. `SdkClient` is the SDK itself, which
-tests its retries and receipts, too.
+`RawClient` uses the wire format directly and relies only on what the interface guarantees, so its
+findings are node bugs. `SdkClient` uses the SDK, and so also tests its retries and receipts.
 """
 
 import asyncio
@@ -27,13 +26,13 @@ from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_proto.transport import wire
 
 ATTEMPT_TIMEOUT_S: Final = 5.0
-# Between two attempts of one worker: together they still ask hundreds of times a second.
+# Between a worker's attempts. Together the workers still send hundreds of requests a second.
 PAUSE_S: Final = 0.2
-# Before its next envelope a worker waits up to so long; longer while a node starts, which needs
-# processor time.
+# Maximum pause before a worker's next envelope. It is longer while a node starts, to free up CPU
+# time.
 THINK_S: Final = 0.3
 THINK_WHILE_STARTING_S: Final = 3.0
-# One in so many decided envelopes is sent again, to compare the answers.
+# One in this many decided envelopes is resent, to compare the responses.
 RESEND_ONE_IN: Final = 20
 CHANNEL_OPTIONS: Final = (
     *DIRECT,
@@ -47,11 +46,11 @@ class PersistentClient(Protocol):
     """A client that workers send through."""
 
     async def decide(self, envelope: bytes, sent_after: int) -> bool:
-        """Sends the same bytes until the outcome is known; True if it was ordered.
+        """Resends the same bytes until the outcome is known. Returns True if it was committed.
 
         Args:
-            envelope: The bytes.
-            sent_after: `AcknowledgementLog.newest` before the first time.
+            envelope: The encoded envelope.
+            sent_after: `AcknowledgementLog.newest` before the first attempt.
         """
 
     async def close(self) -> None:
@@ -59,7 +58,7 @@ class PersistentClient(Protocol):
 
 
 class RawClient:
-    """Sends one envelope a message by the wire format alone."""
+    """Sends one envelope per message, using only the wire format."""
 
     def __init__(self, layout: ClusterLayout, witness: AcknowledgementLog) -> None:
         self._witness = witness
@@ -73,7 +72,7 @@ class RawClient:
         self._target = 0
 
     async def decide(self, envelope: bytes, sent_after: int) -> bool:
-        """As `PersistentClient.decide`."""
+        """See `PersistentClient.decide`."""
         while True:
             node = self._target
             try:
@@ -109,7 +108,7 @@ class RawClient:
 
 
 class SdkClient:
-    """Sends through the SDK's `AsyncClient`, and afterwards asks for every envelope by its id.
+    """Sends through the SDK's `AsyncClient`, and later looks up every envelope by id.
 
     Attributes:
         looked_up: Envelopes whose receipts were compared with GetEnvelope.
@@ -125,7 +124,7 @@ class SdkClient:
         self.looked_up = 0
 
     async def decide(self, envelope: bytes, sent_after: int) -> bool:
-        """As `PersistentClient.decide`.
+        """See `PersistentClient.decide`.
 
         Raises:
             TallystickError: The SDK gave up, which is a finding.
@@ -141,10 +140,10 @@ class SdkClient:
         return True
 
     async def look_up(self) -> None:
-        """Compares every receipt since the last call with what the ledger has by its envelope's id.
+        """Compares each receipt since the last call with the ledger's copy of its envelope.
 
         Raises:
-            TallystickError: The ledger could not be asked.
+            TallystickError: The lookup failed.
         """
         receipts, self._receipts = self._receipts, []
         for start in range(0, len(receipts), 64):
@@ -171,10 +170,10 @@ def _told(receipt: Receipt) -> Acknowledgement:
 
 @dataclass(slots=True)
 class Load:
-    """Settings of the workers.
+    """Worker settings.
 
     Attributes:
-        think_s: Before its next envelope, each waits up to so long.
+        think_s: Maximum pause before a worker's next envelope.
     """
 
     think_s: float = THINK_S
@@ -189,12 +188,12 @@ async def under_load(
     workers: int,
     seed: int,
 ) -> AsyncIterator[Load]:
-    """Keeps `workers` workers busy; at the end, each envelope they have begun is decided first.
+    """Runs `workers` workers. On exit, waits for the outcome of every envelope in flight.
 
-    If the body fails, what is under way is given up.
+    If the body fails, envelopes in flight are abandoned.
 
     Raises:
-        ExceptionGroup: A worker failed, or the body did.
+        ExceptionGroup: A worker or the body failed.
     """
     running, load = True, Load()
 

@@ -15,24 +15,24 @@ from tallystick_cluster.manage import kill_node, start_node, wait_ready
 from tallystick_demo.acknowledgements import AcknowledgementLog
 
 READY_TIMEOUT_S: Final = 60.0
-# A kill comes at a random moment within that time of its cue, so that it hits any phase of a write.
+# Maximum random delay before a kill, so that it can hit any phase of a write.
 SCATTER_S: Final = 0.2
-# A dead node stays away for up to that long: from a restart faster than an election to one slower.
+# Maximum downtime. It covers restarts both faster and slower than an election.
 AWAY_S: Final = 1.5
-# One restart in so many is killed again while it recovers.
+# One in this many restarted nodes is killed again during recovery.
 KILL_RECOVERING_ONE_IN: Final = 5
 RECOVERING_S: Final = 0.6
 
 
 @dataclass(slots=True)
 class Kills:
-    """The nemesis' kills.
+    """Statistics of the nemesis' kills.
 
     Attributes:
-        count: Kills by what the node was: leader, follower, recovering, all.
-        acknowledged_between: Acknowledgements before each kill since the one before.
-        recovery_s: From each kill to the next acknowledgement.
-        calls_repeated: Changes of the nodes that took more than one call.
+        count: Kills by victim: leader, follower, recovering, all.
+        acknowledged_between: Acknowledgements between consecutive kills.
+        recovery_s: Time from each kill to the next acknowledgement.
+        calls_repeated: Membership changes that took more than one call.
     """
 
     count: Counter[str] = field(default_factory=Counter)
@@ -43,14 +43,14 @@ class Kills:
 
 @dataclass(slots=True)
 class Nemesis:
-    """Kills by SIGKILL, one node after the other, at the end all at once.
+    """Kills nodes with SIGKILL, one at a time and finally all at once.
 
     Attributes:
         layout: A running cluster.
         witness: Counts acknowledgements.
-        generator: Chooses victims and moments.
-        between: Least number of acknowledgements between two kills.
-        kills: What it has killed.
+        generator: Chooses victims and timing.
+        between: Minimum number of acknowledgements between two kills.
+        kills: The kills so far.
     """
 
     layout: ClusterLayout
@@ -60,13 +60,13 @@ class Nemesis:
     kills: Kills = field(default_factory=Kills)
 
     async def run(self, kills: int, load: Load) -> None:
-        """Kills `kills` nodes one after the other, then all at once.
+        """Kills `kills` nodes one at a time, then all at once.
 
-        Every second victim is the leader. Each is back and has found a leader before the next;
-        until then the load is light.
+        Every second victim is the leader. Each must restart and find a leader before the next kill,
+        and the load is reduced until then.
 
         Raises:
-            NotReadyError: The cluster did not come back.
+            NotReadyError: The cluster did not recover.
         """
         everybody = [node.raft_id for node in self.layout.nodes]
         for number in range(kills):
@@ -107,7 +107,7 @@ class Nemesis:
 
 
 async def recovery(witness: AcknowledgementLog, kills: Kills) -> None:
-    """Notes how long it takes from a kill, which has just come, to the next acknowledgement."""
+    """Records the time from the latest kill to the next acknowledgement."""
     killed_s = time.monotonic()
     await witness.more(1)
     kills.recovery_s.append(round(time.monotonic() - killed_s, 2))

@@ -1,4 +1,4 @@
-"""A whole campaign: from an empty directory to its findings."""
+"""Runs a whole campaign, from an empty directory to its findings."""
 
 import asyncio
 import json
@@ -44,12 +44,12 @@ class Findings:
     """The findings of a campaign.
 
     Attributes:
-        witness: The answers that clients received.
-        kills: What was killed.
+        witness: The responses that clients received.
+        kills: Statistics of the kills.
         executed: Envelopes in the log of the first node.
         looked_up: Receipts that were compared with GetEnvelope (SDK only).
-        state_digest: Hexadecimal, of all nodes.
-        faults: What is wrong, in sentences; nothing is good.
+        state_digest: The digest shared by all nodes, in hexadecimal.
+        faults: A message for each fault. Empty on success.
     """
 
     witness: AcknowledgementLog
@@ -60,7 +60,7 @@ class Findings:
     faults: list[str]
 
     def as_json(self) -> str:
-        """The figures, for people and machines."""
+        """Returns the statistics for JSON output."""
         recovery_s = self.kills.recovery_s
         return json.dumps(
             {
@@ -89,19 +89,19 @@ def run_campaign(
     nodes: int = 3,
     client: ClientKind = ClientKind.RAW,
 ) -> Findings:
-    """Makes a cluster in `directory` and runs a whole campaign on it.
+    """Creates a cluster in `directory` and runs a campaign on it.
 
     Args:
-        directory: Empty or not there yet.
-        kills: Nodes killed one by one; all are killed at once after that.
-        between: Least number of acknowledgements between two kills.
-        seed: Decides all random choices.
-        nodes: Nodes of the cluster.
+        directory: Must be empty or not exist.
+        kills: Number of single kills, after which all nodes are killed at once.
+        between: Minimum number of acknowledgements between two kills.
+        seed: Seed for all random choices.
+        nodes: Cluster size.
         client: Kind of client.
 
     Raises:
-        ClusterError: The cluster did not come up, or not back.
-        StartRefusedError: A node's directory is not whole at the end.
+        ClusterError: The cluster did not start or did not recover.
+        StartRefusedError: A node's directory is damaged at the end.
     """
     layout = create_cluster(directory, node_count=nodes, now_ns=time.time_ns())
     witness = AcknowledgementLog()
@@ -123,10 +123,10 @@ def judge(
     looked_up: int,
     told_digest: bytes,
 ) -> Findings:
-    """Compares the stores of a stopped cluster with all answers that clients received.
+    """Compares the stores of a stopped cluster with all responses that clients received.
 
     Raises:
-        StartRefusedError: A node's directory is not whole.
+        StartRefusedError: A node's directory is damaged.
     """
     holdings = read_holdings(layout)
     faults = compare(holdings, witness, told_digest) + witness.contradictions
@@ -142,7 +142,7 @@ async def _load_and_kill(
     seed: int,
     client: ClientKind,
 ) -> tuple[Kills, int]:
-    """The part of the campaign in which nodes die; returns the kills and what was looked up."""
+    """Kills nodes under load. Returns the kills and the number of receipts looked up."""
     traffic = await asyncio.to_thread(setup_traffic, layout)
     generator = random.Random(seed)
     nemesis = Nemesis(layout, witness, generator, between=between)
@@ -162,13 +162,10 @@ async def _load_and_kill(
 
 
 def settle(layout: ClusterLayout, timeout_s: float = SETTLE_TIMEOUT_S) -> bytes:
-    """Waits until all nodes of an idle cluster have applied the same and report one state digest.
-
-    Returns:
-        The digest.
+    """Waits until all nodes of an idle cluster converge, and returns their state digest.
 
     Raises:
-        NotReadyError: They did not within `timeout_s` seconds.
+        NotReadyError: They did not converge within `timeout_s` seconds.
     """
     deadline_s = time.monotonic() + timeout_s
     while True:

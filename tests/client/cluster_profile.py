@@ -1,4 +1,4 @@
-"""A fake cluster with the files that commands find it by."""
+"""A fake cluster, with the files that commands need to find it."""
 
 import time
 from collections.abc import Callable, Iterator
@@ -17,7 +17,7 @@ from tallystick_ledger.genesis import Genesis
 
 @contextmanager
 def cluster_in(tmp_path: Path, genesis: Genesis | None = None) -> Iterator[FakeCluster]:
-    """A fake cluster that keeps wall time, and a profile for its operator."""
+    """Runs a fake cluster on wall-clock time, with a profile for its operator."""
     made = FakeCluster(genesis=genesis)
     made.clock = made.ledger.clock = time.time_ns  # type: ignore[assignment]
     blocking_calls.run(made.__aenter__())
@@ -34,7 +34,7 @@ def cluster_in(tmp_path: Path, genesis: Genesis | None = None) -> Iterator[FakeC
 
 
 class _Snapshot:
-    """What commands have left in such a cluster and in its directory."""
+    """The state of a fake cluster and its directory after some commands."""
 
     def __init__(self, cluster: FakeCluster, directory: Path) -> None:
         self._log = list(cluster.ledger.log)
@@ -44,7 +44,7 @@ class _Snapshot:
         }
 
     def restore(self, cluster: FakeCluster, directory: Path) -> None:
-        """Gives a new cluster and its directory a copy."""
+        """Copies the snapshot into a new cluster and its directory."""
         for entry in self._log:
             cluster.ledger.clock = partial(int, entry.timestamp_ns)
             assert cluster.ledger.commit([entry.envelope]) == [entry]
@@ -60,7 +60,7 @@ _MARKETS: dict[str, _Snapshot] = {}
 def open_market(
     cluster: FakeCluster, run: Callable[..., Any], directory: Path, module: str
 ) -> None:
-    """Runs the commands for the first test of a module; its other tests get a copy."""
+    """Runs the setup commands for a module's first test. Later tests get a copy of the result."""
     if module in _MARKETS:
         _MARKETS[module].restore(cluster, directory)
         return

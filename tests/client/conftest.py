@@ -39,7 +39,7 @@ class Market:
 
 
 def surroundings(cluster: FakeCluster) -> Environment:
-    """The cluster's clock, numbered random bytes, and no jitter: every run is the same."""
+    """Makes runs deterministic: the cluster's clock, sequential random bytes, and no jitter."""
     counter = iter(range(1, 1 << 62))
 
     def random_bytes(count: int) -> bytes:

@@ -1,7 +1,7 @@
-"""Histories of accounts, as a node answers them, out of the log of the specification's ledger.
+"""Account histories for fake nodes, built from the log of the specification's ledger.
 
-A record is in the history of an account that it names or that an effect of it names. That is less
-than a node's index knows, which also finds accounts by their holds; what tests ask for is in both.
+A record is in an account's history if the record or one of its effects names the account. A real
+node's index also finds accounts through their holds, but the tests do not depend on that.
 """
 
 import struct
@@ -21,14 +21,14 @@ if TYPE_CHECKING:
     import grpc
     from tests.client.fake_node import Committed, FakeLedger
 
-# As in ListRecordsResponse.records; behind the signer the result and the record's head.
+# As in ListRecordsResponse.records. The result and the record's head follow the signer.
 _ROW: Final = struct.Struct("<QQQHHI16s32s16s128s16s")
 _KIND: Final = slice(96, 98)
 _MAKING: Final = frozenset({Kind.RESERVE, Kind.MANDATE, Kind.CHANNEL, Kind.GRANT})
 
 
 class FakeHistory:
-    """ListRecords and Watch of one ledger. A page has all records that are asked for."""
+    """ListRecords and Watch for one ledger. All matching records are returned in one page."""
 
     def __init__(self, ledger: "FakeLedger") -> None:
         self._ledger = ledger
@@ -36,7 +36,7 @@ class FakeHistory:
     def handlers(
         self, authenticator: Authenticator
     ) -> "dict[str, grpc.RpcMethodHandler[Any, Any]]":
-        """Both RPCs, by name, as `tallystick_node.clients.history_service` has them."""
+        """Returns both RPC handlers by name, like `tallystick_node.clients.history_service`."""
         path = f"/{wire.SERVICE}/"
         return {
             "ListRecords": authenticator.unary(
@@ -86,7 +86,7 @@ class FakeHistory:
         return access.Sight(self._ledger.rows, caller.reader()).has_account(account)
 
     def _history(self, account: bytes) -> Iterator[tuple[bytes, bytes, bytes]]:
-        """Each record with its effects on the account and its CONTs, the oldest first."""
+        """Returns each record with its CONTs and its effects on the account, oldest first."""
         for entry in self._ledger.log:
             if not entry.outcome.results:
                 continue
@@ -115,7 +115,7 @@ class FakeHistory:
                     yield row, own, bytes(head.data[RECORD_BYTES:])
 
     def _made(self, entry: "Committed", envelope: Envelope, index: int) -> bytes:
-        """The id of what a record made, if it made something."""
+        """Returns the id of the object that a record created, if any."""
         principal = self._ledger.principal_of(entry)
         ledger_id, header = self._ledger.genesis.ledger_id, envelope.header
         return object_id(ledger_id, PrincipalId(principal or b""), header.envelope_id, index)

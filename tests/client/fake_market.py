@@ -1,4 +1,4 @@
-"""What a fake node answers about cards and names, out of the specification's state."""
+"""Card and name reads for fake nodes, served from the specification's state."""
 
 import hashlib
 from collections.abc import Awaitable, Callable, Iterable
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from tests.client.fake_node import FakeLedger
 
 Work = Callable[..., Awaitable[Message]]
-PAGE: Final = 3  # small, so that every list has pages
+PAGE: Final = 3  # small, so that every list is paginated
 
 
 class FakeMarket:
@@ -111,7 +111,7 @@ class FakeMarket:
 
 
 def ids_of(joined: bytes) -> list[Any]:
-    """Ids of 16 bytes back to back, each of whatever kind it is asked for."""
+    """Splits concatenated 16-byte ids, typed as whichever kind of id the caller needs."""
     return [joined[start : start + 16] for start in range(0, len(joined), 16)]
 
 

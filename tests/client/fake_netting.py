@@ -1,4 +1,4 @@
-"""What a fake node answers about a deferred unit, out of the specification's state."""
+"""Netting reads for fake nodes, served from the specification's state."""
 
 from tallystick_ledger.ids import UnitId
 from tallystick_ledger.netting import net_positions
@@ -8,7 +8,7 @@ from tallystick_proto.v1 import ledger_pb2 as pb
 
 
 def netting_of(state: State, unit_id: bytes, account: bytes) -> pb.GetNettingResponse:
-    """All of a deferred unit, as its issuer sees it."""
+    """Returns the full netting state of a deferred unit, as its issuer sees it."""
     row = state.deferred_units.get(UnitId(unit_id))
     if row is None:
         return pb.GetNettingResponse(next_sequence=state.next_sequence_number)

@@ -1,9 +1,9 @@
-"""Nodes to test the SDK against: real gRPC, the executable specification, and bad manners.
+"""Fake nodes for SDK tests: real gRPC, the executable specification, and injected faults.
 
-A `FakeCluster` has one ledger and several nodes, each a real gRPC server on its own port. What the
-ledger answers is what `spec.apply_block` says; nothing is invented. Reads go through the very
-authenticator and rules of a node, tokens and all. One node leads. Each node takes orders on how to
-misbehave, one for each Submit that reaches it: the SDK must cope with all of them.
+A `FakeCluster` has one ledger and several nodes, each a real gRPC server on its own port. All
+results come from `spec.apply_block`. Reads use a real node's authenticator and access rules,
+including tokens. One node is the leader. Each node has a queue of faults, and applies one to each
+Submit that it receives.
 """
 
 import asyncio
@@ -57,25 +57,25 @@ OPERATOR = SigningKey(b"\x01" * 32)
 
 
 class Manner(Enum):
-    """How a node treats one Submit."""
+    """A fault that a node injects into one Submit."""
 
-    DROP_ANSWER = auto()  # orders it, then breaks the call off
-    BREAK = auto()  # breaks the call off and orders nothing
-    HANG = auto()  # orders nothing and never answers
+    DROP_ANSWER = auto()  # commits, then aborts the call
+    BREAK = auto()  # aborts the call without committing
+    HANG = auto()  # neither commits nor responds
     COMMIT_AND_HANG = auto()
-    UNAVAILABLE = auto()  # code 14, and orders nothing
-    COMMIT_UNAVAILABLE = auto()  # code 14, and has ordered it
+    UNAVAILABLE = auto()  # code 14, without committing
+    COMMIT_UNAVAILABLE = auto()  # code 14, after committing
     OVERLOADED = auto()
     STORAGE_FULL = auto()
-    OVERLOADED_LATER = auto()  # takes the first envelope only
+    OVERLOADED_LATER = auto()  # accepts only the first envelope
     NOT_LEADER = auto()
-    NONSENSE = auto()  # an answer of odd length
-    TOO_LATE = auto()  # code 10, whatever the clock says
+    NONSENSE = auto()  # a response of invalid length
+    TOO_LATE = auto()  # code 10, regardless of the clock
     DENY = auto()
 
 
 class Clock:
-    """A wall clock that moves when it is told to."""
+    """A wall clock that is advanced manually."""
 
     def __init__(self) -> None:
         self.now_ns = START_NS
@@ -129,7 +129,7 @@ def _key(seed: int) -> PublicKey:
 
 
 class FakeLedger:
-    """The log and the state: one for all nodes of a cluster."""
+    """The log and state, shared by all nodes of a cluster."""
 
     def __init__(self, genesis: Genesis, clock: Clock) -> None:
         self.genesis = genesis
@@ -141,7 +141,7 @@ class FakeLedger:
         self.by_id: dict[tuple[bytes, bytes], Committed] = {}
 
     def commit(self, envelopes: list[bytes]) -> list[Committed]:
-        """Orders envelopes as one block."""
+        """Commits envelopes as one block."""
         timestamp = TimestampNs(max(self.clock(), self.state.min_timestamp_ns))
         version = self.state.log_version
         version += upgrade_in(envelopes[0], self.genesis) == version + 1
@@ -161,7 +161,7 @@ class FakeLedger:
         return committed
 
     def admit(self, envelope: bytes) -> Code | Committed:
-        """What a leader decides before ordering: OK, a refusal, or the earlier ordering."""
+        """Runs a leader's admission check. Returns OK, a rejection code, or the earlier commit."""
         try:
             parsed = check_envelope(
                 envelope,
@@ -185,11 +185,11 @@ class FakeLedger:
         return Code.OK
 
     def submit(self, message: bytes) -> wire.SubmitResponse:
-        """Orders what can be ordered, as one block, and answers for each envelope."""
+        """Commits the admissible envelopes as one block, and returns an outcome for each."""
         envelopes, broken = _split(message)
         verdicts = [self.admit(envelope) for envelope in envelopes]
         if Code.TOO_LATE in verdicts:
-            self.tick()  # a node says so when log time has passed, and has that move on
+            self.tick()  # a real node only reports this once log time has passed, and advances it
         pairs = zip(envelopes, verdicts, strict=True)
         fresh = [each for each, verdict in pairs if verdict is Code.OK]
         new = iter(self.commit(fresh) if fresh else [])
@@ -214,25 +214,25 @@ class FakeLedger:
         )
 
     def find(self, envelope_id: bytes, principal: bytes, reader: bytes) -> Committed | None:
-        """An envelope of a principal; of anybody, if none is named, but first of who reads."""
+        """Finds a principal's envelope. Without a principal, tries the reader's first, then any."""
         own = self.by_id.get((principal or reader, envelope_id))
         others = (each for (_, known), each in self.by_id.items() if known == envelope_id)
         return own if own is not None or principal else next(others, None)
 
     def find_record(self, number: SequenceNumber) -> Committed | None:
-        """The envelope with this record."""
+        """Returns the envelope that contains this record."""
         for entry in self.log:
             if 0 <= number - entry.first_sequence < len(entry.outcome.results):
                 return entry
         return None
 
     def principal_of(self, entry: Committed) -> bytes | None:
-        """Whose key signed it."""
+        """Returns the principal whose key signed the envelope."""
         key = self.state.keys.get(Envelope.parse(entry.envelope).header.signer)
         return None if key is None else key.principal
 
     def tick(self) -> None:
-        """Lets log time follow the clock, as a leader's TICK does."""
+        """Advances log time to the clock, as a leader's TICK does."""
         self.state.min_timestamp_ns = TimestampNs(max(self.clock(), self.state.min_timestamp_ns))
 
 
@@ -256,21 +256,21 @@ def _split(message: bytes) -> tuple[list[bytes], bool]:
 
 @dataclass
 class FakeNode:
-    """One server. `manners` are used up from the left, then it behaves."""
+    """One server. It consumes `manners` from the left, then behaves normally."""
 
     cluster: "FakeCluster"
     raft_id: int
     port: int = 0
     manners: deque[Manner] = field(default_factory=deque)
     messages: list[bytes] = field(default_factory=list)
-    streams: int = 0  # that are open
+    streams: int = 0  # currently open
     reads: int = 0
     fail_reads: int = 0
     server: grpc.aio.Server | None = None
     arrived: asyncio.Event = field(default_factory=asyncio.Event)
     gate: asyncio.Event | None = None
     newest_rules: int = NEWEST
-    hint: "FakeNode | None" = None  # whom it calls the leader, if not the one who is
+    hint: "FakeNode | None" = None  # overrides the node that it reports as leader
 
     @property
     def address(self) -> str:
@@ -287,13 +287,13 @@ class FakeNode:
         await self.server.start()
 
     async def stop(self) -> None:
-        """Ends it as a killed process ends: connections break, the port is closed."""
+        """Stops like a killed process: connections break and the port closes."""
         if self.server is not None:
             await self.server.stop(None)
             self.server = None
 
     async def received(self, count: int) -> None:
-        """Returns once so many messages have come."""
+        """Waits until `count` messages have arrived."""
         while len(self.messages) < count:
             self.arrived.clear()
             await self.arrived.wait()
@@ -397,7 +397,7 @@ class FakeNode:
     def _read(
         self, name: str, request: type[Message], work: Callable[..., Awaitable[Message]]
     ) -> "grpc.RpcMethodHandler[Any, Any]":
-        """A read as a node takes it: the caller is known by its token over the bytes that came."""
+        """Wraps a read in a real node's authentication, by a token over the request bytes."""
 
         async def answer(message: Any, caller: Caller, _: Context) -> Message:
             return await work(message, caller)
@@ -424,7 +424,7 @@ class FakeNode:
         )
 
     def _rows(self) -> RowService:
-        """A node's own answers about state rows."""
+        """Returns a real node's service for state rows."""
         ledger = self.cluster.ledger
         return RowService(
             reads=FakeReads(ledger), authenticator=self._authenticator(), kernel=ledger.rows
@@ -508,7 +508,7 @@ def _whole(message: bytes, code: Code, retry_after_ms: int = 0) -> wire.SubmitRe
 
 
 class FakeCluster:
-    """Some nodes of one ledger."""
+    """The fake nodes of one ledger."""
 
     def __init__(
         self,

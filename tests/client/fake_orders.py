@@ -1,4 +1,4 @@
-"""What a fake node knows of its state and of orders that wait, out of the specification's state."""
+"""State reads and pending proposals for fake nodes, served from the specification's state."""
 
 from collections.abc import Callable
 from dataclasses import replace
@@ -17,13 +17,13 @@ Answer = TypeVar("Answer")
 
 
 class FakeReads:
-    """What the service for rows asks of `Reads`: the state is always recent."""
+    """The part of `Reads` that the row service uses. The state is always current."""
 
     def __init__(self, ledger: "FakeLedger") -> None:
         self._ledger = ledger
 
     async def wait_for_state(self, **_: object) -> None:
-        """Waits for nothing."""
+        """Returns immediately."""
 
     async def of_one_state(
         self, _party: bytes, _row_count: int, read: Callable[[], Answer]
@@ -32,7 +32,7 @@ class FakeReads:
 
 
 def orders_of(ledger: "FakeLedger") -> pb.GetOrdersResponse:
-    """All orders, oldest first."""
+    """Returns all proposals, oldest first."""
     state = ledger.state
     answer = pb.GetOrdersResponse(
         next_sequence=state.next_sequence_number, operator_quorum=quorum_of(state)
@@ -49,7 +49,7 @@ def orders_of(ledger: "FakeLedger") -> pb.GetOrdersResponse:
 
 
 def upgrade_in(envelope: bytes, genesis: Genesis) -> int:
-    """Which version of the rules an envelope changes its ledger over to; 0 for none."""
+    """Returns the rules version that an envelope upgrades to, or 0 if it is not an upgrade."""
     record = decode(next(Envelope.parse(envelope).heads()).data)
     is_approved = isinstance(record, Upgrade) and record.is_approved(
         genesis.ledger_id, genesis.operators, genesis.operator_quorum
@@ -58,5 +58,5 @@ def upgrade_in(envelope: bytes, genesis: Genesis) -> int:
 
 
 async def name_lost(_: pb.NameLostRequest, __: object) -> pb.NameLostResponse:
-    """Takes any word for it; a fake leader waits for nobody."""
+    """Accepts any request, since a fake leader waits for no other node."""
     return pb.NameLostResponse()

@@ -1,7 +1,7 @@
-"""What the example in docs/guides/sdk.md needs of FastAPI, where that is not installed.
+"""A minimal FastAPI substitute for the example in docs/guides/sdk.md, if it is not installed.
 
-A request is served as Starlette serves it: one task streams, another waits for the client to hang
-up and then cancels the first again and again, until it has ended.
+Requests are served as in Starlette: one task streams, and another waits for the client to
+disconnect and then cancels the first repeatedly until it ends.
 """
 
 import asyncio
@@ -75,7 +75,7 @@ class FastAPI:
 
 
 def modules() -> dict[str, ModuleType]:
-    """By name, as `sys.modules` has them."""
+    """Returns the substitute modules by name, for `sys.modules`."""
     fastapi, responses = ModuleType("fastapi"), ModuleType("fastapi.responses")
     fastapi.FastAPI = FastAPI  # type: ignore[attr-defined]
     responses.JSONResponse = JSONResponse  # type: ignore[attr-defined]

@@ -1,6 +1,6 @@
-"""A relay on loopback that can forget its connections, as a router or a sleeping laptop does.
+"""A loopback relay that can silently drop connections, like a router or a sleeping laptop.
 
-Nothing says so: no end, no reset, no more bytes. Connections made after that work.
+There is no FIN and no reset; data just stops. New connections still work.
 """
 
 import asyncio
@@ -31,7 +31,7 @@ class Relay:
             writer.close()
 
     def forget(self) -> None:
-        """From now on nothing passes on the connections that there are."""
+        """Silently stops forwarding on all existing connections."""
         self._age += 1
 
     async def _accept(self, near: asyncio.StreamReader, back: asyncio.StreamWriter) -> None:
@@ -48,7 +48,7 @@ class Relay:
         try:
             while data := await source.read(65_536):
                 if self._age != age:
-                    return  # and nobody is told
+                    return  # without notifying either side
                 sink.write(data)
             if self._age == age:
                 sink.close()

@@ -1,15 +1,13 @@
-"""Nodes without a network: what the SDK sees of a cluster, and everything that can go wrong there.
+"""A simulated cluster without a network, with every failure that the SDK can observe.
 
-Theory of operation
--------------------
-A `SimCluster` has one ledger, the specification's, in which a block is *ordered* when it commits.
-Before that it is in flight on the node that proposed it, and its fate is open: it commits, or is
-lost with its leader. What a node does not do by itself the test decides: who leads, when a block
-commits, who crashes, whose answers get lost, and who still believes to lead although another does.
+A `SimCluster` has one ledger, run by the specification. A block is in flight on the node that
+proposed it until it either commits or is lost with its leader. The test controls the rest: which
+node leads, when a block commits, which nodes crash, whose responses are lost, and which deposed
+leader still believes that it leads.
 
-A node answers as the pipeline does (node/tallystick_node/writing/pipeline.py): refusals at once, by
-its own clock and by what it has applied; everything else when its block is applied. One that
-believes to lead and does not can refuse, but never commit: its majority is gone.
+A node responds like the real pipeline (node/tallystick_node/writing/pipeline.py). It rejects
+immediately, based on its own clock and applied state, and otherwise responds when the block is
+applied. A stale leader can reject but never commit, since it has no majority.
 
 `SimPool` is the SDK's own pool, with these nodes instead of channels. Nothing else is replaced.
 """
@@ -46,14 +44,14 @@ RETRY_AFTER_MS: Final = 20
 
 
 def rpc_error(code: grpc.StatusCode, details: str) -> grpc.aio.AioRpcError:
-    """As gRPC raises it."""
+    """Builds an error like the ones that gRPC raises."""
     empty = grpc.aio.Metadata()
     return grpc.aio.AioRpcError(code, empty, empty, details)
 
 
 @dataclass(slots=True, eq=False)
 class Proposed:
-    """A block in flight, and the answer that waits for it."""
+    """A block in flight, and its pending response."""
 
     message: bytes
     verdicts: list[Code | Committed]
@@ -63,7 +61,7 @@ class Proposed:
 
 
 class SimNode:
-    """One node."""
+    """A simulated node."""
 
     def __init__(self, cluster: "SimCluster", raft_id: int, ahead_ns: int) -> None:
         self.cluster = cluster
@@ -71,11 +69,11 @@ class SimNode:
         self.address = f"node-{raft_id}:7401"
         self.ahead_ns = ahead_ns
         self.is_up = True
-        self.believes = False  # to lead
-        self.next_sequence = 1  # as far as it has applied
-        self.log_time_ns = 0  # there
+        self.believes = False  # that it is the leader
+        self.next_sequence = 1  # of its applied state
+        self.log_time_ns = 0  # of its applied state
         self.overloaded = False
-        self.answers = ""  # "lost": the call breaks; "hanging": nobody is told anything
+        self.answers = ""  # "lost": the call fails; "hanging": there is no response
         self.in_flight: deque[Proposed] = deque()
         self.messages: list[bytes] = []
 
@@ -118,7 +116,7 @@ class SimNode:
         return self.cluster.now_ns + self.ahead_ns
 
     async def take(self, message: bytes) -> wire.SubmitResponse:
-        """One message through to its answer."""
+        """Processes one message and returns its response."""
         if not self.is_up:
             raise rpc_error(grpc.StatusCode.UNAVAILABLE, "connection refused")
         self.messages.append(message)
@@ -156,17 +154,17 @@ class SimNode:
         return block if fresh else _answer(verdicts, [], self.cluster.ledger)
 
     def catch_up(self) -> None:
-        """Has applied all that is committed."""
+        """Applies all committed blocks."""
         state = self.cluster.ledger.state
         self.next_sequence = state.next_sequence_number
         self.log_time_ns = state.min_timestamp_ns
 
     def may_be_under_way(self, envelope: bytes) -> bool:
-        """Whether an earlier copy may still be ordered in time (writing/duplicate_lookup.py)."""
+        """Whether an earlier copy may still commit in time (writing/duplicate_lookup.py)."""
         return Envelope.parse(envelope).header.valid_until_ns >= self.log_time_ns
 
     def give_up(self) -> None:
-        """Does not lead any more: what is in flight here is another's to decide."""
+        """Steps down, leaving the blocks in flight for the next leader to decide."""
         self.believes = False
         for block in self.in_flight:
             if not block.answer.done():
@@ -175,7 +173,7 @@ class SimNode:
 
 
 class SimCall:
-    """A SubmitStream call: answers in the order of the messages."""
+    """A SubmitStream call that responds in message order."""
 
     def __init__(self, node: SimNode) -> None:
         self._node = node
@@ -199,7 +197,7 @@ class SimCall:
 def _answer(
     verdicts: list[Code | Committed], new: list[Committed], ledger: "SimLedger"
 ) -> wire.SubmitResponse:
-    """As the pipeline tells it: originals for what was ordered before."""
+    """Builds the response like the pipeline, with the original outcomes for duplicates."""
     outcomes, results = [], []
     ordered = iter(new)
     for verdict in verdicts:
@@ -219,7 +217,7 @@ def _answer(
 
 
 class SimLedger(FakeLedger):
-    """What is committed."""
+    """The committed log and state."""
 
     def commit_at(self, envelopes: list[bytes], timestamp_ns: int) -> list[Committed]:
         self.clock.now_ns = timestamp_ns
@@ -231,7 +229,7 @@ class SimLedger(FakeLedger):
         return self.by_id[principal, header.envelope_id]
 
     def admit_at(self, node: SimNode, envelope: bytes) -> Code | Committed:
-        """What a node says by its clock and by what it has applied."""
+        """Runs admission with a node's own clock and applied state."""
         self.clock.now_ns = node.now_ns
         verdict = self.admit(envelope)
         if isinstance(verdict, Committed):
@@ -245,7 +243,7 @@ class SimLedger(FakeLedger):
 
 
 class SimPool(NodePool):
-    """The SDK's pool; its channels lead to these nodes."""
+    """The SDK's pool, connected to simulated nodes."""
 
     def __init__(self, cluster: "SimCluster") -> None:
         super().__init__([node.address for node in cluster.nodes], None)
@@ -256,7 +254,7 @@ class SimPool(NodePool):
 
 
 class SimCluster:
-    """Three nodes."""
+    """Three simulated nodes."""
 
     def __init__(self, genesis: Genesis, loop: asyncio.AbstractEventLoop, ahead_ns: int) -> None:
         self.genesis = genesis
@@ -264,7 +262,7 @@ class SimCluster:
         self.ledger = SimLedger(genesis, Clock())
         self.commits_at_once = True
         self.nodes = [SimNode(self, raft_id, ahead_ns * (raft_id - 2)) for raft_id in (1, 2, 3)]
-        self.undecided: deque[Proposed] = deque()  # of a leader that died
+        self.undecided: deque[Proposed] = deque()  # from a crashed leader
         self.leader: SimNode | None = None
         reader = FakeNode(cast("FakeCluster", _Shim(self)), 1)
         self._handler = reader._handler()
@@ -277,7 +275,7 @@ class SimCluster:
     # -- what happens ------------------------------------------------------------------------------
 
     def commit(self, node: SimNode) -> None:
-        """The oldest block in flight on the leader is on a majority of disks, and applied."""
+        """Commits and applies the leader's oldest block in flight."""
         if node is self.leader and node.in_flight:
             self._order(node.in_flight.popleft())
 
@@ -289,23 +287,23 @@ class SimCluster:
             block.answer.set_result(_answer(block.verdicts, new, self.ledger))
 
     def elect(self, node: SimNode, adopted: int, *, is_noticed: bool = True) -> None:
-        """Another leads; of what the former had in flight the first `adopted` blocks commit.
+        """Elects a leader, and commits the first `adopted` blocks that the old one had in flight.
 
         Args:
-            node: It is up, or nothing happens.
-            adopted: How many blocks had reached the majority that elected it.
-            is_noticed: Whether the former leader knows; if not it goes on as if it led.
+            node: The new leader. Nothing happens if it is down.
+            adopted: Number of blocks that reached the majority that elected it.
+            is_noticed: Whether the old leader knows. If not, it keeps acting as leader.
         """
         if not node.is_up or node is self.leader:
             return
         former = self.leader
         open_blocks = list(self.undecided if former is None else former.in_flight)
         self.undecided.clear()
-        if node.believes:  # a former leader that had not noticed
+        if node.believes:  # a stale leader
             node.give_up()
         self.leader = node
         for block in open_blocks[:adopted]:
-            # Who proposed it does not see it commit: the answer is not his to give any more.
+            # The proposer does not see the commit, so it can no longer respond.
             unanswered = block.answer
             block.answer = self.loop.create_future()
             self._order(block)
@@ -316,7 +314,7 @@ class SimCluster:
             former.give_up()
 
     def crash(self, node: SimNode) -> None:
-        """Ends a node; what it had in flight may have reached others."""
+        """Crashes a node. Its blocks in flight may have reached other nodes."""
         node.is_up = node.believes = False
         node.overloaded, node.answers = False, ""
         for block in node.in_flight:
@@ -328,7 +326,7 @@ class SimCluster:
         node.in_flight.clear()
 
     def tick(self) -> None:
-        """The leader orders its TICK, if nothing else is under way."""
+        """Has the leader commit a TICK if nothing else is in flight."""
         leader = self.leader
         if leader is not None and not leader.in_flight:
             self.ledger.clock.now_ns = leader.now_ns
@@ -336,7 +334,7 @@ class SimCluster:
             leader.catch_up()
 
     async def read(self, node: SimNode, path: str, request: bytes, token: bytes | None) -> object:
-        """A linearizable read at a node; None of this goes without a majority."""
+        """Serves a linearizable read at a node, which requires a majority."""
         await asyncio.sleep(0)
         if not node.is_up or self.leader is None or (node.believes and node is not self.leader):
             raise rpc_error(grpc.StatusCode.UNAVAILABLE, "no quorum")
@@ -352,7 +350,7 @@ class _Details:
 
 @dataclass(frozen=True)
 class _Call:
-    """What a read's handler asks of its call."""
+    """The part of a call context that read handlers use."""
 
     token: bytes | None
 
@@ -364,7 +362,7 @@ class _Call:
 
 
 class _Shim:
-    """What `FakeNode` asks of its cluster when it reads."""
+    """The part of a cluster that `FakeNode` uses for reads."""
 
     def __init__(self, cluster: SimCluster) -> None:
         self.genesis = cluster.genesis

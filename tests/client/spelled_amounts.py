@@ -1,4 +1,4 @@
-"""The ways in which people write one amount."""
+"""Different ways to write the same amount."""
 
 import random
 import re
@@ -11,9 +11,9 @@ _FULL_WIDTH = {code: code + 0xFEE0 for code in range(0x21, 0x7F)} | {0x20: 0x300
 def spelled(
     rng: random.Random, steps: int, symbol: str, exponent: int, *, has_unit: bool = False
 ) -> list[str]:
-    """Returns the words of an amount, in one of the ways that have a single meaning.
+    """Returns the words of an amount in one of its unambiguous spellings.
 
-    With `has_unit`, it names its unit.
+    With `has_unit`, the unit is included.
     """
     exact = format_amount(steps, symbol, exponent)
     number = exact.removesuffix(f" {symbol}")

@@ -1,4 +1,4 @@
-"""The address book: no name is lost, and none begins to mean something else by accident."""
+"""The address book never loses a name or changes its meaning by accident."""
 
 import json
 from pathlib import Path
@@ -37,7 +37,7 @@ def test_commands_at_the_same_time_lose_nothing(tmp_path: Path) -> None:
     del read.accounts["till"]
     read.save()
     first.principals["bob"] = PrincipalId(ONE)
-    first.save()  # it knew till, and did not change it
+    first.save()  # it had loaded `till` and did not change it
     assert sorted(load_book(tmp_path).accounts) == ["shop"]
 
 
@@ -58,7 +58,7 @@ def test_a_name_gets_another_meaning_only_if_asked(tmp_path: Path) -> None:
         "till": AccountEntry(AccountId(TWO)),
     }
     assert read.units["USD"].exponent == 9
-    read.accounts["shop"] = AccountEntry(AccountId(ONE))  # the same one, with less known about it
+    read.accounts["shop"] = AccountEntry(AccountId(ONE))  # the same account, with fewer details
     read.save()
     assert load_book(tmp_path).accounts["shop"].unit == "USD"
     read.accounts["shop"] = AccountEntry(AccountId(TWO))

@@ -1,4 +1,4 @@
-"""Amounts as people write them: exact, or refused."""
+"""Typed amounts are parsed exactly or rejected."""
 
 import random
 
@@ -19,7 +19,7 @@ UNITS = {"USD": 9, "TOKEN": 0, "EUR-2.X": 2, "1INCH": 4, "E3": 1, "100": 0}
         ("12.50 USD", 12_500_000_000, "USD"),
         ("12.50USD", 12_500_000_000, "USD"),
         (" 0.000000001 USD ", 1, "USD"),
-        ("1.0000000000000 USD", 1_000_000_000, "USD"),  # zeros beyond the decimals change nothing
+        ("1.0000000000000 USD", 1_000_000_000, "USD"),  # extra trailing zeros are harmless
         ("7 TOKEN", 7, "TOKEN"),
         ("7.00 TOKEN", 7, "TOKEN"),
         ("3.1 EUR-2.X", 310, "EUR-2.X"),
@@ -29,7 +29,8 @@ UNITS = {"USD": 9, "TOKEN": 0, "EUR-2.X": 2, "1INCH": 4, "E3": 1, "100": 0}
         ("12,50 USD", 12_500_000_000, "USD"),
         ("0,125 USD", 125_000_000, "USD"),
         ("1,000,000 TOKEN", 1_000_000, "TOKEN"),
-        ("20,000 TOKEN", 20_000, "TOKEN"),  # it has no decimals that the comma could begin
+        # the unit has no decimals, so the comma cannot be a decimal separator
+        ("20,000 TOKEN", 20_000, "TOKEN"),
         ("1,234.50 USD", 1_234_500_000_000, "USD"),
         ("1.234,50 USD", 1_234_500_000_000, "USD"),
         ("1\u202f000 USD", 10**12, "USD"),

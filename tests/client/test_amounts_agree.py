@@ -1,7 +1,7 @@
-"""What is typed, what the ledger does and what a command says agree, for every amount there is.
+"""For every amount, the typed value, the ledger's value and the command's output agree.
 
-Each round registers a unit with a random symbol and random decimals, and goes through all commands
-that take an amount: each time another amount, spelled in another way.
+Each round registers a unit with a random symbol and random decimals, and runs every command that
+accepts an amount, each with a different amount and spelling.
 """
 
 import random
@@ -34,18 +34,18 @@ __all__ = ["cluster", "run"]
 SYMBOL_CHARACTERS = "ABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789.-_"
 PLENTY = 10**30
 CHARGED = 10**15
-# Words of a command line that are not typed as they stand.
+# Placeholders in a command line.
 AMOUNT, QUOTED = "AMOUNT", "'AMOUNT'"
 WORD = re.compile("'AMOUNT'|[A-Z][A-Z-]+")
 
 
 @dataclass
 class World:
-    """A ledger with a unit, and what the commands so far have made.
+    """A ledger with a unit, and the objects that commands have created so far.
 
     Attributes:
-        words: What a word in capitals stands for: mostly an id.
-        out: What the last command printed.
+        words: Values of the upper-case placeholders, mostly ids.
+        out: Output of the last command.
     """
 
     run: Run
@@ -76,7 +76,7 @@ class World:
             self.words[f"{words[0].upper()}-RECORD"] = number
 
     def typed(self, line: str, amount: list[str], quoted: str) -> list[str]:
-        """The words of a command line with AMOUNT, and with another one for an option."""
+        """Returns a command line's words, with AMOUNT and an option's second amount filled in."""
         known = self.words | {QUOTED: quoted}
         words: list[str] = []
         for word in line.split():
@@ -87,17 +87,17 @@ class World:
 
 @dataclass(frozen=True)
 class Case:
-    """A command with an amount.
+    """A command that accepts an amount.
 
     Attributes:
-        line: What is typed.
-        value: What the ledger or the signed text has of it: the amount, or with `moves` something
-            that goes up or down by the amount.
-        moves: Which it is.
-        unit: What the amount is in; empty for the round's unit.
-        most: The largest amount that is asked for.
-        has_unit: Whether the amount has to name its unit.
-        says_value: Whether the command says what the ledger has after it, and not the amount.
+        line: The command line.
+        value: Reads the amount from the ledger or the signed text. With `moves`, reads a value that
+            changes by the amount.
+        moves: See `value`.
+        unit: Unit of the amount. Empty for the round's unit.
+        most: The largest amount to try.
+        has_unit: Whether the amount must include its unit.
+        says_value: Whether the command prints the resulting value instead of the amount.
     """
 
     line: str
@@ -131,7 +131,7 @@ def corrected_cost(world: World) -> int:
 
 
 SERVED = "--card CARD --model MODEL --used USED"
-# Each command with an amount, and each option with one. Later ones need what earlier ones made.
+# Every command and option that accepts an amount. Later cases depend on earlier ones.
 CASES = {
     "issue": Case("issue till AMOUNT -k alice", balance("till"), moves=True),
     "burn": Case("burn till AMOUNT -k alice", balance("till"), moves=True),
@@ -237,12 +237,12 @@ CASES = {
 def worlds(
     run: Run, cluster: FakeCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> Callable[[int], World]:
-    """Makes a world for a round."""
-    monkeypatch.setattr(limits, "MIN_NOTICE_NS", -(10**12))  # a card may begin in the past
+    """Creates a `World` for each round."""
+    monkeypatch.setattr(limits, "MIN_NOTICE_NS", -(10**12))  # lets a card take effect in the past
 
     def make(seed: int) -> World:
         rng = random.Random(seed)
-        # What begins with a dash is taken for an option; so no command can register it, either.
+        # A leading dash would be parsed as an option, so no command can register such a symbol.
         symbol = rng.choice("1A") + "".join(rng.choices(SYMBOL_CHARACTERS, k=10)) + "U"
         exponent = rng.randint(0, limits.MAX_UNIT_EXPONENT)
         units = {symbol: exponent, "TOK": 0, "IOU": exponent}
@@ -275,7 +275,7 @@ def worlds(
 
 
 def _offer(world: World, symbol: str) -> None:
-    """Publishes a card by which a meter costs one step each."""
+    """Publishes a card that prices a meter at one minor unit."""
     unit = load_book(world.directory).unit(symbol)
     with Client.from_profile(world.directory, key="bob") as bob:
         model = bob.register_name(NameKind.MODEL, "small").id
@@ -313,9 +313,9 @@ def test_typed_said_and_done_agree(worlds: Callable[[int], World], seed: int) ->
 
 
 def refuses_other_units(world: World, name: str, case: Case, symbol: str) -> None:
-    """Types amounts in a unit that is not meant, and with a point but without a unit.
+    """Checks that amounts in the wrong unit, or with decimals but no unit, are rejected.
 
-    An option beside an amount takes its unit, so there the second is as good as the first.
+    An option inherits the unit of the main amount, so it may omit its own.
     """
     right = format_amount(1, symbol, world.units[symbol])
     other = next(each for each in world.units if each not in {symbol, "IOU"})
@@ -329,14 +329,14 @@ def refuses_other_units(world: World, name: str, case: Case, symbol: str) -> Non
         assert before == (repr(world.state.accounts), world.state.next_sequence_number)
 
 
-# These are called like amounts, and are none: a factor has no unit.
+# These are named like amounts, but are factors without a unit.
 FACTORS = {"card publish --rate"}
-# It needs a second ledger: `tests/cluster/test_paying_abroad.py` spells it.
+# Needs a second ledger, so `tests/cluster/test_paying_abroad.py` covers it.
 ABROAD = {"transfer --at-most"}
 
 
 def _amounts(command: Any, path: str) -> Iterator[str]:
-    """Yields the commands and options that take an amount, as `CASES` calls them."""
+    """Yields the commands and options that accept an amount, named as in `CASES`."""
     for name, each in getattr(command, "commands", {}).items():
         yield from _amounts(each, f"{path} {name}")
     for param in command.params:

@@ -1,4 +1,4 @@
-"""A charge explains itself, and is corrected in the words in which it is explained."""
+"""A charge can be explained, and corrected in the same terms."""
 
 import json
 from pathlib import Path
@@ -22,12 +22,12 @@ TOLD = "m-large: 2 input at 1.50 USD, 40 output at 6.00 USD a million"
 
 @pytest.fixture(autouse=True)
 def _market(market: object) -> None:
-    """Every test has Alice, who buys, and Bob, who sells."""
+    """Gives every test a buyer, Alice, and a seller, Bob."""
 
 
 @pytest.fixture
 def charged(run: Run, monkeypatch: pytest.MonkeyPatch) -> str:
-    """Bob charged Alice for 40 tokens; the number of the record."""
+    """Has Bob charge Alice for 40 tokens. Returns the sequence number."""
     monkeypatch.setattr("tallystick_ledger.limits.MIN_NOTICE_NS", -60 * 10**9)
     Path("book.json").write_text(json.dumps(BOOK))
     published = run(
@@ -103,7 +103,7 @@ def test_an_unknown_provider_is_named(charged: str) -> None:
 
 @pytest.fixture
 def estimated(run: Run, charged: str) -> str:
-    """A second charge of 0.000015 USD, for 10 estimated input tokens; the number of its record."""
+    """Charges 0.000015 USD more for 10 estimated input tokens. Returns the sequence number."""
     card = run("show", charged, "-k", "bob", "--json").json["effects"][0]["card"]
     terms = ("--card", card, "--model", "m-large", "--tier", "standard")
     hold = run("reserve", "till", "shop", "0.01", "USD", *terms, "-k", "alice", "--json").json

@@ -1,4 +1,4 @@
-"""Rate cards that change: what ends, what stays, and what is not published at all."""
+"""Changing rate cards: which are superseded, which stay, and which are rejected."""
 
 import json
 from datetime import UTC, datetime, timedelta
@@ -18,12 +18,12 @@ ACME = {"litellm_provider": "acme", "input_cost_per_token": 1.5e-6, "output_cost
 
 @pytest.fixture(autouse=True)
 def _market(market: object) -> None:
-    """Every test has Alice, who buys, and Bob, who sells."""
+    """Gives every test a buyer, Alice, and a seller, Bob."""
 
 
 @pytest.fixture
 def at_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Cards begin when they are published; nobody has to wait for a minute."""
+    """Makes cards take effect on publication, without the one-minute notice."""
     monkeypatch.setattr("tallystick_ledger.limits.MIN_NOTICE_NS", -60 * 10**9)
 
 
@@ -97,7 +97,7 @@ def test_a_card_can_be_withdrawn(run: Run) -> None:
     assert sorted(states(run).values()) == ["ends another", "superseded"]
     take = ("reserve", "till", "shop", "0.01", "USD", "--card", made["card"], "--model", "m")
     assert "CARD_NOT_EFFECTIVE" in run(*take, "-k", "alice", "--json").out
-    # What only ended another makes room for the next card.
+    # A card that only withdrew another is superseded by the next one.
     (next_one,) = publish(run, {"n": ACME}, "--in", "0")["cards"]
     assert sorted(states(run).values()) == ["in force", "superseded", "superseded"]
     assert next_one["supersedes"] not in {None, made["card"]}
@@ -138,7 +138,8 @@ def test_cards_sold_under_two_names_are_told_apart(run: Run) -> None:
     (first,) = publish(run, {"m": ACME}, "--as", "openai")["cards"]
     dearer = {"m": ACME | {"input_cost_per_token": 3e-6}}
     (second,) = publish(run, dearer, "--as", "acme")["cards"]
-    assert second["beside"] == [first["card"]]  # another name's price is no change of this one's
+    # a card under another provider name is not superseded
+    assert second["beside"] == [first["card"]]
     names = {first["card"]: "openai", second["card"]: "acme"}
     listed = run("card", "list", "-k", "alice", "--json").json["cards"]
     assert {each["card"]: each["provider"] for each in listed} == names
@@ -175,7 +176,7 @@ def test_no_cheapest_offer_has_a_reason(run: Run) -> None:
 
 
 def dated(days: int) -> str:
-    """A book of genai-prices' kind whose price doubles at midnight some days from now."""
+    """Writes a genai-prices catalog whose price doubles at midnight, `days` days from now."""
     date = (datetime.now(UTC) + timedelta(days=days)).date().isoformat()
     prices = [
         {"prices": {"input_mtok": 1, "output_mtok": 2}},

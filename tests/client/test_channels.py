@@ -1,4 +1,4 @@
-"""Channels and vouchers: what is signed off the ledger, and what the ledger makes of it."""
+"""Channels and vouchers: signing off the ledger, and redeeming on it."""
 
 import hashlib
 import os
@@ -117,7 +117,7 @@ async def test_only_the_last_voucher_is_needed(market: Market) -> None:
         voucher.verify(channel.key.public_key)
     await market.client.redeem(vouchers[2], signer=market.payee)
     assert await _paid(market) == 400
-    await market.client.redeem(vouchers[2], signer=market.payee)  # again: nothing more
+    await market.client.redeem(vouchers[2], signer=market.payee)  # redeeming again pays nothing
     (row,) = await market.client.get_channels([channel.id], signer=market.payee)
     assert row is not None
     assert (row.key, row.payee_account) == (channel.key.public_key, market.payee_account)
@@ -179,7 +179,7 @@ async def test_what_the_ledger_refuses_is_a_typed_error(market: Market) -> None:
     with pytest.raises(errors.ChannelNotFound):
         await client.top_up(ChannelId(b"\x01" * 16), 1)
     with pytest.raises(errors.InvalidArgument):
-        await client.redeem(_voucher(), signer=market.payee)  # of another ledger
+        await client.redeem(_voucher(), signer=market.payee)  # for another ledger
     with pytest.raises(errors.AlreadyExists):
         await client.open_channel(
             market.payer_account, market.payee_account, 1, channel.key, add_key=True
@@ -218,7 +218,7 @@ async def test_many_are_redeemed_by_the_last_of_each_channel(market: Market) -> 
 
 
 async def test_more_vouchers_than_an_envelope_holds(market: Market) -> None:
-    """Of channels that do not exist, so that opening them takes no time."""
+    """Uses nonexistent channels, to save the time of opening them."""
     signature = _voucher().signature
     vouchers = [
         Voucher(

@@ -1,4 +1,4 @@
-"""Debts through the client: a hold charged above its maximum, and the claim that this leaves."""
+"""Debts through the client: a hold charged above its maximum, and the resulting claim."""
 
 import pytest
 from tests.client.conftest import Market
@@ -12,7 +12,7 @@ LIMIT = 500
 
 
 async def _hold(market: Market, maximum: int) -> tuple[HoldId, NameId]:
-    """A hold on debt, under a card that prices a token at 1."""
+    """Creates a hold that allows debt, under a card that prices a token at 1."""
     client, payee = market.client, market.payee
     model = await client.register_name(NameKind.MODEL, "model", signer=payee)
     meter = await client.register_name(NameKind.METER, "tokens", signer=payee)

@@ -1,4 +1,4 @@
-"""The command: what it prints, what it leaves behind, and how it exits."""
+"""The `tallystick` command: output, created files and exit codes."""
 
 import hashlib
 import io
@@ -33,7 +33,7 @@ from tallystick_node.peers.identity import transport_identity
 
 @dataclass
 class Ran:
-    """What a command line came to."""
+    """The result of running a command line."""
 
     exit_code: int
     out: str
@@ -45,7 +45,7 @@ class Ran:
 
 
 Run = Callable[..., Ran]
-_load_once = cache(load)  # typer takes as long to make a command as most take to run
+_load_once = cache(load)  # building a command takes typer as long as running most of them
 
 
 @pytest.fixture
@@ -86,14 +86,14 @@ def test_help_is_there_for_every_subcommand(run: Run) -> None:
     for name in entries():
         assert name in ran.out
     for name in entries():
-        if name not in {"demo", "bench"}:  # other packages' own
+        if name not in {"demo", "bench"}:  # these belong to other packages
             ran = run(name, "--help")
             assert ran.exit_code == 0, name
             assert "Usage" in ran.out
 
 
 def test_help_loads_neither_grpc_nor_pydantic() -> None:
-    """What is not imported cannot be slow."""
+    """Keeps `--help` fast by avoiding slow imports."""
     program = (
         "import sys; sys.argv = ['tallystick', '--help']\n"
         "from tallystick import cli\n"
@@ -258,7 +258,7 @@ def test_claims_are_listed_paid_and_waived(run: Run, market: FakeCluster) -> Non
         )
         state.put_claim(row)
         claims.append(row.claim.hex())
-    market.ledger.tick()  # readers keep the rows of a state until its next block
+    market.ledger.tick()  # readers cache state rows until the next block
     for who in ("alice", "bob"):
         ran = run("claim", "list", "-k", who)
         assert ran.out.splitlines()[-1] == "2 open claims."

@@ -1,4 +1,4 @@
-"""Amounts on the command line: whose unit they are in, and what is asked and refused."""
+"""Amounts on the command line: units, confirmation prompts and rejections."""
 
 import io
 import re
@@ -17,7 +17,7 @@ PAY = ["transfer", "till", "shop"]
 
 
 class Terminal(io.StringIO):
-    """A stream at which somebody sits."""
+    """A stream that acts as an interactive terminal."""
 
     def isatty(self) -> bool:
         return True
@@ -25,7 +25,7 @@ class Terminal(io.StringIO):
 
 @pytest.fixture
 def person(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> Terminal:
-    """Somebody at a terminal; what is written to it is typed."""
+    """Simulates a user at a terminal. Text written to it becomes typed input."""
     del capsys
     typed = Terminal()
     monkeypatch.setattr(sys, "stdin", typed)

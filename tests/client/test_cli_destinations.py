@@ -1,4 +1,4 @@
-"""What commands say of holds with a destination, and how a payee ends them by hand."""
+"""How commands show holds with a destination, and how a payee ends them manually."""
 
 from pathlib import Path
 
@@ -15,7 +15,7 @@ SAID = f"90 steps to {'70' * 16} on ledger 6e727468"
 
 @pytest.fixture
 def holds(market: object, tmp_path: Path) -> list[tuple[str, int]]:  # noqa: ARG001
-    """Two with a destination and one without: id and sequence number."""
+    """Creates two holds with a destination and one without. Returns ids and sequence numbers."""
     with Client.from_profile(tmp_path / "tallystick.toml", key="alice") as client:
         made = [
             client.holds.reserve("till", "shop", 10**9, destination=destination)

@@ -1,4 +1,4 @@
-"""Which key a command takes, how keys are named, and what is said when one is missing."""
+"""Key selection and key names in commands, and the errors for missing keys."""
 
 import json
 from pathlib import Path
@@ -112,7 +112,7 @@ def test_a_bare_seed_that_the_ledger_knows_is_enough(run: Run, tmp_path: Path) -
 
 
 def test_a_unit_that_is_not_in_the_book_is_read_from_the_ledger(run: Run, tmp_path: Path) -> None:
-    """Its issuer may read it; to others an amount is in smallest steps."""
+    """Its issuer may read the unit. Others see amounts in minor units."""
     wrong = run("unit", "list", "--json").json["units"][0]["unit"]
     book = json.loads((tmp_path / FILE_NAME).read_text())
     book["units"] = {}
@@ -126,7 +126,7 @@ def test_a_unit_that_is_not_in_the_book_is_read_from_the_ledger(run: Run, tmp_pa
 
 
 def test_all_keys_of_a_principal_are_listed_with_their_state(run):
-    """Also one whose file somebody else has."""
+    """Includes a key whose file is held by someone else."""
     added = [
         run("key", "add", name, "--scope", scope, "-k", "alice", "--json").json
         for name, scope in (("agent", "spend"), ("thief", "read"))

@@ -1,4 +1,4 @@
-"""`tallystick meter`: what a usage costs is paid, and nothing else."""
+"""`tallystick meter` pays exactly the cost of the usage."""
 
 from dataclasses import dataclass
 from pathlib import Path
@@ -16,7 +16,7 @@ __all__ = ["cluster", "market", "run"]
 
 @dataclass(frozen=True, slots=True)
 class Offer:
-    """A card in force, at 1 USD a meter, and what it prices."""
+    """A card in effect that charges 1 USD per metered unit, and the names that it prices."""
 
     card: CardId
     model: NameId
@@ -34,7 +34,7 @@ def offer(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
 ) -> Offer:
-    monkeypatch.setattr(limits, "MIN_NOTICE_NS", -(10**12))  # the past will do
+    monkeypatch.setattr(limits, "MIN_NOTICE_NS", -(10**12))  # lets a card take effect in the past
     (unit,) = run("unit", "list", "--json").json["units"]
     with Client.from_profile(tmp_path, key="bob") as bob:
         model = bob.register_name(NameKind.MODEL, "m-small").id

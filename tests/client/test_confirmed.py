@@ -1,4 +1,4 @@
-"""`client.confirmed` does not return what one node alone says."""
+"""`client.confirmed` never returns a result that only one node reports."""
 
 import pytest
 from tests.client.test_one_hostile_node import liar, market

@@ -1,4 +1,4 @@
-"""Connections that die in silence, proxies nobody asked for, and answers of any legal size."""
+"""Silently dropped connections, unwanted proxies, and responses of any legal size."""
 
 import asyncio
 import inspect
@@ -37,12 +37,12 @@ def _no_proxy(monkeypatch: pytest.MonkeyPatch) -> None:
 def _impatient(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "SILENCE_S", 0.1)
     monkeypatch.setattr(limits, "WATCH_SILENCE_S", 0.3)
-    monkeypatch.setattr(limits, "CONNECT_TIMEOUT_S", 30)  # of a busy machine
+    monkeypatch.setattr(limits, "CONNECT_TIMEOUT_S", 30)  # for a busy machine
 
 
 @pytest_asyncio.fixture(params=[1, 3], ids=["one endpoint", "three endpoints"])
 async def relayed(request: pytest.FixtureRequest) -> AsyncIterator[tuple[Market, list[Relay]]]:
-    """A ledger of one node, and ways to it that can forget."""
+    """A single-node ledger behind relays that can silently drop connections."""
     async with FakeCluster(1) as cluster, AsyncExitStack() as stack:
         relays = [
             await stack.enter_async_context(Relay(cluster.nodes[0].address))
@@ -60,7 +60,7 @@ async def relayed(request: pytest.FixtureRequest) -> AsyncIterator[tuple[Market,
                 surroundings=market.surroundings,
             )
         )
-        for relay in relays:  # all of them are connected when they forget
+        for relay in relays:  # all must be connected before they drop their connections
             await market.client.status(relay.address)
         yield market, relays
 
@@ -79,7 +79,7 @@ async def test_calls_find_a_way_past_dead_connections(
 async def test_what_ended_one_connection_is_taken_to_have_ended_all(
     relayed: tuple[Market, list[Relay]],
 ) -> None:
-    """Else each node costs a timeout of its own."""
+    """Otherwise each node would cost a separate timeout."""
     market, relays = relayed
     for relay in relays:
         relay.forget()
@@ -130,7 +130,8 @@ async def test_a_watch_finds_a_way_past_a_dead_connection() -> None:
         watching = asyncio.ensure_future(anext(client.watch(AccountId(bytes(16)))))
         assert [await asked.get()] == [0]
         relay.forget()
-        assert await asked.get() in (0, 7)  # 7 if the first answer came before the end
+        # 7 if the first response arrived before the connection ended
+        assert await asked.get() in (0, 7)
         watching.cancel()
         await asyncio.gather(watching, return_exceptions=True)
         assert relay.connections == 2
@@ -138,7 +139,7 @@ async def test_a_watch_finds_a_way_past_a_dead_connection() -> None:
 
 
 async def test_a_call_under_way_keeps_its_connection() -> None:
-    """Replacing a connection that is only slow must not end what is still on it."""
+    """Replacing a slow connection must not abort the calls still in flight on it."""
     release = asyncio.Event()
 
     async def status(_: bytes, context: object) -> bytes:
@@ -272,7 +273,7 @@ async def _refused(node: Node, timeout_s: float, *, patient: bool = False) -> No
 
 
 class Server:
-    """A node that answers these methods with bytes."""
+    """A node that responds to these methods with raw bytes."""
 
     def __init__(self, methods: dict[str, object]) -> None:
         self._methods = methods

@@ -1,4 +1,4 @@
-"""Disputes through the client: listed to both sides, and to nobody else."""
+"""Disputes through the client are listed for both sides and nobody else."""
 
 import pytest
 from tests.client.conftest import Market

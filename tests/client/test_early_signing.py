@@ -1,4 +1,4 @@
-"""Envelopes that are signed while the next ones are made are those that are signed at the end."""
+"""Signing envelopes while later ones are built gives the same bytes as signing at the end."""
 
 import asyncio
 import random

@@ -1,4 +1,4 @@
-"""What is made in the same environment is the same, byte by byte."""
+"""The same `Environment` produces byte-identical output."""
 
 from pathlib import Path
 from random import Random
@@ -14,7 +14,7 @@ NOW_NS = 1_700_000_000 * 10**9
 
 
 def made(directory: Path) -> list[bytes]:
-    """Everything that takes the time or chance."""
+    """Returns everything that depends on the clock or on randomness."""
     chance = Random(7)
     environment = Environment(lambda: NOW_NS, chance.randbytes, chance.random)
     ledger_id, unit = LedgerId(bytes(32)), UnitId(bytes(16))

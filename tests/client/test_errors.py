@@ -1,4 +1,4 @@
-"""Errors are told apart by programs, logs and other processes, wherever the SDK defines them."""
+"""Every SDK error can be identified by programs, in logs and in other processes."""
 
 import inspect
 from multiprocessing.reduction import ForkingPickler

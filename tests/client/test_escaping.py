@@ -1,4 +1,4 @@
-"""Texts of others stay texts, wherever they are shown."""
+"""Untrusted text is escaped wherever it is displayed."""
 
 import csv
 import io
@@ -63,7 +63,7 @@ def test_other_cells_stay_as_they_are(text: str) -> None:
     "text", ["1782907200123456789", "-1234567891234567", "0042", "12e3", "0" * 64, "1" * 32]
 )
 def test_long_numbers_survive_a_spreadsheet(text: str) -> None:
-    """A tab makes it text there; programs that read numbers skip it."""
+    """A tab makes a spreadsheet treat it as text, and number parsers ignore the tab."""
     cell = for_csv(text)
     assert cell == f"\t{text}"
     assert float(cell) == float(text)

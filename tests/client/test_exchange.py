@@ -1,4 +1,4 @@
-"""Exchange quotes: signed and read off the ledger, taken once and again."""
+"""Exchange quotes: signed and parsed off the ledger, and used once or repeatedly."""
 
 import pytest
 from tests.client.conftest import Market
@@ -90,7 +90,7 @@ async def test_a_quote_is_taken_until_it_is_used_up(market: Market) -> None:
 async def test_others_and_forged_quotes_are_refused(market: Market) -> None:
     desk, client = await Desk.of(market), market.client
     data = bytearray(desk.quote().encode())
-    data[120] ^= 1  # what is given
+    data[120] ^= 1  # the amount given
     forged = ExchangeQuote.decode(bytes(data))
     with pytest.raises(errors.InvalidQuote):
         forged.verify()

@@ -1,4 +1,4 @@
-"""Refusals as services show them to their customers."""
+"""Explanations of rejections that services can show to their customers."""
 
 from pathlib import Path
 
@@ -49,7 +49,8 @@ async def test_missing_money_is_named(market: Market, tmp_path: Path) -> None:
             "The balance is too low for 0.002 TOKEN while other requests run."
         )
         (tmp_path / "tallystick-book.json").write_text("{")
-        with pytest.raises(errors.InsufficientFunds) as caught:  # and not: the book is damaged
+        # not an error about a damaged address book
+        with pytest.raises(errors.InsufficientFunds) as caught:
             await client.transfer(*accounts, 2_000_000)
         assert caught.value.needed == 2_000_000
 
@@ -57,7 +58,7 @@ async def test_missing_money_is_named(market: Market, tmp_path: Path) -> None:
 async def test_prices_tell_the_unit_of_an_account_that_nobody_has_named(
     market: Market, tmp_path: Path
 ) -> None:
-    """As for the customers of a service, whose address book knows units only."""
+    """This applies to a service's customers, since its address book only has units."""
     shop = await Shop.open(market)
     card = await _small_card(shop)
     book = load_book(tmp_path)

@@ -1,4 +1,4 @@
-"""Nodes that misbehave: nobody pays twice, and nobody is told two different outcomes."""
+"""With faulty nodes, no payment is made twice and no caller gets two different outcomes."""
 
 import asyncio
 
@@ -13,7 +13,7 @@ from tallystick.transport import submitter
 from tallystick_ledger.ids import AccountId, PrincipalId
 from tallystick_ledger.records import Transfer
 
-# Attempts come after pauses that double: near the end of one, nothing is under way.
+# The backoff doubles, so no attempt is in flight near the end of a pause.
 IN_A_PAUSE_S = 0.6
 
 
@@ -65,7 +65,7 @@ async def test_the_same_bytes_are_sent_again(market: Market) -> None:
     node.manners.extend([Manner.DROP_ANSWER, Manner.BREAK, Manner.OVERLOADED])
     market.cluster.nodes[1].manners.extend([Manner.BREAK, Manner.OVERLOADED])
     receipt = await market.client.submit(stored_payment(market))
-    assert receipt.duplicate  # that of the first attempt, whose answer was lost
+    assert receipt.duplicate  # the first attempt's receipt, whose response was lost
     sent = {message for each in market.cluster.nodes for message in each.messages}
     assert len(sent) == 1
     assert await balance(market) == 1
@@ -97,7 +97,7 @@ async def test_a_hint_to_a_node_that_was_not_configured_is_followed(market: Mark
 
 
 async def test_hints_in_a_circle_are_not_followed_without_a_pause(market: Market) -> None:
-    """Two nodes that each call the other the leader must not be asked thousands of times."""
+    """Two nodes that name each other as leader must not get thousands of requests."""
     cluster = market.cluster
     cluster.leader = None
     for node, other in zip(cluster.nodes, cluster.nodes[1:] + cluster.nodes[:1], strict=True):
@@ -138,7 +138,8 @@ async def test_nobody_there_means_nothing_was_sent(market: Market) -> None:
     for node in market.cluster.nodes:
         await node.stop()
     accounts = (market.payer_account, market.payee_account)
-    async with market.new_client() as client:  # the other may not know yet that it is cut off
+    # the other client may not have noticed the disconnect yet
+    async with market.new_client() as client:
         with pytest.raises(errors.ConnectionFailed) as caught:
             await client.transfer(*accounts, 1, deadline_s=0.2)
     assert caught.value.retryable
@@ -158,7 +159,7 @@ async def test_overload_to_the_end_is_a_refusal_without_doubt(market: Market) ->
 
 
 async def test_full_disks_are_said_soon(market: Market) -> None:
-    """It may take hours until there is room, but not while another node may take the lead."""
+    """Freeing disk space may take hours, so the SDK only waits for a possible new leader."""
     node = market.cluster.nodes[0]
     node.manners.extend([Manner.STORAGE_FULL] * 2)
     await pay(market, 1)
@@ -180,7 +181,7 @@ async def test_a_full_disk_does_not_deny_what_was_ordered_before(market: Market)
 async def test_a_deadline_during_an_attempt_leaves_the_outcome_unknown(
     market: Market, before: Manner | None
 ) -> None:
-    """The bytes are at a node that has not answered: neither "never sent" nor "overloaded"."""
+    """A node has the bytes but has not responded: neither "never sent" nor "overloaded"."""
     node = market.cluster.nodes[0]
     node.manners.extend([Manner.COMMIT_AND_HANG] if before is None else [before])
     node.manners.append(Manner.COMMIT_AND_HANG)
@@ -222,7 +223,7 @@ async def test_an_unknown_outcome_is_never_once_log_time_says_so(market: Market)
 async def test_a_late_refusal_does_not_hide_that_the_first_attempt_was_ordered(
     market: Market,
 ) -> None:
-    """Ordered, answer lost, refused as too late by a node that has not the id: look it up."""
+    """Committed, response lost, then TOO_LATE from a node without the id: the SDK looks it up."""
     cluster = market.cluster
     cluster.nodes[0].manners.append(Manner.DROP_ANSWER)
     cluster.nodes[1].manners.append(Manner.TOO_LATE)
@@ -271,7 +272,7 @@ async def test_too_late_says_if_it_has_waited_for_room(market: Market, waited: b
 
 
 async def test_an_expired_envelope_is_told_the_same_way_each_time(market: Market) -> None:
-    """Ordered when it had just expired: EXPIRED, and every resend is a DUPLICATE of that."""
+    """Committed just after its expiry: EXPIRED, and every resend is a DUPLICATE of that."""
     stored = stored_payment(market)
     market.cluster.clock.advance_s(61)
     market.cluster.ledger.commit([stored.envelope])
@@ -319,7 +320,7 @@ async def test_denied_and_broken_envelopes_are_not_tried_again(market: Market) -
 async def test_a_broken_neighbour_in_a_message_harms_nobody(market: Market) -> None:
     good = [stored_payment(market) for _ in range(5)]
     bad = bytearray(good[2].envelope)
-    bad[6] = 0x80  # a flag that there is not: the node reads no further
+    bad[6] = 0x80  # an unknown flag, at which the node stops parsing
     envelopes: list[Stored | bytes] = [*good[:2], bytes(bad), *good[3:]]
     outcomes = await market.client.submit_many(envelopes)
     refused = outcomes.pop(2)
@@ -393,7 +394,7 @@ async def test_reads_ask_another_node(market: Market) -> None:
 async def test_an_envelope_of_a_stranger_needs_its_principal_to_be_looked_up(
     market: Market,
 ) -> None:
-    """Without it only resending can tell, which is just as safe."""
+    """Without the principal, only resending reveals the outcome, which is equally safe."""
     stored = stored_payment(market)
     async with market.new_client(signer=market.payee) as relay:
         market.cluster.nodes[0].manners.append(Manner.DROP_ANSWER)

@@ -1,4 +1,4 @@
-"""The commands that a newcomer types first: several at once, and with names that follow."""
+"""A new user's first commands: several at once, and with the names that result."""
 
 from pathlib import Path
 
@@ -54,7 +54,7 @@ def test_the_next_steps_fit_the_place(tmp_path: Path, monkeypatch: pytest.Monkey
     assert f"  export TALLYSTICK_PROFILE='{tmp_path}/my cluster'" in _next_steps(
         elsewhere, is_new=True
     )
-    (tmp_path / "tallystick.toml").touch()  # which commands would take instead
+    (tmp_path / "tallystick.toml").touch()  # commands would use this one instead
     assert "export TALLYSTICK_PROFILE=" in _next_steps(here, is_new=False)
     (here / "marketplace.toml").touch()
     assert _next_steps(here, is_new=True).endswith("tallystick marketplace set-up")

@@ -1,4 +1,4 @@
-"""`tallystick genesis new` and `cluster up`: no option is passed over in silence."""
+"""`tallystick genesis new` and `cluster up` never ignore an option silently."""
 
 import time
 from pathlib import Path
@@ -66,7 +66,7 @@ def test_a_cluster_keeps_what_it_was_made_with(run: Run, tmp_path: Path) -> None
 
 
 def test_a_reference_outlives_a_quarter(run: Run, tmp_path: Path) -> None:
-    """By default, and for a service that uses a dozen a second."""
+    """Holds with the defaults, even for a service that uses 12 references per second."""
     layout = create_cluster(tmp_path / "new", node_count=1, now_ns=time.time_ns())
     genesis = Genesis.decode(layout.genesis)
     assert genesis.reference_window_ns == 100 * DAY_NS

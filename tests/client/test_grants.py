@@ -1,4 +1,4 @@
-"""Grants through the client: set aside, paid from, given back to, ended."""
+"""Grants through the client: funding, payment, refund and ending."""
 
 from decimal import Decimal
 
@@ -14,7 +14,7 @@ KEY = b"the programme..."
 
 
 async def _granted(market: Market, ratio: str = "0.4") -> tuple[AccountId, GrantId]:
-    """The payee sponsors the payer: its pool of 1,000, and a grant of 500."""
+    """The payee sponsors the payer with a grant of 500 from a pool of 1,000."""
     client, sponsor = market.client, market.payee
     pool = (await client.open_account(market.unit, signer=sponsor)).id
     await client.issue(market.unit, pool, 1_000)
@@ -82,7 +82,7 @@ async def test_grants_are_listed_to_both_sides_in_pages(
 async def test_what_a_grant_refuses(market: Market) -> None:
     client, sponsor = market.client, market.payee
     pool, grant = await _granted(market)
-    with pytest.raises(errors.GrantRefused):  # the key is taken
+    with pytest.raises(errors.GrantRefused):  # the key is already in use
         await client.grant(
             pool, market.payer.principal, 1, ends_in_s=60, exclusivity=KEY, signer=sponsor
         )

@@ -1,4 +1,4 @@
-"""The list of commands: each in one group, loaded only when it runs, completed by the shell."""
+"""The command list: each command is in one group, loads lazily, and has shell completion."""
 
 import pytest
 from tests.client.test_cli import Run, run
@@ -12,7 +12,7 @@ def test_each_command_is_in_one_panel() -> None:
     names = [name for panel in panels().values() for name in panel]
     assert sorted(names) == sorted(set(names)) == sorted(entries())
     assert all(2 <= len(panel) <= 10 for panel in panels().values())
-    # One line of a terminal with 80 columns, after the name.
+    # Must fit after the name on an 80-column line.
     assert all(entry.help.endswith(".") and len(entry.help) <= 62 for entry in entries().values())
 
 

@@ -1,4 +1,4 @@
-"""Pages of a history as a client reads them: whole, or refused as no answer of a node."""
+"""A client accepts a history page only if it is complete and well-formed."""
 
 import struct
 from random import Random
@@ -18,13 +18,13 @@ ROW: Final = struct.Struct("<QQQHHI16s32sHHI8x128s16s")
 
 
 def entries_with_conts() -> list[HistoryRecord]:
-    """The history that has most of them."""
+    """Returns the history with the most entries that have CONTs."""
     histories = random_ledger(7, 60).histories.values()
     return max(histories, key=lambda each: sum(len(one.conts) for one in each))
 
 
 def answer(entries: list[HistoryRecord], *, with_conts: bool) -> pb.ListRecordsResponse:
-    """What a node says of them."""
+    """Builds a node's response for the entries."""
     rows, effects, conts = b"", b"", b""
     for each in entries:
         is_hidden = not each.data
@@ -86,7 +86,7 @@ def test_conts_that_nobody_asked_for_are_no_answer() -> None:
 
 
 def test_an_answer_of_a_node_that_knows_no_conts_is_refused() -> None:
-    """Else a statement would leave out usage in silence."""
+    """Otherwise a statement would silently omit usage."""
     with pytest.raises(ProtocolError, match="CONTs are missing"):
         decode_page(answer(entries_with_conts(), with_conts=False), with_conts=True)
 
@@ -94,7 +94,7 @@ def test_an_answer_of_a_node_that_knows_no_conts_is_refused() -> None:
 @settings(max_examples=200, deadline=None)
 @given(seed=st.integers(0, 2**32))
 def test_damaged_conts_are_refused(seed: int) -> None:
-    """A head commits to its CONTs: no bit of them can change, no byte can be missing."""
+    """A head commits to its CONTs, so any changed bit or missing byte is detected."""
     rng, damaged = Random(seed), answer(entries_with_conts(), with_conts=True)
     conts = bytearray(damaged.conts)
     at = rng.randrange(len(conts))

@@ -1,4 +1,4 @@
-"""Open holds are kept as long as their block is open, and pay while they run."""
+"""A hold is renewed while its `with` block is open, and captures usage periodically."""
 
 import asyncio
 import time
@@ -29,7 +29,7 @@ async def row_of(market: Market, hold: Hold) -> HoldRow:
 
 
 async def pass_time(market: Market, hold: Hold, seconds: float) -> None:
-    """Lets the hold's timer come after so long."""
+    """Advances time and fires the hold's timer."""
     market.cluster.clock.advance_s(seconds)
     hold._upkeep.stop()
     hold._upkeep.look()
@@ -65,14 +65,14 @@ async def test_a_real_timer_keeps_the_hold(
 async def test_what_was_served_is_paid_while_it_runs(
     market: Market, reserve: Callable[..., Reservation]
 ) -> None:
-    """So a process that dies loses the last half minute, and not the whole answer."""
+    """A crashed process then loses only the last 30 seconds, not the whole response."""
     async with reserve() as hold:
         for used in (10, 25, 40):
             await hold.observe(used)
             await pass_time(market, hold, 31)
             row = await row_of(market, hold)
             assert (row.status, row.captured) == (HoldStatus.OPEN, used)
-        await pass_time(market, hold, 31)  # nothing new: nothing is written
+        await pass_time(market, hold, 31)  # no new usage, so nothing is written
         assert (await row_of(market, hold)).captured == 40
 
 
@@ -111,7 +111,7 @@ async def test_a_payer_alone_keeps_its_hold_until_the_payee_ends_it(
         await pass_time(market, hold, 31)
         assert hold.left_s() == pytest.approx(60)
         await market.client.capture(hold.id, 5, final=True, signer=market.payee)
-        await pass_time(market, hold, 31)  # refused, which harms nobody
+        await pass_time(market, hold, 31)  # rejected, which is harmless
         assert hold._upkeep._timer is None or not hold._upkeep._is_kept
     assert hold._upkeep._timer is None
 

@@ -1,4 +1,4 @@
-"""Dates: one rule for all options, and no instant that was not written."""
+"""Date parsing: one rule for all options, and no misread instants."""
 
 import random
 from datetime import UTC, date, datetime, timedelta, tzinfo
@@ -59,7 +59,7 @@ def test_all_spellings_mean_the_same(text: str, wanted: int) -> None:
         "2026-13-01",
         "2026-02-29",
         "20261301",
-        "2026123118",  # an hour without its separators, not seconds in 2034
+        "2026123118",  # a date and hour without separators, not a Unix time in 2034
         "179867520012",
         "17986752001234567890",
         "202612310",

@@ -1,4 +1,4 @@
-"""Offers and introductions: what was signed is read back, and nothing else; names keep meaning."""
+"""Offers and introductions: only signed content is accepted, and names keep their meaning."""
 
 import json
 import random
@@ -24,7 +24,7 @@ OFFER = RouteOffer(
     b"a" * 32, b"b" * 16, b"c" * 16, b"d" * 32, b"e" * 16, 5, 36, 9, 7, 1, 9, 5, 5, 5
 )
 URL = "https://agent.example"
-TWINS = 3_237, 8_635  # a short search found them
+TWINS = 3_237, 8_635  # seeds of ledger ids with the same 4-byte prefix, found by search
 
 
 def made(ledger=THERE, account=b"a" * 16, key=KEY, exponent=2, **more) -> Introduction:
@@ -144,7 +144,7 @@ def test_agents_are_here_and_payees_elsewhere(home: Path) -> None:
         (made(HERE, url=URL, exponent=9), "shop", "9 decimals"),
     ):
         assert why in introduce(home, introduction, "--as", name, exit_code=2)
-    # Whoever is paid once must not slip in as an agent, who gets the money of all payments.
+    # A payee must not be added as a relayer by accident, since relayers receive all payments.
     assert "of an agent" in introduce(home, made(HERE, url=URL), exit_code=2)
     assert "as an agent" in introduce(home, made(HERE, url=URL), "--as", "shop")
     assert "another URL" in introduce(home, made(HERE, url=f"{URL}:1"), "--as", "shop", exit_code=2)

@@ -1,4 +1,4 @@
-"""Key files and profiles: what is written can be read, and what is wrong is said."""
+"""Key files and profiles round-trip, and invalid ones give clear errors."""
 
 import os
 import stat
@@ -37,7 +37,7 @@ AUTHORITY = "-----BEGIN CERTIFICATE-----\nMIIB\n-----END CERTIFICATE-----\n"
 
 @pytest.fixture(autouse=True)
 def nowhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """No profile of the machine and no variable of the environment gets in."""
+    """Isolates the test from the machine's profiles and environment variables."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("HOME", str(tmp_path))
     for name in list(os.environ):
@@ -118,7 +118,7 @@ def test_a_bare_seed_is_a_key_without_principal() -> None:
     ("old", "new"),
     [
         ("tallystick-key/1", "tallystick-key/2"),
-        (SEED.hex(), SEED.hex()[:-2] + "12"),  # another seed than public_key's
+        (SEED.hex(), SEED.hex()[:-2] + "12"),  # a seed that does not match public_key
         (SEED.hex(), SEED.hex()[:-2]),
         (SEED.hex(), "xy" * 32),
         ('seed = "', "seed = "),
@@ -161,7 +161,7 @@ def test_a_key_file_is_read_as_people_save_it(tmp_path: Path) -> None:
 def test_two_commands_make_one_key(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     path = tmp_path / "keys" / "alice.key"
     first = existing_or_new(path, "alice")
-    looks = iter([False])  # the second command looks before the first has written
+    looks = iter([False])  # the second command checks before the first has written
     with monkeypatch.context() as patch:
         patch.setattr(Path, "exists", lambda _: next(looks, True))
         second = existing_or_new(path, "alice")
@@ -236,7 +236,7 @@ def test_a_profile_is_looked_for_in_this_order(
     assert "tallystick cluster up" in caught.value.advice
     (tmp_path / "tallystick-cluster").mkdir()
     write_profile(tmp_path / "tallystick-cluster" / "tallystick.toml", endpoints=("a.example:1",))
-    with monkeypatch.context() as patch:  # these name a ledger by themselves
+    with monkeypatch.context() as patch:  # these are enough to identify a ledger
         patch.setenv("TALLYSTICK_ENDPOINTS", "b.example:2")
         patch.setenv("TALLYSTICK_INSECURE", "true")
         patch.setenv("TALLYSTICK_LEDGER_ID", "ab" * 32)

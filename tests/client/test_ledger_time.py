@@ -1,6 +1,6 @@
-"""When a node says that it is too late: by the ledger's time, or for today.
+"""Rejections because of the ledger's time, or because of the daily quota.
 
-After the nodes' clocks ran ahead, the ledger's time is ahead of everybody's; payments go on.
+After the nodes' clocks ran fast, log time is ahead of every client's clock. Payments still work.
 """
 
 import asyncio
@@ -28,7 +28,7 @@ def run_ahead(market: Market) -> None:
 
 
 async def test_payments_go_on_by_the_ledgers_time(market: Market) -> None:
-    """Whatever the first call is: the SDK makes its envelope anew."""
+    """The SDK rebuilds the envelope, whichever call comes first."""
     run_ahead(market)
     ahead_ns = market.cluster.clock() + HOUR_NS
     receipt = await market.client.transfer(
@@ -54,7 +54,7 @@ async def test_payments_go_on_by_the_ledgers_time(market: Market) -> None:
 async def test_a_card_is_published_by_the_ledgers_time(
     market: Market, monkeypatch: pytest.MonkeyPatch, records_an_envelope: int
 ) -> None:
-    """In one envelope or several; the time may leap ahead before each."""
+    """Covers one envelope and several. Log time may jump ahead before each."""
     monkeypatch.setattr(cards, "MAX_RECORDS", records_an_envelope)
     kinds = [(NameKind.MODEL, "m"), *((NameKind.METER, f"meter-{i}") for i in range(5))]
     names = await market.client.names.ensure(kinds, signer=market.payee)
@@ -105,7 +105,7 @@ async def test_an_envelope_of_ones_own_is_too_late_and_the_next_is_not(market: M
 
 
 async def test_who_has_written_enough_for_today_hears_when_to_come_back(market: Market) -> None:
-    """At once, and not at its deadline."""
+    """The error comes immediately, not at the deadline."""
     loop = asyncio.get_running_loop()
     stored = market.client.draft()
     stored.add_encoded(bytes(128))

@@ -1,4 +1,4 @@
-"""Cards and names read back, offers compared, and holds billed by what was used."""
+"""Reading cards and names, comparing offers, and billing holds by usage."""
 
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
@@ -19,7 +19,7 @@ NOTICE_NS = 100 * 10**9
 
 
 class Shop:
-    """The payee's names, and cards made of them."""
+    """The payee's names, and cards that use them."""
 
     def __init__(self, market: Market, names: dict[tuple[NameKind, str], NameId]) -> None:
         self.market = market
@@ -137,7 +137,7 @@ async def test_drafts_are_their_owners(market: Market) -> None:
     shop = await Shop.open(market)
     lines = [shop.line("m-small", "input", 1 + number, above=number) for number in range(3)]
     lines = [*lines * 1_400][:4_095]
-    with pytest.raises(errors.RecordRefused):  # lines overlap: the whole envelope is undone
+    with pytest.raises(errors.RecordRefused):  # lines overlap, so the whole envelope is rolled back
         await shop.publish(lines)
     assert await market.client.cards(signer=market.payee) == []
 
@@ -243,7 +243,7 @@ async def test_a_deadline_is_that_of_each_question(
 
     original = reader.ask
     monkeypatch.setattr(reader, "ask", ask)
-    for count in (1, 100):  # asked for one by one, and all together
+    for count in (1, 100):  # requested one by one, and all at once
         models = [*(f"m-{number}" for number in range(count)), "m-small"]
         await market.client.market(models=models, providers=["payee.example"], deadline_s=7)
         await market.client.ensure_names(
@@ -317,7 +317,7 @@ def _many(shop: Shop, count: int) -> list[Price]:
 
 
 def _only_once(send: Callable[..., Awaitable[Receipt]]) -> Callable[..., Awaitable[Receipt]]:
-    """Sends one envelope; then the network is gone."""
+    """Sends one envelope, then simulates a network failure."""
     sent: list[Receipt] = []
 
     async def sending(*arguments: object, **options: object) -> Receipt:
@@ -344,7 +344,7 @@ async def test_a_card_of_several_envelopes_goes_on_where_it_stopped(
                 await shop.publish(lines)
         (begun,) = await market.client.cards(signer=market.payee)
         assert not begun.is_published
-        assert await market.client.cards() == []  # not the payer's to see
+        assert await market.client.cards() == []  # hidden from the payer
     card = await shop.publish(lines)
     listed = await _listed(market, card)
     assert listed.row.is_published

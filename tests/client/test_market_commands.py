@@ -29,7 +29,7 @@ BODY = {
 PUBLISH = ["card", "publish", "--from", "genai", "--same-as-parents", "-k", "bob"]
 
 
-# An import of a public book takes a second; the commands of this file share it.
+# Importing a public catalog takes a second, so the commands in this file share one import.
 _imported_once = functools.cache(bundled_book)
 
 
@@ -40,7 +40,7 @@ def _books(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture
 def at_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Cards begin when they are published; nobody has to wait for a minute."""
+    """Makes cards take effect on publication, without the one-minute notice."""
     monkeypatch.setattr("tallystick_ledger.limits.MIN_NOTICE_NS", -60 * 10**9)
 
 

@@ -1,4 +1,4 @@
-"""An internal marketplace out of its plan: once, whatever happens on the way."""
+"""Setting up an internal marketplace from its plan is idempotent, even after failures."""
 
 import time
 from collections.abc import Callable
@@ -118,7 +118,7 @@ def test_a_unit_keeps_its_decimals(run: Run, plan: Path, cluster: FakeCluster) -
     refused = run("marketplace", "set-up")
     assert refused.exit_code == 6
     assert "registered with 2" in refused.err
-    assert len(cluster.ledger.state.accounts) == before  # and no budget in other steps
+    assert len(cluster.ledger.state.accounts) == before  # and no budget in different minor units
     plan.write_text(more.replace("decimals = 9", "decimals = 2"))
     assert run("marketplace", "set-up").exit_code == 0
     assert run("unit", "list", "--json").json["units"][0]["exponent"] == 2
@@ -164,7 +164,7 @@ def test_a_plan_grows(run: Run, plan: Path) -> None:
 
 
 class Cut:
-    """Submits until one call, whose connection is cut; its envelope arrives or does not."""
+    """Cuts the connection during one submit call. That envelope may or may not arrive."""
 
     def __init__(self, call: int, *, arrives: bool) -> None:
         self.calls_left = call
@@ -172,7 +172,7 @@ class Cut:
         self.submit = Client.submit
 
     def method(self) -> Callable[..., Receipt]:
-        """In the place of `Client.submit`."""
+        """Returns a replacement for `Client.submit`."""
 
         def submit(client: Client, envelope: bytes, *, signer: Signer) -> Receipt:
             self.calls_left -= 1
@@ -193,7 +193,7 @@ def test_it_goes_on_wherever_it_was_cut_and_does_nothing_twice(
     failures = 0
     while True:
         with monkeypatch.context() as patch:
-            # From the second run on, the first call sends again what was cut in the run before.
+            # From the second run on, the first call resends the envelope that was cut off before.
             cut = Cut(2 if failures else 1, arrives=arrives)
             patch.setattr(Client, "submit", cut.method())
             ran = run("marketplace", "set-up", "--json")

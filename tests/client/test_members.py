@@ -1,4 +1,4 @@
-"""A client follows the nodes as they join and leave, whatever one of them says."""
+"""A client tracks membership changes, even if one node lies."""
 
 import hashlib
 import ssl
@@ -34,7 +34,7 @@ DEAD = "127.0.0.1:1"
 
 @dataclass
 class Teller:
-    """A node that hands out steps and addresses, true or not."""
+    """A node that serves membership changes and addresses, true or false."""
 
     raft_id: int
     steps: tuple[SignedReceipt, ...] = ()
@@ -73,7 +73,7 @@ class Teller:
 
 @asynccontextmanager
 async def telling(*tellers: Teller) -> AsyncIterator[None]:
-    """Runs them; who has no addresses of its own names where all of them are."""
+    """Runs the nodes. A node without configured addresses reports the true ones."""
     servers = [await teller.start() for teller in tellers]
     for teller in tellers:
         teller.addresses = teller.addresses or {
@@ -97,7 +97,7 @@ def client_of(
 async def test_a_profile_finds_the_nodes_of_today(story: Story, tmp_path: Path) -> None:
     ledger, file, *_ = story
     tellers = [Teller(raft_id, file.steps) for raft_id in (3, 4, 5)]
-    removed = Teller(1, file.steps[:2])  # and still runs: nobody believes it about payments
+    removed = Teller(1, file.steps[:2])  # still running, but not trusted to confirm payments
     async with telling(*tellers, removed):
         places = tuple(teller.place for teller in tellers)
         pool, members = client_of(
@@ -110,7 +110,7 @@ async def test_a_profile_finds_the_nodes_of_today(story: Story, tmp_path: Path) 
         await members.refresh()
         assert sum(teller.asked for teller in tellers) == sum(counts) + 1, "one is asked for news"
         await pool.close()
-        # All that the profile names has gone since.
+        # Every node in the profile has since left.
         pool, members = client_of(ledger.genesis, DEAD, home=tmp_path)
         assert pool.addresses == places
         assert (await members.refresh()) == file.verify(ledger.genesis)
@@ -118,7 +118,7 @@ async def test_a_profile_finds_the_nodes_of_today(story: Story, tmp_path: Path) 
 
 
 async def test_nobody_takes_the_place_of_others(story: Story) -> None:
-    """A lying node names itself as all nodes: the client would believe it about payments."""
+    """A lying node gives its own address for all nodes, so that it could confirm payments alone."""
     ledger, file, *_ = story
     liar = Teller(3, file.steps)
     async with telling(liar):
@@ -142,7 +142,7 @@ async def test_one_node_cannot_hide_the_news(story: Story) -> None:
 
 
 async def test_one_node_has_no_client_dial_half_the_world(story: Story) -> None:
-    """Else it could have all clients of the ledger flood somebody."""
+    """Otherwise one node could make all clients flood a third party."""
     ledger, file, *_ = story
     liar, visited = Teller(3, file.steps), Teller(4, file.steps)
     async with telling(liar, visited):
@@ -154,7 +154,7 @@ async def test_one_node_has_no_client_dial_half_the_world(story: Story) -> None:
 
 
 async def test_a_step_that_was_left_out_comes_later(story: Story, tmp_path: Path) -> None:
-    """A lying node leaves out what became of a TLS authority; all others still count afterwards."""
+    """A lying node omits the TLS authority changes. They are still learned from another node."""
     ledger, file, *_ = story
     liar, honest = Teller(3, file.steps[1:-1]), Teller(4, file.steps)
     async with telling(liar, honest):
@@ -169,7 +169,7 @@ async def test_a_step_that_was_left_out_comes_later(story: Story, tmp_path: Path
 
 
 async def test_what_is_known_is_never_taken_back(story: Story, tmp_path: Path) -> None:
-    """Nor does a node that has gone add to it, with whatever keys it still has."""
+    """A removed node also cannot extend the history, whatever keys it still has."""
     ledger, file, *_ = story
     teller = Teller(3, file.steps)
     async with telling(teller):
@@ -207,7 +207,7 @@ def test_a_kept_file_that_is_none(story: Story, tmp_path: Path) -> None:
 
 
 async def test_a_client_follows_to_another_tls_authority(tmp_path: Path) -> None:
-    """Operators name a new one, nodes get its certificates, and the old one ends."""
+    """Operators add a new authority, nodes get its certificates, and the old one is retired."""
     ledger, later = Ledger(), pki.make_ca(now_ns=time.time_ns())
     old, new = (
         ssl.PEM_cert_to_DER_cert(each.certificate_pem.decode()) for each in (AUTHORITY, later)
@@ -227,7 +227,7 @@ async def test_a_client_follows_to_another_tls_authority(tmp_path: Path) -> None
         pool, members = client_of(ledger.genesis, changed.place, home=tmp_path)
         assert (await members.refresh()).ended == {hashlib.sha256(old).digest()}
         await pool.close()
-    async with telling(first):  # with a certificate that nobody should have any more
+    async with telling(first):  # with a certificate from the retired authority
         first.steps, first.asked = tuple(steps), 0
         pool, members = client_of(ledger.genesis, first.place, home=tmp_path)
         await members.refresh()
@@ -249,7 +249,9 @@ async def test_no_process_writes_over_what_another_has_learned(
 
 
 def test_a_client_never_trusts_the_authorities_of_its_machine() -> None:
-    """gRPC does so where it gets none, and all of this ledger's have ended."""
+    """gRPC falls back to the system's CAs if given none, and this ledger has retired all its
+    own.
+    """
     ledger, old = Ledger(), ssl.PEM_cert_to_DER_cert(AUTHORITY.certificate_pem.decode())
     steps = [
         ledger.send(OPERATORS[0], authority(operation, hashlib.sha256(old).digest()))

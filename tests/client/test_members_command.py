@@ -1,4 +1,4 @@
-"""`tallystick members take` and `verify`, with what somebody was given."""
+"""`tallystick members take` and `verify`, on files received from others."""
 
 from pathlib import Path
 
@@ -43,7 +43,7 @@ def test_a_profile_takes_a_file_and_never_goes_back(story: Story, home: Path) ->
 
 
 def test_a_profile_takes_nobody_s_other_past(story: Story, home: Path) -> None:
-    """Not even one that a majority of former nodes has signed: it has seen the true one."""
+    """A known membership history is kept, even against one signed by a majority of former nodes."""
     ledger, file, *_ = story
     run(home, "members", "take", write(home / "newest", file))
     fork = Ledger()

@@ -1,4 +1,4 @@
-"""Metered usage through the client: priced by the ledger, paid at once, given back if need be."""
+"""Metered usage through the client: priced by the ledger, paid immediately, and refundable."""
 
 from functools import partial
 
@@ -24,7 +24,7 @@ NO_CARD = CardId(bytes(16))
 
 
 async def _card(market: Market) -> tuple[CardId, NameId, NameId]:
-    """A card in force, its model and its meter."""
+    """Returns a card in effect, with its model and meter."""
     client, payee = market.client, market.payee
     model = await client.register_name(NameKind.MODEL, "model", signer=payee)
     meter = await client.register_name(NameKind.METER, "tokens", signer=payee)
@@ -165,7 +165,7 @@ async def test_no_other_amount_and_no_other_card(market: Market) -> None:
 
 
 async def test_a_payee_reserves_under_a_mandate(market: Market) -> None:
-    """Its process holds no key of the payer, extends the hold, and captures at the end."""
+    """The payee extends the hold and finally captures it, without any key of the payer."""
     card, model, meter = await _card(market)
     client, payee = market.client, market.payee
     given = await client.mandates.give(

@@ -1,4 +1,4 @@
-"""The advice for a missing part is a command that installs it."""
+"""The error for a missing extra gives the command that installs it."""
 
 import json
 import shlex
@@ -27,7 +27,7 @@ COMMIT = "958846b" + 33 * "0"
 
 @pytest.fixture
 def copy(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """The notes of an installed copy, before those of the one that runs."""
+    """Creates package metadata that takes precedence over the real installation's."""
     info = tmp_path / "tallystick-9.0.dist-info"
     info.mkdir()
     (info / "METADATA").write_text(METADATA)
@@ -41,7 +41,7 @@ def advice(extra: str = "cluster") -> str:
 
 
 def commands(text: str) -> list[list[str]]:
-    """Pip's arguments in each of the commands that the text ends with."""
+    """Returns the pip arguments of each command at the end of the text."""
     pip = [sys.executable, "-m", "pip"]
     lines = [shlex.split(each) for each in text.partition("un: ")[2].split(" && ")]
     assert all(line[:3] == pip for line in lines)
@@ -87,7 +87,7 @@ def test_the_same_wheel_would_not_bring_the_core(
 
 
 def test_commands_of_a_node_need_no_package_of_another_extra() -> None:
-    """On a machine that only runs a node, there is no more than `tallystick[node]`."""
+    """A machine that only runs a node has just `tallystick[node]` installed."""
     program = (
         "import sys\n"
         "sys.modules |= dict.fromkeys(('psutil', 'aiohttp', 'starlette', 'uvicorn'))\n"

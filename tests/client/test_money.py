@@ -61,7 +61,7 @@ async def test_more_than_there_is_and_more_than_is_free_are_told_apart(market: M
     error = caught.value
     assert (error.code, error.index, error.retryable) == ("INSUFFICIENT_FUNDS", 0, False)
     assert "Credit the account" in error.advice
-    assert error.receipt.sequence > 0  # the refusal itself stands in the ledger
+    assert error.receipt.sequence > 0  # the rejection is itself recorded in the ledger
     await market.client.reserve(market.payer_account, market.payee_account, 999_999)
     with pytest.raises(errors.FundsHeld) as held:
         await market.client.transfer(market.payer_account, market.payee_account, 2)
@@ -72,7 +72,7 @@ async def test_unknown_and_foreign_accounts(market: Market) -> None:
     nobody = AccountId(b"\x09" * 16)
     with pytest.raises(errors.AccountNotFound):
         await market.client.transfer(nobody, market.payee_account, 1)
-    with pytest.raises(errors.AccountNotFound):  # another's account answers as if it were none
+    with pytest.raises(errors.AccountNotFound):  # another principal's account appears not to exist
         await market.client.transfer(market.payee_account, market.payer_account, 1)
     with pytest.raises(errors.InvalidArgument):
         await market.client.transfer(AccountId(b"short"), market.payee_account, 1)
@@ -220,7 +220,7 @@ async def test_a_hold_is_captured_cumulatively_and_released_at_the_end(market: M
 
 
 async def test_a_journal_knows_a_hold_before_the_ledger_does(market: Market) -> None:
-    """So whoever dies or hears no answer can give it back."""
+    """The hold can then be released after a crash or a lost response."""
     client, accounts = market.client, (market.payer_account, market.payee_account)
     noted: list[HoldId] = []
 

@@ -1,4 +1,4 @@
-"""Accounts, units and principals by the names of the address book; all ids in hexadecimal."""
+"""Accounts, units and principals by address book name, and all ids in hexadecimal."""
 
 import inspect
 import re
@@ -20,7 +20,7 @@ IDS = re.compile(
 
 @pytest_asyncio.fixture
 async def client(market: Market, tmp_path: Path) -> AsyncIterator[AsyncClient]:
-    """Signs as the payer, and has an address book."""
+    """A client that signs as the payer and has an address book."""
     book = load_book(tmp_path)
     book.units["TOKEN"] = UnitEntry(market.unit, 3)
     book.accounts["payer.token"] = AccountEntry(market.payer_account, "TOKEN")
@@ -43,7 +43,8 @@ def test_each_method_takes_texts_where_it_takes_ids() -> None:
         if name.startswith("_"):
             continue
         for parameter in inspect.signature(method).parameters.values():
-            is_called = parameter.name in {"ask_payer", "note_id"}  # they take ids from the client
+            # callbacks that get ids from the client
+            is_called = parameter.name in {"ask_payer", "note_id"}
             if not is_called and IDS.search(str(parameter.annotation)):
                 seen += 1
                 if not re.search(r"\bstr\b", str(parameter.annotation)):

@@ -1,4 +1,4 @@
-"""Names on the ledger: none that people would take for another one."""
+"""Ledger names that could be confused with other names are rejected."""
 
 import pytest
 
@@ -11,7 +11,7 @@ from tallystick.texts.names import require_distinct, require_name_size
     [
         "gpt-5",
         "GPT 5",
-        "Model A4B  (free)",  # a price book has names like this
+        "Model A4B  (free)",  # price catalogs have names like this
         "\u6a21\u578b\uff08\u5927\uff09",
         "\u043c\u043e\u0434\u0435\u043b\u044c-5",
         "TNF\u03b1",

@@ -1,4 +1,4 @@
-"""Streams under a rate card: billed by what was used, also for those who hang up."""
+"""Streams under a rate card are billed by usage, even if the customer disconnects."""
 
 import asyncio
 import logging
@@ -32,7 +32,7 @@ NOTHING = ServedUsage(NameId(NO_ID), NameId(NO_ID), ())
 
 @pytest.fixture
 async def reserve(market: Market) -> Reserve:
-    """Reserves under a card with 2 for an input token and 8 for one of output."""
+    """Reserves under a card that charges 2 per input token and 8 per output token."""
     shop = await Shop.open(market)
     card = await market.client.card(await _small_card(shop))
     assert card is not None
@@ -90,7 +90,7 @@ async def test_the_card_is_read_once(market: Market, reserve: Reserve) -> None:
 
 
 async def test_a_card_of_a_provider_without_a_name_is_read_once(market: Market) -> None:
-    """All lines of a card also answer for its model."""
+    """Reading all lines of a card also covers the lookup for its model."""
     client, cluster = market.client, market.cluster
     shop = await Shop.open(market, sold_as=())
     listed = await client.cards.read(await _small_card(shop))
@@ -117,7 +117,7 @@ async def test_the_receipt_of_the_charge_is_there_before_the_block_ends(
     assert receipt is not None
     assert receipt is hold.capture_receipt
     assert receipt.sequence > hold.receipt.sequence
-    assert past.count(market.payee_account, "") == 1  # though the block ended, too
+    assert past.count(market.payee_account, "") == 1  # although the `with` block also ended
     row = await row_of(market, hold)
     assert (row.status, row.captured) == (HoldStatus.CAPTURED, 16)
     async with reserve(1_000) as unused:
@@ -149,7 +149,7 @@ async def test_a_tier_that_was_not_agreed_is_refused_at_once(market: Market) -> 
 
 
 async def test_who_hangs_up_pays_for_what_was_served(market: Market, reserve: Reserve) -> None:
-    """Frameworks cancel again and again until the task has ended; closing waits for the charge."""
+    """Frameworks cancel repeatedly until the task ends. Closing waits for the charge."""
     served: asyncio.Future[Hold] = asyncio.get_running_loop().create_future()
 
     async def serve() -> None:
@@ -169,7 +169,7 @@ async def test_who_hangs_up_pays_for_what_was_served(market: Market, reserve: Re
 
 
 async def test_what_is_captured_in_finally_is_charged_too(market: Market, reserve: Reserve) -> None:
-    """The code that comes to mind first, in a task that is cancelled."""
+    """Covers the most obvious way to write it, in a task that is cancelled."""
     hold = await reserve(1_000)
     used = asyncio.Event()
 
@@ -224,7 +224,7 @@ async def test_a_hold_whose_caller_went_away_while_it_was_made_is_given_back(
 async def test_closing_charges_what_a_forgotten_block_has_served(
     market: Market, reserve: Reserve
 ) -> None:
-    """A generator that nobody finishes ends when Python finds time for it: maybe after us."""
+    """Python may finalise an abandoned generator only after the client has closed."""
     hold = await reserve(1_000)
     await hold.observe_usage("output=3")
     await market.client.close()
@@ -305,7 +305,7 @@ async def test_a_charge_that_fails_unseen_is_logged(
 async def test_a_charge_that_fails_when_a_generator_is_closed_is_logged(
     market: Market, reserve: Reserve, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """So ends a stream whose customer hung up between two parts of it."""
+    """This happens when a customer disconnects between two chunks of a stream."""
 
     async def stream() -> AsyncIterator[Hold]:
         async with reserve(1_000) as hold:
@@ -332,7 +332,7 @@ def test_a_new_event_loop_owes_nothing_of_the_last() -> None:
 
 
 async def test_a_kept_card_has_the_row_of_now(market: Market, reserve: Reserve) -> None:
-    """Lines never change; that another card takes over is seen."""
+    """A cached card's lines never change, but its row shows when it is superseded."""
     del reserve
     shop = await Shop.open(market)
     (before,) = (each for each in await market.client.cards() if not each.superseded_from_ns)

@@ -13,7 +13,7 @@ from tallystick.old_names import AsyncOldNames
 NAMES = sorted(name for name in vars(AsyncOldNames) if not name.startswith("_"))
 USES = re.compile(rf"[Cc]lient\.({'|'.join(NAMES)})\b(?!\.py)")
 OURS = ("client", "cluster", "loadtests", "docs")
-# They say themselves that these names are old, or what was decided before there were groups.
+# These files document the old names, or decisions that predate the method groups.
 ABOUT_THEM = (
     "client/tallystick/old_names.py",
     "client/tallystick/blocking_groups.py",

@@ -1,4 +1,4 @@
-"""Sign-up: whatever happens in between, there is one account, and its keys are on the disk."""
+"""Sign-up creates exactly one account and saves its keys, even if it is interrupted."""
 
 import json
 import stat
@@ -83,13 +83,13 @@ async def test_a_customer_can_pay_within_its_limit(
         *("owner.key", "spend.key", "customer.json")
     }
     assert all(stat.S_IMODE(path.stat().st_mode) == 0o600 for path in directory.iterdir())
-    (directory / "owner.key").unlink()  # kept elsewhere
+    (directory / "owner.key").unlink()  # stored elsewhere
     assert said(await operator.onboard(directory, market.unit)) == said(customer)
     assert said(Customer.load(str(directory))) == said(customer)
 
 
 def test_loading_signs_nobody_up(tmp_path: Path) -> None:
-    """A typing error in a path makes no customer, and no directory."""
+    """A typo in a path creates neither a customer nor a directory."""
     with pytest.raises(errors.ConfigurationError, match=r"alcie has no customer who is signed up"):
         Customer.load(tmp_path / "alcie")
     assert not list(tmp_path.iterdir())
@@ -106,7 +106,7 @@ async def test_a_crash_at_any_point_is_mended_by_the_next_call(
     manner: Manner,
     hours_later: int,
 ) -> None:
-    """The call ends without an answer, as if the process had: the ledger has it, or has it not."""
+    """The call ends without a response, as in a crash. The ledger may or may not have committed."""
     node, accounts = market.cluster.nodes[0], len(market.cluster.ledger.state.accounts)
     if step:
         node.gate = None

@@ -1,7 +1,7 @@
-"""One node of three lies about what it got: the payer still pays once, whatever it says.
+"""One of three nodes lies about what it received, and the payer still pays exactly once.
 
-The node keeps each envelope that it refuses, and has it ordered when that hurts most. The payer's
-program does what the SDK's errors advise, and nothing else.
+The node keeps each envelope that it rejects, and submits it at the worst moment. The payer's
+program only follows the advice in the SDK's errors.
 """
 
 import asyncio
@@ -31,7 +31,7 @@ YEAR_NS = 399 * 86_400 * 10**9
 
 @dataclass
 class Liar(FakeNode):
-    """A follower that answers as it likes."""
+    """A follower that returns arbitrary responses."""
 
     lies: list[Callable[[bytes], wire.SubmitResponse]] = field(default_factory=list)
     kept: list[bytes] = field(default_factory=list)
@@ -73,7 +73,8 @@ async def market() -> AsyncIterator[Market]:
     cluster.leader = cluster.nodes[1]
     async with cluster:
         made = await populate(cluster)
-        async with made.client, made.new_client() as made.client:  # one that asks the liar first
+        # a client that contacts the liar first
+        async with made.client, made.new_client() as made.client:
             yield made
 
 
@@ -99,7 +100,7 @@ def ordered_in_vain(code: Code, sequence: int = 7) -> Callable[[bytes], wire.Sub
 
 
 async def pay_as_advised(market: Market, **options: Any) -> None:
-    """One payment by a careful program: it pays again only where the SDK says that this is safe."""
+    """Makes one payment, and retries only when the SDK says that it is safe."""
     for _ in range(5):
         try:
             await market.client.transfer(
@@ -157,17 +158,17 @@ async def test_whatever_it_says_the_payer_pays_once(
 async def test_a_wrong_clock_does_not_make_it_believed(
     market: Market, name: str, off_s: int
 ) -> None:
-    """The honest nodes refuse the question then, as its token has expired or is not good yet."""
+    """Honest nodes then reject the query, because its token is expired or not yet valid."""
     clock = market.cluster.clock
     market.surroundings = replace(market.surroundings, now_ns=lambda: clock() + off_s * 10**9)
     liar(market).lies = [LIES[name]] * 5
     async with market.new_client() as client:
-        with suppress(OutcomeUnknown):  # a refusal without doubt would fail here
+        with suppress(OutcomeUnknown):  # a definite rejection would fail the test here
             await client.transfer(market.payer_account, market.payee_account, 100, deadline_s=1)
 
 
 async def test_an_envelope_that_is_made_anew_pays_once(market: Market) -> None:
-    """The ledger's time is ahead in truth, and the liar calls the second envelope late, too."""
+    """Log time really is ahead, and the liar reports the second envelope as late too."""
     ledger, node = market.cluster.ledger, liar(market)
     ledger.state.min_timestamp_ns = TimestampNs(market.cluster.clock() + 3_600 * 10**9)
     node.lies = [refusal(Code.TOO_LATE)] * 5
@@ -178,7 +179,7 @@ async def test_an_envelope_that_is_made_anew_pays_once(market: Market) -> None:
 
 
 async def test_a_slow_node_hides_no_refusal(market: Market) -> None:
-    """Another one confirms it, and is asked first from then on."""
+    """Another node confirms the rejection, and is queried first from then on."""
     node = liar(market)
     node.is_silent = True
     async with market.new_client(attempt_timeout_s=0.3) as client:
@@ -190,7 +191,7 @@ async def test_a_slow_node_hides_no_refusal(market: Market) -> None:
 
 
 async def test_it_cannot_date_an_envelope(market: Market) -> None:
-    """Or the first one would be good for ever: it says that the ledger is a year ahead."""
+    """The liar claims that the ledger is a year ahead, which would keep an envelope valid."""
     node, clock = liar(market), market.cluster.clock
     node.time_lie_ns = YEAR_NS
     node.lies = [refusal(Code.TOO_LATE, log_time_ns=clock() + YEAR_NS)]
@@ -202,7 +203,7 @@ async def test_it_cannot_date_an_envelope(market: Market) -> None:
 
 @pytest.mark.parametrize("lie", [Presence.NEVER, Presence.NOT_YOURS])
 async def test_it_cannot_say_that_nothing_was_paid(market: Market, lie: Presence) -> None:
-    """`resolve` asks the liar first. Its word counts only once another node says the same."""
+    """`resolve` queries the liar first, and believes it only if another node agrees."""
     node = liar(market)
     node.envelope_lie = pb.GetEnvelopeResponse(
         presence=pb.GetEnvelopeResponse.Presence.Value(lie.name)
@@ -223,7 +224,7 @@ async def test_it_cannot_say_that_nothing_was_paid(market: Market, lie: Presence
 
 
 async def test_it_cannot_keep_others_from_saying_what_was_paid(market: Market) -> None:
-    """As a node that lags behind, and does not know the key yet."""
+    """The liar acts like a lagging node that does not know the key yet."""
     liar(market).denies = True
     pool = market.client._connection.pool
     draft = market.client.draft()
@@ -238,7 +239,7 @@ async def test_it_cannot_keep_others_from_saying_what_was_paid(market: Market) -
     market.cluster.clock.advance_s(61)
     market.cluster.ledger.tick()
     assert (await market.client.resolve(never)).presence is Presence.NEVER
-    pool.failed(pool.target)  # an honest node is asked first, and then all
+    pool.failed(pool.target)  # an honest node is queried first, and then all nodes
     assert (await market.client.resolve(never)).presence is Presence.NEVER
 
 
@@ -260,7 +261,7 @@ async def test_it_cannot_deny_what_is_paid_on_a_stream(market: Market) -> None:
 
 
 async def test_a_true_refusal_takes_one_more_question(market: Market) -> None:
-    """And what is paid takes none."""
+    """A successful payment needs no extra query."""
     others = market.cluster.nodes[1:]
     await market.client.transfer(market.payer_account, market.payee_account, 100)
     assert [node.reads for node in market.cluster.nodes] == [0, 0, 0]
@@ -268,12 +269,12 @@ async def test_a_true_refusal_takes_one_more_question(market: Market) -> None:
         await market.client.transfer(market.payer_account, market.payee_account, 10**9)
     assert sum(node.reads for node in market.cluster.nodes) == 1
     await others[1].stop()
-    with pytest.raises(errors.InsufficientFunds):  # a dead node holds nobody up
+    with pytest.raises(errors.InsufficientFunds):  # a dead node causes no delay
         await market.client.transfer(market.payer_account, market.payee_account, 10**9)
 
 
 async def test_it_cannot_invent_the_decimals_of_a_unit(market: Market) -> None:
-    """Or `12.50 TOKEN` would be another amount."""
+    """Otherwise `12.50 TOKEN` would mean a different amount."""
     reader = market.client._connection.reader
     honest = reader.ask_once
 
@@ -281,7 +282,8 @@ async def test_it_cannot_invent_the_decimals_of_a_unit(market: Market) -> None:
         answer = await honest(address, *question)
         if address == liar(market).address:
             rows = bytearray(answer.records)
-            rows[rows.index(b"TOKEN") - 18] = 9  # the record's byte 6, the symbol begins at 24
+            # byte 6 of the record; the symbol starts at byte 24
+            rows[rows.index(b"TOKEN") - 18] = 9
             answer.records = bytes(rows)
         return answer
 

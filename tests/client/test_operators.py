@@ -1,4 +1,4 @@
-"""What operators decide together: newer rules, and orders that wait for more of them."""
+"""Joint operator decisions: rules upgrades, and proposals that await more signatures."""
 
 import sys
 from collections.abc import Callable, Iterator
@@ -41,7 +41,7 @@ FILE = "approvals.txt"
 
 @pytest.fixture(params=[1])
 def cluster(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[FakeCluster]:
-    """Three operators, two of whom have to agree. The parameter is the version of the rules."""
+    """A cluster with three operators and a quorum of two. The parameter is the rules version."""
     keys = {name: SigningKey(byte * 32) for name, byte in OPERATORS.items()}
     genesis = replace(
         make_genesis(),
@@ -80,9 +80,9 @@ def test_operators_change_the_rules_together(run: Run, cluster: FakeCluster) -> 
 @pytest.mark.parametrize("cluster", [2], indirect=True)
 def test_a_ledger_changes_over_to_the_newest_rules(run: Run, cluster: FakeCluster) -> None:
     assert "all nodes know version 3" in run("rules", "show").out
-    first = run("rules", "upgrade", FILE, "--draft")  # accepted, and without effect
+    first = run("rules", "upgrade", FILE, "--draft")  # accepted but ignored
     assert f"`tallystick rules upgrade {FILE}`" in first.out
-    cluster.nodes[1].newest_rules = 2  # as a node says that knows only a draft
+    cluster.nodes[1].newest_rules = 2  # as reported by a node that only knows a draft
     early = run("rules", "upgrade", FILE, "-k", "second")
     assert (early.exit_code, "not know version 3" in early.err) == (1, True)
     cluster.nodes[1].newest_rules = 3
@@ -97,7 +97,9 @@ def test_a_ledger_changes_over_to_the_newest_rules(run: Run, cluster: FakeCluste
 def test_a_revoked_key_approves_only_beside_operators_in_office(
     run: Run, cluster: FakeCluster, tmp_path: Path
 ) -> None:
-    """It lets the version in, so that a ledger whose first operators have new keys can follow."""
+    """Revoked keys still count, so that a ledger can upgrade after its first operators change
+    keys.
+    """
     run("principal", "new", "dora", "--type", "operator")
     run("key", "revoke", "third")
     for order in run("proposal", "list", "--json").json["orders"]:
@@ -168,7 +170,7 @@ def test_a_node_that_is_away_or_old_is_named(
     assert (stopped.exit_code, "127.0.0.1:9 does not say" in stopped.err) == (5, True)
     assert "not all nodes answer: 127.0.0.1:9" in run("rules", "show").out
     profile.write_text(there)
-    monkeypatch.setattr(fake_node, "upgrade_in", lambda *_: 0)  # as 0.1.0 orders it
+    monkeypatch.setattr(fake_node, "upgrade_in", lambda *_: 0)  # as version 0.1.0 commits it
     old = run("rules", "upgrade", FILE, "-k", "second")
     assert (old.exit_code, "leading node does not know version 2" in old.err) == (1, True)
 
@@ -280,7 +282,7 @@ def test_a_suspension_waits_too(run: Run) -> None:
 
 @pytest.fixture
 def swapped(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> Callable[[range], bytes]:
-    """Has some of the next answers to GetOrders show a hostile operator's key as the order."""
+    """Makes selected GetOrders responses substitute a record that adds a hostile operator key."""
 
     def swap(calls: range) -> bytes:
         mallory = SigningKey(b"\x66" * 32)
@@ -324,8 +326,9 @@ def test_what_was_listed_is_signed_or_nothing(
         with pytest.raises(errors.InvalidArgument, match="has not listed order"):
             client.orders.sign(1)
         (order,) = client.orders()
-        assert 4 * len(order.fingerprint) >= 160  # or a proposer could make two records with it
-        mallory = swapped(range(100))  # all nodes: the client's own memory has to do
+        # or a proposer could find two records with the same fingerprint
+        assert 4 * len(order.fingerprint) >= 160
+        mallory = swapped(range(100))  # all nodes lie, so the client must rely on what it listed
         for named in (order.number, order.name, order):
             with pytest.raises(errors.ProtocolError, match="not the record that you wanted"):
                 client.orders.sign(named)

@@ -1,4 +1,4 @@
-"""Concurrent callers travel together; a lone one does not wait."""
+"""Concurrent calls are batched, and a single call is sent without delay."""
 
 import asyncio
 
@@ -57,7 +57,7 @@ async def test_while_messages_are_out_the_rest_waits_and_then_leaves_together(
 @pytest.mark.thorough
 async def test_large_envelopes_do_not_exceed_a_message(market: Market) -> None:
     count = 8_190 * 2 + 5
-    # Patient: on a slow machine an answer to so much is late, and it would be sent again.
+    # A long timeout: on a slow machine the response to so large a batch is late, causing a resend.
     async with market.new_client(attempt_timeout_s=60.0) as client:
         await client.transfers(
             market.payer_account * count, market.payee_account * count, [1] * count

@@ -1,4 +1,4 @@
-"""Items that come in pages: both clients see each one in order, and ask for no page too early."""
+"""Pagination: both clients yield every item in order, and fetch pages lazily."""
 
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing, closing
@@ -14,7 +14,7 @@ from tallystick_proto.v1.ledger_pb2 import LogBlock
 
 
 class Numbers:
-    """Counts to 3 on two pages, and fails then."""
+    """Counts to 3 over two pages, then fails."""
 
     def __init__(self) -> None:
         self.steps: list[object] = []
@@ -33,7 +33,7 @@ class Numbers:
 
 
 class BlockingNumbers(Blocking[Numbers]):
-    """The same without an event loop."""
+    """The blocking version of `Numbers`."""
 
     __call__ = iterates(Numbers.__call__)
 

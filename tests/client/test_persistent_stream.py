@@ -1,4 +1,4 @@
-"""The open call for messages that follow one another."""
+"""The persistent gRPC stream for consecutive messages."""
 
 import asyncio
 
@@ -82,7 +82,7 @@ async def test_a_payment_that_is_not_answered_goes_elsewhere(
 async def test_a_payment_under_way_survives_the_end_of_its_connection_for_others(
     market: Market, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A call that gets no answer has the connection replaced; what is on its way may still come."""
+    """A timeout replaces the connection, but requests in flight on the old one may still finish."""
     monkeypatch.setattr(limits, "LINE_IDLE_S", 30.0)
     leader = market.cluster.nodes[0]
     await _pay(market)

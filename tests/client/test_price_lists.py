@@ -1,4 +1,4 @@
-"""Price lists out of programs; `test_card_commands.py` has what becomes of cards that change."""
+"""Price lists built in code. `test_card_commands.py` covers cards that change."""
 
 import json
 from collections.abc import Iterator
@@ -16,7 +16,7 @@ __all__ = ["cluster", "market", "run"]  # fixtures
 
 @pytest.fixture
 def shop(market: object) -> Iterator[Client]:
-    """Bob, who sells."""
+    """Sets up Bob as a seller."""
     del market
     with Client.from_profile(key="bob") as client:
         yield client

@@ -1,4 +1,4 @@
-"""Programs that fork, and programs whose threads are greenlets: the SDK works, or says why not."""
+"""With forks and greenlets, the SDK either works or raises a clear error."""
 
 import asyncio
 import os
@@ -148,7 +148,8 @@ async def test_a_fork_waits_once_for_a_loop_that_is_blocked(
     forking, started_s = threading.Thread(target=process.before), time.monotonic()
     forking.start()
     forking.join()  # blocks the loop
-    assert 0.5 <= time.monotonic() - started_s < 2  # each turn of each pool would make 5.5 s
+    # waiting for every turn of every pool would take 5.5 s
+    assert 0.5 <= time.monotonic() - started_s < 2
     await asyncio.sleep(0)
     assert all(pool.has_let_go for pool in pools)
 
@@ -164,7 +165,7 @@ async def test_a_fork_during_a_call_is_told_to_the_child(cluster: FakeCluster) -
     await process.stdin.drain()
     said = (await process.stdout.readline()).decode()
     assert "CONFIGURATION: This process was forked while" in said
-    assert said.count("ConfigurationError") == 1  # all say the same
+    assert said.count("ConfigurationError") == 1  # all children report the same error
     assert "spawn" in said
     node.gate.set()
     assert (await process.stdout.read()).decode().split() == ["1", "1"]

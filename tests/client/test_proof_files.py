@@ -1,4 +1,4 @@
-"""Receipts and checkpoints stay good on their way through editors and e-mail."""
+"""Receipts and checkpoints stay valid after passing through editors and e-mail."""
 
 import textwrap
 from collections.abc import Callable
@@ -21,7 +21,7 @@ __all__ = ["run"]  # a fixture
 
 
 def _folded(text: str) -> str:
-    """As mail programs fold plain text: at spaces, never within a word."""
+    """Wraps text as mail programs do: at spaces, never within a word."""
     lines = text.split("\n")
     return "\n".join(
         "\n".join(textwrap.wrap(line, 72, break_long_words=False, break_on_hyphens=False))
@@ -65,7 +65,7 @@ def genesis_file(tmp_path: Path) -> str:
 
 
 def test_a_receipt_says_who_paid_whom(run: Run, tmp_path: Path, genesis_file: str) -> None:
-    """In the words of the address book beside the profile, and without one in ids."""
+    """Uses names from the profile's address book, or ids if there is no address book."""
     file = tmp_path / "2.tlog-proof"
     file.write_bytes(receipt(0).encode().replace("\n", "\r\n").encode())
     ran = run("verify", str(file), "--genesis", genesis_file)

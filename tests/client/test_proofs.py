@@ -1,4 +1,4 @@
-"""Receipts and checkpoints as the SDK gathers them, from nodes that say anything at all."""
+"""The SDK collects receipts and checkpoints from nodes that may return anything."""
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -28,7 +28,7 @@ BROKEN: Final = b"no note"
 
 
 class Teller:
-    """A node that has one answer to each question, however often it is asked."""
+    """A node with a fixed response to each request."""
 
     def __init__(self, checkpoint: Note | bytes | None, proof: bytes = b"") -> None:
         self.checkpoint = checkpoint
@@ -89,7 +89,7 @@ async def asked(*tellers: Teller) -> AsyncIterator[AsyncClient]:
 
 
 class Restored(Teller):
-    """A node whose log was cut off and has grown again."""
+    """A node whose log was truncated and has grown again."""
 
     def __init__(self, leaves: list[bytes], *restorations: Note) -> None:
         super().__init__(None)
@@ -120,7 +120,7 @@ def leaves_of(text: str) -> list[bytes]:
 
 
 def cut(text: str, *, at_ns: int = TIME_NS) -> Note:
-    """The operators' decision to go on from a log of these leaves."""
+    """Builds the operators' decision to restore from a log with these leaves."""
     tree = tree_of(leaves_of(text))
     decision = restore.Restoration(origin_of(GENESIS), *tree, len(text), at_ns)
     return restore.sign(decision.encode(), GENESIS, SigningKey(b"\x20" * 32))
@@ -179,7 +179,7 @@ async def test_a_false_proof_that_the_log_goes_on_is_no_fork() -> None:
 
 @pytest.mark.parametrize("grown", ["abcdeXYZ", "abcdeX"])
 async def test_a_restored_log_is_not_called_forked(grown: str) -> None:
-    """However far it has grown since, also if it is shorter than before."""
+    """Holds for any new log size, including one smaller than before."""
     before, after = note(tree_of(leaves_of("abcdefg"))), Restored(leaves_of(grown), cut("abcde"))
     async with asked(after) as client:
         with pytest.raises(
@@ -194,7 +194,7 @@ async def test_a_restored_log_is_not_called_forked(grown: str) -> None:
 
 
 async def test_one_node_does_not_decide_whether_a_ledger_was_restored() -> None:
-    """It hides the decision, or shows one that somebody only tried out."""
+    """The node hides the decision, or presents one from a trial restore."""
     leaves, good, trial = leaves_of("abcde"), cut("abcd"), cut("abc")
     for shown in ((), (trial,), (alone(1),)):
         nodes = [Restored(leaves, *each) for each in (shown, (good,), (good,))]
@@ -207,7 +207,7 @@ async def test_one_node_does_not_decide_whether_a_ledger_was_restored() -> None:
 @pytest.mark.parametrize(
     ("grown", "decision"),
     [
-        ("abXdeXYZ", cut("abcde")),  # it lacks even what the operators wanted to be left
+        ("abXdeXYZ", cut("abcde")),  # lacks even the part that the operators decided to keep
         ("abcdeXYZ", cut("abcde", at_ns=TIME_NS - 10**9)),  # it was signed after the restoration
     ],
 )

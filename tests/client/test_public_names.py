@@ -1,4 +1,4 @@
-"""`from tallystick import …` has all that a program needs, and `import tallystick` stays quick."""
+"""`tallystick` exports everything that a program needs, and still imports quickly."""
 
 import ast
 import inspect
@@ -15,7 +15,7 @@ from tallystick.client import BlockingHold
 from tallystick.holding.reservation import Hold
 from tallystick.prices import errors as price_errors
 
-# Words of annotations that Python itself defines, or that only the SDK makes.
+# Names in annotations that Python defines, or that only the SDK instantiates.
 OTHERS = {
     *("Any", "AsyncGenerator", "Awaitable", "Callable", "Coroutine", "Decimal", "Iterable"),
     *("Iterator", "None", "NoneType", "Optional", "Path", "Sequence", "Union"),

@@ -115,7 +115,7 @@ def test_what_is_on_hold_is_listed_with_its_age(layout: ClusterLayout, accounts:
         second.capture(15)
         rows = client.open_holds(till)
         assert [(row.hold, row.rest) for row in rows] == [(first.id, 700), (second.id, 25)]
-        assert client.open_holds(shop, signer=bob) == rows  # its payee knows them, too
+        assert client.open_holds(shop, signer=bob) == rows  # the payee sees them too
         with pytest.raises(LookupError):
             client.open_holds(shop)
         key = layout.directory / "keys" / "alice-lists.key"
@@ -170,7 +170,7 @@ def test_a_channel_from_its_opening_to_its_close(layout: ClusterLayout, accounts
 
 
 def test_one_message_of_every_kind_of_outcome(layout: ClusterLayout, accounts: Accounts) -> None:
-    """What a node answers for each envelope of a message finds its way to the right one."""
+    """Each outcome in a node's response is matched to the right envelope."""
     alice, bob, till, shop = accounts
     with Client.from_profile(layout.directory, key=alice) as client:
 
@@ -231,7 +231,7 @@ def test_what_became_of_an_id(layout: ClusterLayout, accounts: Accounts) -> None
 def test_a_slow_clock_does_not_keep_anybody_from_paying(
     layout: ClusterLayout, accounts: Accounts
 ) -> None:
-    """The nodes agree on a later time, and the SDK goes by that."""
+    """The nodes agree on a later time, and the SDK uses it."""
     alice, bob, till, shop = accounts
     slow = Environment(now_ns=lambda: time.time_ns() - 3_600_000_000_000)
     with Client.from_profile(layout.directory, key=bob) as payee:
@@ -271,7 +271,7 @@ def test_who_looked_at_an_account_is_listed_from_all_nodes(
             assert client.get_accounts([shop]) != [None]
             assert client.get_accounts([till]) != [None]
     endpoints = ",".join(("127.0.0.1:9", *layout.endpoints))
-    monkeypatch.setenv("TALLYSTICK_ENDPOINTS", endpoints)  # nobody listens at the first
+    monkeypatch.setenv("TALLYSTICK_ENDPOINTS", endpoints)  # nothing listens on the first endpoint
     profile = ("-p", layout.directory)
     about_shop = ("trail", "reads", "-a", shop.hex(), *profile)
     found = json.loads(output_of(*about_shop, "--json"))
@@ -303,7 +303,7 @@ def test_auditors_read_what_happened_to_anybody(layout: ClusterLayout, accounts:
         assert [record.sequence for record in whole] == sorted({each.sequence for each in whole})
         assert (whole[0].sequence, whole[-1].sequence >= last) == (first.sequence, True)
         wanted = HistoryFilter(since_ns=whole[0].timestamp_ns)
-        for account in (till, shop):  # the same as each account's own history says
+        for account in (till, shop):  # must match each account's own history
             own = {
                 each.sequence: each
                 for each in client.history(account, wanted=wanted, with_conts=True, signer=auditor)
@@ -317,7 +317,7 @@ def test_auditors_read_what_happened_to_anybody(layout: ClusterLayout, accounts:
                     for effect in ours[sequence].effects
                     if account in {effect.debit_account, effect.credit_account}
                 )
-                whose = record.hold_expired  # there anybody's hold counts, here the account's
+                whose = record.hold_expired  # there it covers any hold, here only the account's
                 assert ours[sequence].hold_expired >= whose
                 assert replace(ours[sequence], effects=effects, hold_expired=whose) == record
         ending = list(client.history.of_ledger(last, signer=auditor))
@@ -328,7 +328,7 @@ def test_auditors_read_what_happened_to_anybody(layout: ClusterLayout, accounts:
             next(iter(client.history.of_ledger(0, signer=auditor)))
 
 
-@pytest.mark.thorough  # test_first_payment.py has a receipt checked, too
+@pytest.mark.thorough  # test_first_payment.py also verifies a receipt
 def test_a_record_is_proved_by_all_nodes_and_checked_offline(
     layout: ClusterLayout, accounts: Accounts, tmp_path: Path
 ) -> None:
@@ -353,7 +353,7 @@ def test_a_record_is_proved_by_all_nodes_and_checked_offline(
     assert (said["kind"], said["fields"]["amount"], said["cosigners"]) == ("TRANSFER", 7, [1, 2, 3])
     file.write_text(file.read_text().replace("index ", "index 1"))
     assert run("verify", str(file), *genesis).exit_code == 1
-    assert run("receipt", till.hex(), "1", *options).exit_code == 1  # none of this account's
+    assert run("receipt", till.hex(), "1", *options).exit_code == 1  # not a record of this account
 
     watched, cluster = tmp_path / "log.note", options[:2]
     first = run("checkpoint", str(watched), *cluster)

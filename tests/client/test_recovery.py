@@ -11,7 +11,7 @@ VAULT, HEIR, OTHER = (SigningKey(bytes((number,)) * 32) for number in (0x71, 0x7
 
 
 async def _vault(market: Market) -> Signer:
-    """A RECOVERY key of the payer's."""
+    """Adds a RECOVERY key for the payer."""
     await market.client.add_key(VAULT, Scope.RECOVERY)
     return Signer(VAULT, market.payer.principal)
 

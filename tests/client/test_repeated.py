@@ -1,4 +1,4 @@
-"""References that were paid again after the ledger had forgotten them are found."""
+"""Detects references that were paid again after their idempotency window expired."""
 
 from tests.client.fake_node import FakeCluster
 from tests.client.test_cli import Run, cluster, market, run
@@ -9,7 +9,7 @@ __all__ = ["cluster", "market", "run"]
 
 
 def forget(cluster: FakeCluster) -> None:
-    """What a day did to the references of ledgers that earlier releases made."""
+    """Expires references, as ledgers from earlier releases did after a day."""
     references = cluster.ledger.state.references
     for row in list(references):
         references.remove(row.sequence_number)
@@ -23,7 +23,7 @@ def test_what_was_paid_again_is_listed_with_all_its_payments(run: Run, market: F
         assert run(*line.split()).exit_code == 0
     pay = "transfer {} shop 5 USD --reference 4711 --unique -k alice"
     once = "transfer till shop 5 USD --reference 12 --unique -k alice"
-    note = "transfer till shop 1 USD --reference 1 -k alice"  # a number that may come again
+    note = "transfer till shop 1 USD --reference 1 -k alice"  # a reference that may repeat
     back = "transfer shop till 2 USD --reference 4711 --unique -k bob"  # Bob's own 4711
     for line in (pay.format("till"), once, note, note, back):
         assert run(*line.split()).exit_code == 0

@@ -26,7 +26,8 @@ async def test_what_was_registered_can_be_read_back(market: Market) -> None:
     found = await client.rows.get(ListRow, [lists[1], bytes(16), lists[0]])
     assert [row and len(row.ids) for row in found] == [1, None, 2]
     assert [row async for row in client.rows(ListRow, signer=payee)] == []
-    (known,) = await client.rows.get(ListRow, lists[:1], signer=payee)  # as a grant names it
+    # readable because a grant refers to it
+    (known,) = await client.rows.get(ListRow, lists[:1], signer=payee)
     assert known is not None
     assert known.owner == market.payer.principal
     assert [row async for row in client.rows(RelationRow)] == []

@@ -1,4 +1,4 @@
-"""docs/guides/sdk.md: its endpoint bills, also those who hang up, and its tables are those of the code."""
+"""docs/guides/sdk.md: the example bills even on disconnect, and the tables match the code."""
 
 import asyncio
 import importlib.util
@@ -40,11 +40,11 @@ def framework(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -
 
 
 class Service:
-    """The module that the example calls the reader's own."""
+    """Stands in for the reader's own module in the example."""
 
     def __init__(self, market: Market) -> None:
         self.module = ModuleType("my_service")
-        self.spoken = asyncio.Event()  # the model has said its first words
+        self.spoken = asyncio.Event()  # set once the model has produced its first words
         self.goes_on = asyncio.Event()
         vars(self.module).update(
             MODEL="m-small",
@@ -65,7 +65,7 @@ class Service:
 async def served(
     page: str, framework: None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> AsyncIterator[tuple[Any, Service, Market]]:
-    """The example as it stands in the page, on a ledger whose time is now."""
+    """Loads the page's example verbatim, on a ledger that runs on the current time."""
     del framework
     async with FakeCluster(1) as cluster:
         market = await populate(cluster)
@@ -188,7 +188,7 @@ async def test_an_answer_ends_where_the_money_does(served: tuple[Any, Service, M
 
 
 def test_the_table_has_all_kinds_of_errors(page: str) -> None:
-    """Those that stand directly below the root or a record's refusal; others are subclasses."""
+    """Covers direct subclasses of the root error and of record rejections only."""
     listed = set(re.findall(r"^\| `(\w+)` \|", page, re.MULTILINE))
     parents = (errors.TallystickError, errors.RecordRefused)
     kinds = {kind.__name__ for parent in parents for kind in parent.__subclasses__()}

@@ -1,4 +1,4 @@
-"""`tallystick show`: what it says is true of the whole ledger, or it says whose part it means."""
+"""`tallystick show` reports on the whole ledger, or says whose view it is limited to."""
 
 import pytest
 from tests.client.fake_node import FakeCluster
@@ -10,12 +10,12 @@ from tallystick.reading.reads import ANYBODY
 
 __all__ = ["cluster", "market", "run"]  # fixtures
 
-OLD_ID = "07" * 10 + "00" * 6  # made in 1970: no envelope with it can be ordered any more
+OLD_ID = "07" * 10 + "00" * 6  # dated 1970, so an envelope with this id can no longer commit
 
 
 @pytest.fixture
 def paid(run: Run, market: FakeCluster) -> str:
-    """The id of an envelope by which Alice paid Bob."""
+    """Returns the id of an envelope in which Alice paid Bob."""
     del market
     assert run("key", "add", "eyes", "--scope", "audit", "-k", "operator").exit_code == 0
     ran = run(
@@ -25,7 +25,7 @@ def paid(run: Run, market: FakeCluster) -> str:
 
 
 def test_who_was_paid_is_not_told_that_it_never_happened(run: Run, paid: str) -> None:
-    """NEVER is what tells people that paying again is safe."""
+    """NEVER signals that it is safe to pay again."""
     for who in ("bob", "operator"):
         assert run("show", paid, "-k", who, "--json").json == {"presence": "NOT_YOURS"}
         said = run("show", paid, "-k", who).out

@@ -1,4 +1,4 @@
-"""Sizing of holds: the strategies as numbers, and what `observe` makes of them on a ledger."""
+"""Hold sizing: the strategies' arithmetic, and how `observe` applies them on a ledger."""
 
 import asyncio
 
@@ -60,7 +60,7 @@ def test_the_window_forgets_the_oldest_and_labels_are_bounded(
     assert past.percentile(PAYEE, "m", 1) == 91
     monkeypatch.setattr("tallystick.holding.sizing.MAX_LABELS", 2)
     past.add(PAYEE, "n", 1)
-    past.add(PAYEE, "m", 1)  # asked for last, so it stays
+    past.add(PAYEE, "m", 1)  # most recently used, so it stays
     past.add(PAYEE, "o", 1)
     assert [past.count(PAYEE, label) for label in "mno"] == [10, 0, 1]
 
@@ -193,7 +193,7 @@ async def test_a_client_that_disconnects_is_charged_even_if_cancelled_twice(mark
     task = asyncio.create_task(serve())
     hold = await opened
     task.cancel()
-    await asyncio.sleep(0)  # it is at its block's end now
+    await asyncio.sleep(0)  # the task is now leaving its `async with` block
     task.cancel()
     with pytest.raises(asyncio.CancelledError):
         await task
@@ -208,7 +208,7 @@ async def test_a_stream_that_cannot_be_extended_uses_up_what_is_pinned(market: M
     async with client.reserve(
         market.payer_account, market.payee_account, 1_000, sizing=sizing, payee=market.payee
     ) as hold:
-        await hold.observe(95)  # would like more, and is refused; 5 are left
+        await hold.observe(95)  # the extension is rejected; 5 are left
         assert (hold.room, hold.is_cut) == (5, False)
         await hold.observe(100)
         with pytest.raises(errors.HoldExhausted) as caught:
@@ -313,7 +313,7 @@ async def test_a_payee_that_serves_alone_asks_the_payer(market: Market) -> None:
 
     async def ask(hold: HoldId, amount: int) -> None:
         asked.append(amount)
-        if len(asked) < 3:  # afterwards it promises, and does nothing
+        if len(asked) < 3:  # later calls return without extending
             await payer.extend(hold, amount)
 
     sizing = _sizing(market)

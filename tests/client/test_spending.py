@@ -1,4 +1,4 @@
-"""Limits, keys under keys and zones, from the SDK: against nodes that run the specification."""
+"""Limits, sub-keys and zones through the SDK, against nodes that run the specification."""
 
 import re
 from datetime import UTC, datetime
@@ -17,7 +17,7 @@ AGENT, TOOL = SigningKey(b"\x61" * 32), SigningKey(b"\x62" * 32)
 
 
 async def _agents(market: Market) -> tuple[Signer, Signer]:
-    """An agent's key, and its tool's under it."""
+    """Adds an agent's key, and a sub-key for its tool."""
     signers = []
     for key in (AGENT, TOOL):
         await market.client.add_key(key, Scope.SPEND)

@@ -110,7 +110,7 @@ async def test_the_leader_dies_under_a_stream(market: Market) -> None:
 
 
 async def test_refusals_that_decide_nothing_after_doubt(market: Market) -> None:
-    """Ordered, answer lost, then TOO_LATE from one who has not the id: sent again until known."""
+    """Committed, response lost, then TOO_LATE from a node without the id: resent until known."""
     cluster = market.cluster
     cluster.nodes[0].manners.extend([Manner.DROP_ANSWER])
     cluster.nodes[1].manners.extend([Manner.TOO_LATE])

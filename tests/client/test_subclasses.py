@@ -1,4 +1,4 @@
-"""Subclasses of the client: what they put in a method's place, other methods call too."""
+"""When a client subclass overrides a method, other methods call the override."""
 
 from typing import Any
 
@@ -14,7 +14,7 @@ from tallystick_ledger.state_rows import AccountRow
 
 
 class Shop(AsyncClient):
-    """Notes what it does; signs for whoever is served."""
+    """Records its calls, and signs as the customer being served."""
 
     served: Signer
 
@@ -37,7 +37,7 @@ class Shop(AsyncClient):
         return await super().get_account(*args, **options)
 
     async def open_accounts(self, *args: Any, **options: Any) -> list[Created[AccountId]]:
-        """As the groups have it."""
+        """Delegates to the method group."""
         self.noted.append("open_accounts")
         return await self.accounts.open_many(*args, **options)
 
@@ -45,7 +45,7 @@ class Shop(AsyncClient):
 
 
 class Branch(Shop):
-    """Inherits all that."""
+    """Inherits all overrides."""
 
 
 @pytest.fixture(params=[Shop, Branch])

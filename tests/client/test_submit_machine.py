@@ -1,16 +1,16 @@
-"""Exactly once, under Hypothesis: the SDK against nodes that lead, die, lose answers and forget.
+"""Hypothesis tests of exactly-once submission under elections, crashes and lost responses.
 
-`sim_cluster.py` decides nothing by itself; the rules here do. Payments travel alone, together and
-on a stream; the same bytes are sent again at any time, as another process would; other bytes come
-under the same id. After each step, for every call that has ended:
+The rules here drive `sim_cluster.py`. Payments are sent singly, in batches and on a stream. The
+same bytes are resent at any time, as another process might do, and different bytes are sent under
+the same id. After each step, for every finished call:
 
-* an envelope was executed at most once, and the payee has what the executed ones say;
-* a receipt is what the ledger has of these very bytes;
-* what was refused for its time or its id is not executed, neither before nor ever after;
-* what was refused otherwise, or never sent, is not executed unless somebody sent it another time;
-* what `resolve` said stays true.
+* an envelope was executed at most once, and the payee's balance matches the executed ones;
+* a receipt matches the ledger's entry for exactly these bytes;
+* an envelope rejected for its time or id is never executed, before or after;
+* one that was otherwise rejected or never sent is not executed unless it was also sent again;
+* a result of `resolve` stays true.
 
-A run ends with all nodes well. By then every call has ended, and what was unknown is decided.
+A run ends with all nodes healthy. By then every call has finished and every outcome is known.
 """
 
 import asyncio
@@ -56,11 +56,11 @@ class Call:
     stored: Stored
     began_s: float
     work: "asyncio.Future[Any]"
-    position: int = 0  # among the outcomes of a stream's message
+    position: int = 0  # index among the outcomes of a stream message
     ended_s: float = float("inf")
 
     def outcome(self) -> Receipt | Exception | None:
-        """What the caller was told; None if nothing yet."""
+        """The outcome that the caller received, or None if it is pending."""
         if not self.work.done():
             return None
         error = self.work.exception()
@@ -73,7 +73,7 @@ class Call:
 
 @dataclass(slots=True, eq=False)
 class Payment:
-    """An envelope, and all that was ever said of it."""
+    """An envelope, and every outcome ever reported for it."""
 
     stored: Stored
     amount: int
@@ -82,7 +82,7 @@ class Payment:
 
     @property
     def is_alone(self) -> bool:
-        """Whether it was sent once."""
+        """Whether it was sent only once."""
         return len(self.calls) == 1
 
 
@@ -148,7 +148,7 @@ class SubmitMachine(RuleBasedStateMachine):
             await self.closing
 
     def happen(self, seconds: float = 0.0) -> None:
-        """Everything that follows at once, or within so many seconds."""
+        """Runs everything that is due now or within the given number of seconds."""
         self.loop.pass_time(seconds)
         for payment in self.payments:
             for call in payment.calls:
@@ -182,14 +182,14 @@ class SubmitMachine(RuleBasedStateMachine):
 
     @rule(past=PAST, deadline_s=st.sampled_from([None, 0.5, 3.0]))
     def send_the_same_again(self, past: int, deadline_s: float | None) -> None:
-        """As a program does that found the envelope in its own database."""
+        """Resends an envelope, like a program that found it in its own database."""
         if self.payments:
             self.send(self.payments[past % len(self.payments)], deadline_s)
             self.happen()
 
     @rule(past=PAST)
     def send_the_same_again_when_it_is_late(self, past: int) -> None:
-        """Just behind `valid_until`, if that is near."""
+        """Resends just after `valid_until`, if that is near."""
         open_ones = [item for item in self.payments if not self.was_executed(item.stored)]
         if open_ones:
             payment = open_ones[past % len(open_ones)]
@@ -251,7 +251,7 @@ class SubmitMachine(RuleBasedStateMachine):
 
     @rule(node=NODE)
     def notice(self, node: int) -> None:
-        """A former leader learns that it does not lead."""
+        """Lets a stale leader learn that it was deposed."""
         former = self.cluster.nodes[node]
         if former is not self.cluster.leader:
             former.give_up()
@@ -273,7 +273,7 @@ class SubmitMachine(RuleBasedStateMachine):
 
     @rule(overloaded=st.sampled_from([True, True, False]))
     def be_overloaded(self, overloaded: bool) -> None:
-        """Whoever leads now; until it crashes, or is not any more."""
+        """Overloads the current leader until it crashes or recovers."""
         if self.cluster.leader is not None:
             self.cluster.leader.overloaded = overloaded
 
@@ -284,7 +284,7 @@ class SubmitMachine(RuleBasedStateMachine):
     # -- checks ------------------------------------------------------------------------------------
 
     def entry_of(self, stored: Stored) -> Committed | None:
-        """What the ledger has of these very bytes, or of others under their id."""
+        """Returns the ledger's entry for these bytes, or for other bytes with the same id."""
         return self.cluster.ledger.by_id.get((stored.principal, stored.envelope_id))
 
     def was_executed(self, stored: Stored) -> bool:
@@ -339,7 +339,7 @@ class SubmitMachine(RuleBasedStateMachine):
     # -- the end -----------------------------------------------------------------------------------
 
     def let_all_end(self) -> None:
-        """All nodes are well, and time passes until nothing can be undecided."""
+        """Heals all nodes and advances time until every outcome is decided."""
         cluster = self.cluster
         for node in cluster.nodes:
             node.is_up, node.overloaded, node.answers = True, False, ""
@@ -394,14 +394,14 @@ class SubmitMachine(RuleBasedStateMachine):
         for payment in self.payments:
             for work in (*(call.work for call in payment.calls), *payment.looks):
                 if not work.cancelled():
-                    work.exception()  # known: asyncio need not complain of it
+                    work.exception()  # retrieve it, so that asyncio does not warn
 
 
 def test_everything_is_executed_at_most_once_and_told_as_it_is() -> None:
     totals = SubmitMachine.totals
     totals.clear()
     stateful.run_machine(SubmitMachine, examples=300, steps=40)
-    # The examples do what they are meant to do.
+    # The examples must reach every wanted case.
     assert not {name: totals[name] for name in WANTED if totals[name] < 5}, totals
 
 
@@ -421,7 +421,7 @@ WANTED = (
 
 
 class Impatient(AsyncClient):
-    """Takes "unknown" for "no", and pays with a new envelope."""
+    """Treats an unknown outcome as a failure, and pays again with a new envelope."""
 
     async def submit(
         self,
@@ -442,7 +442,7 @@ class Impatient(AsyncClient):
 
 
 class Careless(Waiting[Any]):
-    """Forgets that its bytes are on their way."""
+    """Forgets that its bytes are in flight."""
 
     __slots__ = ()
 
@@ -456,7 +456,7 @@ class Careless(Waiting[Any]):
 
 
 class Hasty(SimNode):
-    """Says TOO_LATE by its clock alone."""
+    """Returns TOO_LATE based only on its own clock."""
 
     def may_be_under_way(self, envelope: bytes) -> bool:
         del envelope
@@ -492,7 +492,7 @@ def test_doubt_that_is_forgotten_is_noticed(monkeypatch: pytest.MonkeyPatch) -> 
 
 
 def test_believing_one_node_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    """One that goes by its clock alone says TOO_LATE too early; a second word makes up for it."""
+    """A node that trusts its own clock returns TOO_LATE too early. A second node corrects that."""
 
     async def believe(_: Confirmer, __: Stored, told: Verdict | None, ___: str) -> Verdict | None:
         return told

@@ -1,4 +1,4 @@
-"""The blocking client is the other one, waited for."""
+"""The blocking client mirrors the async client."""
 
 import asyncio
 import inspect
@@ -80,7 +80,7 @@ def test_every_method_of_a_group_has_its_blocking_twin(
     ("blocking_type", "async_type"), [(Client, AsyncClient), (BlockingHold, Hold), *GROUPS]
 )
 def test_twins_take_the_same_arguments(blocking_type: type, async_type: type) -> None:
-    """Those written by hand, too."""
+    """Includes the hand-written methods."""
     compared = 0
     for name, method in inspect.getmembers(async_type, inspect.isfunction):
         twin = getattr(blocking_type, name, None)

@@ -1,4 +1,4 @@
-"""Tables on terminals: whatever the width, no number, date or id is cut or left out."""
+"""Terminal tables never truncate or omit a number, date or id, at any width."""
 
 import random
 import re

@@ -1,4 +1,4 @@
-"""Text files: read as people save them; written whole, kept apart, and never half."""
+"""Text files are read as editors save them, and written atomically and separately."""
 
 import errno
 import fcntl
@@ -48,7 +48,7 @@ both_ways = pytest.mark.parametrize(
 
 @both_ways
 def test_a_pipe_or_device_stays_one(tmp_path: Path, write: Callable[[Path], object]) -> None:
-    """As /dev/null, which root could replace by a file."""
+    """For example /dev/null, which root could replace with a regular file."""
     pipe, link = tmp_path / "pipe", tmp_path / "link"
     os.mkfifo(pipe)
     link.symlink_to(pipe)

@@ -16,7 +16,7 @@ WINTER = datetime(2026, 12, 1, tzinfo=UTC), datetime(2027, 2, 1, tzinfo=UTC)
 
 @pytest.fixture
 def system(tmp_path: Path) -> Iterator[Path]:
-    """An operating system's database that a test fills."""
+    """A system time-zone database that a test can fill."""
     caches = (time_zones.database, time_zones.time_zone, time_zones._of_system)
     before = zoneinfo.TZPATH
     zoneinfo.reset_tzpath([tmp_path])
@@ -31,7 +31,7 @@ def system(tmp_path: Path) -> Iterator[Path]:
 
 
 def fill(folder: Path, version: str) -> None:
-    """Calls Shanghai's table Vancouver's, so that a test sees which database is read."""
+    """Stores Shanghai's data as Vancouver's, so that a test can see which database is read."""
     (folder / "tzdata.zi").write_text(f"# version {version}\n")
     (folder / "America").mkdir()
     table = time_zones._package().joinpath("Asia", "Shanghai").read_bytes()

@@ -1,4 +1,4 @@
-"""`tallystick trail reads`: one list from what several nodes said."""
+"""`tallystick trail reads` merges the audit logs of several nodes."""
 
 from pathlib import Path
 from types import SimpleNamespace

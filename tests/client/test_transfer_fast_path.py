@@ -1,4 +1,4 @@
-"""A plain transfer is a `Transfer`: it takes nothing else, and has the same bytes."""
+"""The transfer fast path accepts the same input as `Transfer` and produces the same bytes."""
 
 from itertools import product
 

@@ -1,4 +1,4 @@
-"""The hand-made encodings of Submit agree with protobuf's own, in both directions."""
+"""The hand-written Submit encoding agrees with protobuf's, in both directions."""
 
 import pytest
 from hypothesis import given
@@ -65,7 +65,7 @@ def test_short_outcomes_are_what_protobuf_writes(results: bytes) -> None:
 
 @given(st.binary(max_size=60))
 def test_arbitrary_bytes_are_decoded_as_protobuf_does_or_refused(message: bytes) -> None:
-    """Never anything but WireError, and never another content than protobuf's."""
+    """Decoding either raises WireError or gives the same content as protobuf."""
     try:
         decoded = wire.decode_submit_response(message)
     except wire.WireError:
@@ -92,7 +92,7 @@ def test_unknown_fields_are_skipped() -> None:
     "message",
     [
         b"\x0a",  # no length
-        b"\x0a\x05abc",  # shorter than it says
+        b"\x0a\x05abc",  # shorter than its declared length
         b"\x0a\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01",  # 2**64 - 1 bytes
         b"\x08\x01",  # field 1 as a number
         b"\x0b",  # a group

@@ -1,4 +1,4 @@
-"""The SDK without the native core: plain Python does the same, and nothing waits for the core."""
+"""The SDK behaves the same in pure Python, and never depends on the native core."""
 
 import os
 import subprocess
@@ -36,9 +36,9 @@ with Client.from_profile(sys.argv[1], read_deadline_s=5) as client:
     print(client.balance(shop, signer=bank))
 """
 
-# What the core would do here: seal, hash, check keys and proofs.
+# These cover what the core would do: seal, hash, and check keys and proofs.
 QUICK = ("test_money.py", "test_onboarding.py")
-# The others whose programs hash, sign or verify in this process.
+# The other tests that hash, sign or verify in-process.
 REST = (
     "test_cards.py",
     "test_channels.py",
@@ -68,7 +68,7 @@ def test_a_server_without_the_core_signs_customers_up_and_charges_them(tmp_path:
 
 
 def pass_without_core(*files: Path) -> None:
-    """Runs test files in a process of their own, where the SDK does not find the core."""
+    """Runs test files in a separate process in which the SDK cannot find the core."""
     command = [sys.executable, "-m", "pytest", "-q", "-p", "tests.client.without_core"]
     command += ["-p", "no:cacheprovider", "-m", "not (cluster or thorough or install or faults)"]
     own = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST")}

@@ -1,4 +1,4 @@
-"""What histories say in words: everything there is has some, and the amounts add up."""
+"""Every history entry has a text description, and the amounts add up."""
 
 import re
 from collections import defaultdict
@@ -46,7 +46,7 @@ def test_each_kind_and_each_cause_has_words() -> None:
 
 
 def book_of(state: State) -> AddressBook:
-    """An address book that knows everybody."""
+    """Returns an address book with names for all parties."""
     book = AddressBook(Path("book"))
     book.units = {row.symbol: UnitEntry(row.unit, row.exponent) for row in state.units}
     for number, row in enumerate(state.accounts):
@@ -92,7 +92,7 @@ def test_a_sheet_has_words_for_each_movement() -> None:
 
 
 def test_an_exchange_is_told_in_the_unit_of_each_half() -> None:
-    """The record names two accounts of one unit; the other half is an effect in another one."""
+    """The record names two accounts in one unit. The other half is an effect in another unit."""
     usd, eur = UnitId(b"\x01" * 16), UnitId(b"\x02" * 16)
     book = AddressBook(Path("book"), {"USD": UnitEntry(usd, 2), "EUR": UnitEntry(eur, 2)})
     ids = {name: AccountId(bytes([at]) * 16) for at, name in enumerate(("till", "maker"), 10)}

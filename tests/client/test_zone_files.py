@@ -1,4 +1,4 @@
-"""The file of a time zone: read as people and programs save it; its instants are exact."""
+"""Time-zone files are read as editors and programs save them, with exact instants."""
 
 from pathlib import Path
 

@@ -1,6 +1,6 @@
-"""Runs `tallystick` in this process as a shell does, with its messages and exit codes.
+"""Runs `tallystick` in-process, with the same messages and exit codes as in a shell.
 
-A process of its own would take a second or two to import everything.
+A subprocess would spend a second or two on imports.
 """
 
 import io
@@ -13,7 +13,7 @@ from tallystick import cli
 
 
 class Ran(NamedTuple):
-    """How a command ended, and what it printed."""
+    """A command's exit code and output."""
 
     exit_code: int
     out: str
@@ -21,7 +21,7 @@ class Ran(NamedTuple):
 
 
 def run(*command: object) -> Ran:
-    """Runs a command to its end."""
+    """Runs a command to completion."""
     out, err, exit_code = io.StringIO(), io.StringIO(), 0
     argv = ["tallystick", *map(str, command)]
     with mock.patch.object(sys, "argv", argv), redirect_stdout(out), redirect_stderr(err):
@@ -33,7 +33,7 @@ def run(*command: object) -> Ran:
 
 
 def output_of(*command: object) -> str:
-    """Returns what a command prints for programs; it has to succeed."""
+    """Returns the machine-readable output of a command that must succeed."""
     ran = run(*command)
     assert ran.exit_code == 0, ran.err
     return ran.out

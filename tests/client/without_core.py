@@ -1,7 +1,7 @@
-"""A plugin for pytest: the SDK in this process finds no native core, as on a machine without cargo.
+"""A pytest plugin that hides the native core from the SDK, as on a machine without cargo.
 
-The fake nodes are made of a node's own parts, which need it, so it comes back once the SDK has
-looked: `python -m pytest -p tests.client.without_core tests/client/test_money.py`.
+The fake nodes use real node components that need the core, so it is restored after the SDK has
+checked: `python -m pytest -p tests.client.without_core tests/client/test_money.py`.
 """
 
 import sys

@@ -14,7 +14,7 @@ from tallystick_loadtests.machine import require_disk
 
 @pytest.fixture
 def nodes(tmp_path: Path) -> Iterator[Nodes]:
-    """Three nodes that run and agree on a leader; all of theirs is gone afterwards."""
+    """Three running nodes that agree on a leader. They are cleaned up afterwards."""
     with nodes_in(tmp_path) as made:
         made.start()
         made.ready()
@@ -23,7 +23,7 @@ def nodes(tmp_path: Path) -> Iterator[Nodes]:
 
 @pytest.fixture
 def changeable(tmp_path: Path) -> Iterator[Nodes]:
-    """Three nodes of a ledger whose nodes can change."""
+    """Three nodes of a ledger that supports membership changes."""
     require_disk(tmp_path)
     directory = tmp_path / "cluster"
     made = Nodes(create_cluster(directory, node_count=3, now_ns=time.time_ns()))

@@ -1,9 +1,8 @@
-"""What must happen when a disk fails, whichever way it does: told once, for all kinds of failure.
+"""Disk failure scenarios, shared by all kinds of failure.
 
-A `Break` makes the disk of a running, idle node fail from its next write or sync on; the tests in
-test_write_failures.py and in tests/faults bring different ones. Each scenario breaks disks while
-the cluster is idle, so that what follows can be said exactly: nothing that was submitted later may
-count as durable on a broken node.
+A `Break` makes the disk of a running, idle node fail from its next write or sync.
+test_write_failures.py and tests/faults supply different ones. Disks are broken while the cluster is
+idle, so the expectation is exact: nothing submitted later may count as durable on a broken node.
 """
 
 import asyncio
@@ -30,12 +29,12 @@ MAJORITY = 2
 
 @dataclass(frozen=True)
 class Break:
-    """How a disk fails.
+    """One kind of disk failure.
 
     Attributes:
-        apply: makes the disk of a running node fail: (cluster, node).
-        says: what the node's last words must contain, each of them.
-        mend: undoes what outlives the process: (cluster, node).
+        apply: Makes the disk of a running node fail: (cluster, node).
+        says: Strings that must all appear in the node's final log output.
+        mend: Undoes any effects that outlive the process: (cluster, node).
     """
 
     apply: Callable[[Nodes, int], None]
@@ -44,7 +43,7 @@ class Break:
 
 
 def _prepared(nodes: Nodes) -> tuple[Traffic, AcknowledgementLog]:
-    """An idle cluster in which something was acknowledged, and all nodes have all of it."""
+    """Brings the cluster to an idle state with acknowledged, fully replicated payments."""
     traffic, witness = setup_traffic(nodes.layout), AcknowledgementLog()
     asyncio.run(nodes.acknowledge(traffic, witness, BEFORE, workers=WORKERS))
     nodes.settled()
@@ -62,7 +61,9 @@ def _ended_by_it(nodes: Nodes, raft_id: int, breaking: Break) -> None:
 def _heal(
     nodes: Nodes, witness: AcknowledgementLog, broken: Sequence[int], breaking: Break
 ) -> None:
-    """Restart with whole disks: everything acknowledged is there, on all nodes, once."""
+    """Restarts with healthy disks, and checks that all nodes have each acknowledged payment
+    once.
+    """
     for raft_id in broken:
         breaking.mend(nodes, raft_id)
         nodes.start(raft_id)
@@ -71,7 +72,7 @@ def _heal(
 
 
 def follower_fails(nodes: Nodes, breaking: Break) -> None:
-    """The others go on, and never learn that the follower has anything new."""
+    """Checks that the other nodes continue, and the follower never reports new entries."""
     traffic, witness = _prepared(nodes)
     leader = nodes.leader()
     broken = next(raft_id for raft_id in nodes.raft_ids if raft_id != leader)
@@ -83,14 +84,14 @@ def follower_fails(nodes: Nodes, breaking: Break) -> None:
     asyncio.run(nodes.acknowledge(traffic, witness, AFTER, workers=WORKERS, seed=2))
     assert witness.count >= before + AFTER
     _ended_by_it(nodes, broken, breaking)
-    leader = nodes.leader(*others)  # not always the one from before
+    leader = nodes.leader(*others)  # the leader may have changed
     assert nodes.must_say(leader).commit_index > had
     assert nodes.match_index(leader, broken) <= had
     _heal(nodes, witness, [broken], breaking)
 
 
 def leader_fails(nodes: Nodes, breaking: Break) -> None:
-    """It acknowledges nothing more; what it was given is decided by the others, once."""
+    """Checks that the leader stops acknowledging, and the others decide its envelopes once."""
     traffic, witness = _prepared(nodes)
     broken = nodes.leader()
     others = [raft_id for raft_id in nodes.raft_ids if raft_id != broken]
@@ -105,7 +106,7 @@ def leader_fails(nodes: Nodes, breaking: Break) -> None:
 
 
 def all_fail(nodes: Nodes, breaking: Break) -> None:
-    """Nobody is told anything; after the repair the very same envelopes are decided."""
+    """Checks that nothing is acknowledged, and the same envelopes are decided after the repair."""
     traffic, witness = _prepared(nodes)
     for raft_id in nodes.raft_ids:
         breaking.apply(nodes, raft_id)
@@ -130,10 +131,10 @@ def all_fail(nodes: Nodes, breaking: Break) -> None:
 
 
 def _a_majority_ended(nodes: Nodes, breaking: Break) -> None:
-    """Wait until two of three are gone, and end the third unless its own disk has done so.
+    """Waits for two of three nodes to exit, and kills the third if it is still running.
 
-    A follower that had nothing to write by then never will have. A leader learns of its own disk
-    or of its loneliness a little later than the others end: both are waited for.
+    A follower with nothing to write by then will never write. A leader notices its disk failure or
+    its lost quorum slightly after the others exit, so this waits for both.
     """
 
     def ended() -> list[int]:
@@ -155,7 +156,7 @@ def _a_majority_ended(nodes: Nodes, breaking: Break) -> None:
 
 
 def _is_acknowledged(nodes: Nodes, raft_id: int, envelope: bytes) -> bool:
-    """Whether this very node answers that the envelope was ordered."""
+    """Whether this specific node reports the envelope as committed."""
     with contextlib.suppress(grpc.RpcError):
         answer = nodes.submit(raft_id, envelope)
         code = Code(int.from_bytes(answer.outcomes[:2], "little"))

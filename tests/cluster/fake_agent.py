@@ -1,7 +1,7 @@
-"""Two ledgers of one node each, and an agent between them that does what a test tells it.
+"""Two single-node ledgers, and a scripted relayer between them.
 
-The agent runs in the background loop of the blocking clients. It keeps nothing and survives
-nothing: the tests are about the payer.
+The relayer runs in the background loop of the blocking clients. It has no persistence or recovery,
+because the tests are about the payer.
 """
 
 import asyncio
@@ -36,12 +36,14 @@ def status(number: int, more: str = "") -> bytes:
 
 
 class Agent:
-    """Sells 7.20 CNY for a dollar, with a fee of 0.10 USD and 1 %.
+    """A relayer that sells 7.20 CNY per dollar, for a fee of 0.10 USD plus 1 %.
 
     Attributes:
-        does: With a hold: "pay", "nothing", "cheat" (one step too little), "take a part", a reason.
-        changes: Of its offer.
-        answers: By the first part of a path: changes the honest answer; None keeps silent.
+        does: Its action on a hold: "pay", "nothing", "cheat" (one minor unit short), "take a part",
+            or a return reason.
+        changes: Overrides for its offer.
+        answers: Functions that alter the honest response, by first path segment. None means no
+            response.
         asked: The paths of all requests.
     """
 
@@ -134,7 +136,7 @@ class World:
     rival: Agent
 
     def balances(self) -> tuple[int, int]:
-        """What alice can spend, and what the provider has."""
+        """Returns alice's available balance and the provider's balance."""
         with (
             Client.from_profile(self.south, key="alice") as alice,
             Client.from_profile(self.north, key="provider") as provider,
@@ -145,7 +147,7 @@ class World:
 
 @contextmanager
 def world_in(home: Path) -> Iterator[World]:
-    """All are introduced to `south`: provider@north, other@north, swift and the dearer rival."""
+    """Introduces provider@north, other@north, swift and the more expensive rival to `south`."""
     south, north = home / "south", home / "north"
     with ExitStack() as stack:
         clusters = []
@@ -154,7 +156,8 @@ def world_in(home: Path) -> Iterator[World]:
             clusters.append(
                 Nodes(create_cluster(each, node_count=1, now_ns=time.time_ns(), terms=terms))
             )
-            stack.callback(lambda each=each: stop_nodes(ClusterLayout.open(each)))  # added ones
+            # includes nodes added later
+            stack.callback(lambda each=each: stop_nodes(ClusterLayout.open(each)))
             stack.callback(clusters[-1].put_away)
             clusters[-1].start()
         for nodes in clusters:

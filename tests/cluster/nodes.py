@@ -1,4 +1,4 @@
-"""Node processes that belong to one test: started, frozen, broken, killed, asked, and put away."""
+"""Node processes owned by one test: start, freeze, break, kill, query and clean up."""
 
 import asyncio
 import json
@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     import subprocess
 
 WAIT_S = 60.0
-POLL_S = 0.2  # asking three nodes takes a fifth of that in processor time
+POLL_S = 0.2  # polling three nodes takes a fifth of this in CPU time
 CALL_TIMEOUT_S = 5.0
 PATIENCE_S = 30.0
 
@@ -55,10 +55,10 @@ class Nodes:
         self._processes: dict[int, subprocess.Popen[bytes]] = {}
         self._log_starts: dict[int, int] = {}
 
-    # -- life and death --------------------------------------------------------------------------
+    # -- lifecycle -------------------------------------------------------------------------------
 
     def start(self, *raft_ids: int, env: dict[str, str] | None = None) -> None:
-        """Start these nodes, or all."""
+        """Starts the given nodes, or all nodes."""
         for raft_id in raft_ids or self.raft_ids:
             path = self.directory(raft_id) / LOG_FILE
             self._log_starts[raft_id] = path.stat().st_size if path.exists() else 0
@@ -68,21 +68,21 @@ class Nodes:
         self._processes[raft_id].send_signal(number)
 
     def kill(self, *raft_ids: int) -> None:
-        """SIGKILL these nodes, or all, and collect them."""
+        """Sends SIGKILL to the given nodes, or all nodes, and reaps them."""
         for raft_id in raft_ids or self.raft_ids:
             self.signal(raft_id, signal.SIGKILL)
         for raft_id in raft_ids or self.raft_ids:
             assert self.exit_code(raft_id) == -signal.SIGKILL
 
     def stop(self, *raft_ids: int) -> None:
-        """Stop these nodes, or all, in good order; each must end with success."""
+        """Stops the given nodes, or all nodes, gracefully. Each must exit successfully."""
         for raft_id in raft_ids or self.raft_ids:
             self.signal(raft_id, signal.SIGTERM)
         for raft_id in raft_ids or self.raft_ids:
             assert self.exit_code(raft_id) == 0, self.log(raft_id)
 
     def exit_code(self, raft_id: int, timeout_s: float = WAIT_S) -> int:
-        """Wait until the node's process ends by itself, and return its exit code."""
+        """Waits for the node's process to exit by itself, and returns its exit code."""
         return self._processes[raft_id].wait(timeout_s)
 
     def is_running(self, raft_id: int) -> bool:
@@ -92,7 +92,7 @@ class Nodes:
         return self._processes[raft_id].pid
 
     def put_away(self) -> None:
-        """End what still runs and remove the stores; logs stay for whoever looks into it."""
+        """Stops any running nodes and removes the stores. Keeps the logs for debugging."""
         for process in self._processes.values():
             with suppress(ProcessLookupError):
                 process.send_signal(signal.SIGCONT)
@@ -102,13 +102,13 @@ class Nodes:
         for raft_id in self.raft_ids:
             shutil.rmtree(self.directory(raft_id) / DATABASE_DIRECTORY, ignore_errors=True)
 
-    # -- what they say ---------------------------------------------------------------------------
+    # -- inspection ------------------------------------------------------------------------------
 
     def directory(self, raft_id: int) -> Path:
         return self.layout.node_directory(raft_id)
 
     def log(self, raft_id: int) -> str:
-        """What the node has written since its latest start."""
+        """Returns the node's log output since its latest start."""
         content = (self.directory(raft_id) / LOG_FILE).read_bytes()
         return content[self._log_starts[raft_id] :].decode(errors="replace")
 
@@ -120,7 +120,7 @@ class Nodes:
     def status(
         self, raft_id: int, *, with_digest: bool = False
     ) -> ledger_pb2.GetStatusResponse | None:
-        """What the node says of itself; None if it does not answer."""
+        """Returns the node's status, or None if it does not respond."""
         (address,) = [each.client for each in self.layout.nodes if each.raft_id == raft_id]
         return ask_status(self.layout, address, with_digest=with_digest, timeout_s=CALL_TIMEOUT_S)
 
@@ -130,7 +130,7 @@ class Nodes:
         return answer
 
     def leader(self, *others: int) -> int:
-        """Wait until one of the nodes (all by default) leads and the rest of them follow it."""
+        """Waits until one of the nodes (all by default) leads and the rest follow it."""
         asked = others or tuple(self.raft_ids)
 
         def agreed() -> int | None:
@@ -144,31 +144,33 @@ class Nodes:
         return until(agreed, "one leader")
 
     def match_index(self, leader: int, peer: int) -> int:
-        """How far the leader knows the peer to have the log on disk."""
+        """Returns the leader's match index for the peer."""
         for each in self.must_say(leader).peers:
             if each.raft_id == peer:
                 return each.match_index
         raise AssertionError(f"node {leader} knows no node {peer}")
 
     def ready(self) -> int:
-        """Wait for all nodes; return the leader."""
+        """Waits until all nodes are ready, and returns the leader."""
         return wait_ready(self.layout, WAIT_S)
 
     def settled(self) -> bytes:
-        """Wait until all nodes have the same; return their state digest."""
+        """Waits until all nodes converge, and returns their state digest."""
         return settle(self.layout, WAIT_S)
 
     def submit(self, raft_id: int, message: bytes, timeout_s: float = 10.0) -> wire.SubmitResponse:
-        """Submit to this very node, once.
+        """Submits once to this specific node.
 
         Raises:
-            grpc.RpcError: it did not answer.
+            grpc.RpcError: The node did not respond.
         """
         with self.channel(raft_id) as channel:
             return submitter(channel)(message, timeout=timeout_s)
 
     def order(self, raft_id: int, message: bytes) -> wire.SubmitResponse:
-        """Submit to a leader. A new one says NOT_LEADER at first, and has ordered nothing then."""
+        """Submits to a leader. A new leader first returns NOT_LEADER, without committing
+        anything.
+        """
 
         def answered() -> wire.SubmitResponse | None:
             answer = self.submit(raft_id, message)
@@ -178,7 +180,7 @@ class Nodes:
         return until(answered, f"node {raft_id} takes messages")
 
     def client(self, raft_id: int, signer: Signer | SigningKey) -> AsyncClient:
-        """The SDK, talking to this node alone; it does not give an answer up while it waits."""
+        """Returns an SDK client for this node only, which keeps waiting for a slow response."""
         return AsyncClient(
             [self.address(raft_id)],
             self.layout.genesis,
@@ -191,7 +193,7 @@ class Nodes:
     @contextmanager
     def channel(self, raft_id: int) -> Iterator[grpc.Channel]:
         credentials = grpc.ssl_channel_credentials(self.layout.ca_pem)
-        # Else gRPC may hand it the connection of another channel, also of one just closed.
+        # Otherwise gRPC may reuse another channel's connection, even one that was just closed.
         options = [("grpc.use_local_subchannel_pool", 1)]
         with grpc.secure_channel(self.address(raft_id), credentials, options) as channel:
             yield channel
@@ -203,7 +205,7 @@ class Nodes:
     def address(self, raft_id: int) -> str:
         return next(each.client for each in self.layout.nodes if each.raft_id == raft_id)
 
-    # -- the usual course of a test --------------------------------------------------------------
+    # -- common test steps -----------------------------------------------------------------------
 
     async def acknowledge(
         self,
@@ -215,15 +217,15 @@ class Nodes:
         seed: int = 1,
         also: Awaitable[None] | None = None,
     ) -> None:
-        """Have `count` more envelopes acknowledged, and none left under way.
+        """Runs load until `count` more envelopes are acknowledged and none is in flight.
 
         Args:
-            traffic: who pays whom.
-            witness: hears of all answers.
-            count: at least so many more.
-            workers: so many at once.
-            seed: of the payments.
-            also: something that happens meanwhile, and that the load lasts for.
+            traffic: Generates the payments.
+            witness: Records all responses.
+            count: Minimum number of new acknowledgements.
+            workers: Number of concurrent workers.
+            seed: Seed for the payments.
+            also: A concurrent action. The load lasts until it finishes.
         """
         client = RawClient(self.layout, witness)
         try:
@@ -235,7 +237,7 @@ class Nodes:
             await client.close()
 
     def faults(self, witness: AcknowledgementLog) -> list[str]:
-        """Settle, stop, read all stores: what is wrong with them; nothing is good."""
+        """Lets the nodes converge, stops them, and returns the faults found in their stores."""
         digest = self.settled()
         self.stop()
         found = compare(read_holdings(self.layout), witness, digest) + witness.contradictions
@@ -243,7 +245,7 @@ class Nodes:
 
 
 def until(condition: Callable[[], T | None], what: str, timeout_s: float = WAIT_S) -> T:
-    """Wait until a condition gives something true, and return that."""
+    """Waits until a condition returns a truthy value, and returns it."""
     deadline_s = time.monotonic() + timeout_s
     while not (found := condition()):
         assert time.monotonic() < deadline_s, f"in vain: {what}"
@@ -252,12 +254,12 @@ def until(condition: Callable[[], T | None], what: str, timeout_s: float = WAIT_
 
 
 async def until_async(condition: Callable[[], T | None], what: str) -> T:
-    """`until` beside a running load."""
+    """Like `until`, for use while a load is running."""
     return await asyncio.to_thread(until, condition, what)
 
 
 def renew(layout: ClusterLayout, genesis: Genesis) -> None:
-    """Give a cluster that was never started another genesis with the same nodes."""
+    """Gives a never-started cluster a new genesis with the same nodes."""
     content = genesis.encode()
     (layout.directory / GENESIS_FILE).write_bytes(content)
     for node in layout.nodes:
@@ -267,7 +269,7 @@ def renew(layout: ClusterLayout, genesis: Genesis) -> None:
 
 
 def forget(directory: Path) -> None:
-    """Empty a node's directory but for its keys and settings."""
+    """Empties a node's directory, except for its keys and settings."""
     for name in (GENESIS_FILE, INCARNATION_FILE):
         (directory / name).unlink()
     shutil.rmtree(directory / DATABASE_DIRECTORY)
@@ -275,7 +277,7 @@ def forget(directory: Path) -> None:
 
 @contextmanager
 def nodes_in(directory: Path, *, max_lifetime_ns: int | None = None) -> Iterator[Nodes]:
-    """A new cluster of three in a directory on a real disk, not started."""
+    """Creates a three-node cluster on a real disk, without starting it."""
     require_disk(directory)
     layout = create_cluster(directory / "cluster", node_count=3, now_ns=time.time_ns())
     if max_lifetime_ns is not None:

@@ -1,4 +1,4 @@
-"""A ledger outlives all of its first nodes, and so do receipts, profiles and audits."""
+"""A ledger and its receipts, profiles and audits survive replacing all original nodes."""
 
 import asyncio
 import time
@@ -26,7 +26,7 @@ NO_ANSWER = 5  # exit code of the command line
 
 
 class Listener(AcknowledgementLog):
-    """Also knows how long the ledger was silent at most."""
+    """Also tracks the longest time without a response."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -42,7 +42,7 @@ class Listener(AcknowledgementLog):
 
 @dataclass(frozen=True)
 class Person:
-    """Somebody with a profile of the first day, and what else they were given then."""
+    """A user who only has the profile and files from the ledger's first day."""
 
     home: Path
 
@@ -55,7 +55,7 @@ class Person:
         return cls(home)
 
     def proves(self, name: str, traffic: Traffic) -> Path:
-        """Pays something, and keeps the receipt."""
+        """Makes a payment and saves the receipt."""
         payer, payee = traffic.parties[:2]
         signer = Signer(payer.key, payer.principal)
         with Client.from_profile(self.home) as client:
@@ -105,7 +105,7 @@ def test_a_ledger_outlives_its_first_nodes(changeable: Nodes, tmp_path: Path) ->
 async def _replace_all(
     layout: ClusterLayout, traffic: Traffic, witness: AcknowledgementLog, used: Person
 ) -> None:
-    """Each of the three nodes leaves after another one has come, while payments go on."""
+    """Replaces the three nodes one by one under load, adding each new node first."""
     client = SdkClient(layout, traffic, witness)
     try:
         async with under_load(client, traffic, witness, workers=8, seed=1):

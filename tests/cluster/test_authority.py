@@ -1,4 +1,4 @@
-"""The TLS authority of a running ledger is replaced, and nobody restarts."""
+"""The TLS authority of a running ledger is replaced without any restart."""
 
 import asyncio
 import json
@@ -42,7 +42,7 @@ def refuse(nodes: Nodes, *arguments: object) -> str:
 
 
 def profile_of(nodes: Nodes, directory: Path, ca_pem: bytes) -> Path:
-    """A client of the first day."""
+    """Creates a client profile as of the ledger's first day."""
     (directory / "ca.pem").write_bytes(ca_pem)
     (directory / "genesis.bin").write_bytes(nodes.layout.genesis)
     path = directory / "client.toml"
@@ -51,7 +51,7 @@ def profile_of(nodes: Nodes, directory: Path, ca_pem: bytes) -> Path:
 
 
 def use(profile: Path) -> str:
-    """Ask the ledger something; return what the client has kept of its nodes."""
+    """Queries the ledger, and returns the membership data that the client has saved."""
     with Client.from_profile(profile) as client:
         client.status(deadline_s=5.0)
         kept = profile.parent / file_name(client.ledger_id)
@@ -77,15 +77,16 @@ def test_a_new_authority_takes_the_place_of_the_old_one(changeable: Nodes, tmp_p
 
     assert before not in nodes.layout.ca_pem
     nodes.kill(1)
-    nodes.start(1)  # its links are new
+    nodes.start(1)  # forces new connections
     pay(nodes, "LATER")
     nodes.settled()
-    use(first_day)  # nobody has touched it
+    use(first_day)  # the profile was not edited
     (stranger := tmp_path / "stranger").mkdir()
     with pytest.raises(ConnectionFailed):  # knows the old authority only
         use(profile_of(nodes, stranger, before))
     peers = NodeConfig.load(nodes.directory(2)).membership(former.genesis).others(2)
-    with pytest.raises(RecoveryRefusedError, match="node 2 runs"):  # so it was let in
+    # which shows that it could connect
+    with pytest.raises(RecoveryRefusedError, match="node 2 runs"):
         asyncio.run(ask_by_tls(identity_of(nodes.directory(2)), peers, 3, b""))
     elsewhere = nodes.directory(2) / CERTIFICATE_FILE
     former = replace(former, ca_pem=nodes.layout.ca_pem, certificate_path=elsewhere)
@@ -94,7 +95,7 @@ def test_a_new_authority_takes_the_place_of_the_old_one(changeable: Nodes, tmp_p
 
 
 def test_certificates_are_renewed_from_afar(nodes: Nodes) -> None:
-    """Under released rules, too; nobody copies a file."""
+    """Also works under the released rules, without copying any file."""
     directories = [nodes.directory(each) for each in nodes.raft_ids]
     before = [identity_of(each).certificate_pem for each in directories]
     run(nodes, "renew")

@@ -33,7 +33,7 @@ Run = Callable[..., "Ran"]
 
 @dataclass
 class Ran:
-    """What a command line came to."""
+    """The result of running a command line."""
 
     exit_code: int
     out: str
@@ -46,7 +46,7 @@ class Ran:
 
 @pytest.fixture
 def run(nodes: Nodes, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> Run:
-    """Runs commands beside the cluster, whose auditor reads."""
+    """Runs commands in the cluster's directory, reading as its auditor."""
     home, layout = nodes.layout.directory, nodes.layout
     monkeypatch.setenv("TALLYSTICK_PROFILE", str(home))
     auditor, operator = (
@@ -78,7 +78,7 @@ def client_of(nodes: Nodes, *raft_ids: int) -> Client:
 
 
 class Shop:
-    """Somebody who pays, and keeps what proves it."""
+    """A payer that keeps its proofs."""
 
     def __init__(self, nodes: Nodes) -> None:
         self._nodes = nodes
@@ -92,7 +92,7 @@ class Shop:
             client.issue(unit, self.till, 1_000, signer=self.signer)
 
     def pay(self, *raft_ids: int) -> int:
-        """Pays one through these nodes; returns the record's number."""
+        """Pays 1 through the given nodes, and returns the sequence number."""
         with client_of(self._nodes, *raft_ids) as client:
             return client.transfer(self.till, self.shop, 1, signer=self.signer).sequence
 
@@ -113,7 +113,7 @@ class Shop:
 
 
 def burn(nodes: Nodes, *raft_ids: int) -> None:
-    """The nodes' directories are gone, until somebody finds them again; their keys were kept."""
+    """Moves the nodes' directories away, as if lost. Their keys are backed up."""
     for raft_id in raft_ids:
         home = nodes.directory(raft_id)
         keep(home)
@@ -126,7 +126,7 @@ def test_two_of_three_sites_burn(nodes: Nodes, run: Run, tmp_path: Path) -> None
     first = run("backup", backup, "-k", "auditor", "--json")
     assert first.exit_code == 0, first.err
     assert first.json["private_keys"] == []
-    both = shop.pay()  # all three nodes have it, the back-up does not
+    both = shop.pay()  # on all three nodes, but not in the backup
     kept = shop.receipt(both, tmp_path / "kept.tlog-proof")
     nodes.kill(3)
     lost = shop.pay(1, 2)
@@ -158,7 +158,7 @@ def test_two_of_three_sites_burn(nodes: Nodes, run: Run, tmp_path: Path) -> None
     nodes.start()
     nodes.ready()
     assert shop.balance(shop.shop) == 2
-    assert shop.pay() == lost  # the number is given anew
+    assert shop.pay() == lost  # the sequence number is reused
     _everybody_is_told(nodes, run, note, kept, gone)
     _an_old_node_comes_back(nodes)
     assert shop.pay() == lost + 1
@@ -167,7 +167,7 @@ def test_two_of_three_sites_burn(nodes: Nodes, run: Run, tmp_path: Path) -> None
 
 
 def test_with_all_logs_at_hand_nothing_is_missing(nodes: Nodes, run: Run, tmp_path: Path) -> None:
-    """Nobody has to decide then; one log that is missing, or copied, could have had more."""
+    """No operator decision is needed then. A missing or copied log could have had more entries."""
     shop, backup = Shop(nodes), tmp_path / "backup"
     assert run("backup", backup, "-k", "auditor").exit_code == 0
     nodes.kill(3)
@@ -194,7 +194,7 @@ def test_with_all_logs_at_hand_nothing_is_missing(nodes: Nodes, run: Run, tmp_pa
 def test_a_back_up_is_tried_out_beside_an_idle_ledger(
     nodes: Nodes, run: Run, tmp_path: Path
 ) -> None:
-    """The trial's node answers in the place of a real one. The others go on, after restarts too."""
+    """The trial node responds in place of a real one. The others continue, even after restarts."""
     shop, directory = Shop(nodes), tmp_path / "backup"
     last = shop.pay()
     assert run("backup", directory, "-k", "auditor").exit_code == 0
@@ -214,7 +214,7 @@ def test_a_back_up_is_tried_out_beside_an_idle_ledger(
 
 
 def _everybody_is_told(nodes: Nodes, run: Run, note: Path, kept: Path, gone: Path) -> None:
-    """They hear that the ledger was restored, not that it has forked."""
+    """Checks that clients see a restored ledger, not a fork."""
     old = note.read_text()
     told = run("checkpoint", note)
     assert told.exit_code == 1
@@ -234,7 +234,7 @@ def _everybody_is_told(nodes: Nodes, run: Run, note: Path, kept: Path, gone: Pat
 
 
 def _an_old_node_comes_back(nodes: Nodes) -> None:
-    """It hears from the others that the ledger has gone on without it, and stays down."""
+    """Checks that an old node learns of the restore from its peers and stays down."""
     nodes.stop(2)
     home = nodes.directory(2)
     home.rename(home.with_name("new-2"))

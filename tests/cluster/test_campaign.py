@@ -1,4 +1,4 @@
-"""A campaign sees what it is there to see: each kind of fault, planted, is found."""
+"""The campaign's checks detect every kind of planted fault."""
 
 import asyncio
 from collections.abc import Callable
@@ -98,7 +98,7 @@ def test_damage_on_one_node_is_found(damage: Callable[[Holding], None], raft_id:
     damage(holdings[raft_id - 1])
     faults = compare(holdings, _witness())
     assert faults
-    if raft_id != 1:  # what the first node has is what the others are compared with
+    if raft_id != 1:  # the others are compared with the first node
         assert all(fault.startswith(f"node {raft_id}: ") for fault in faults)
 
 

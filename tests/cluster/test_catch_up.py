@@ -1,6 +1,6 @@
-"""A follower that misses 100 MiB of log is fed from the leader's disk, and is then equal.
+"""A follower that missed 100 MiB of log catches up from the leader's disk.
 
-That is more than a leader keeps in memory for its followers: it has to read its store.
+That is more than a leader caches in memory, so it must read its store.
 """
 
 import asyncio
@@ -26,7 +26,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.timeout(180
 
 ENVELOPES = 100  # of 1 MiB: 8,190 transfers each
 SENDERS = 3
-# What a leader may have sent before it noticed that nobody reads: its window and two queues.
+# The most that a leader can send before it notices a stalled peer: its window and two queues.
 IN_FLIGHT = 64
 CATCH_UP_S = 300.0
 
@@ -45,7 +45,7 @@ def _bulk_envelope(traffic: Traffic, generator: random.Random) -> bytes:
 
 
 async def _send(nodes: Nodes, traffic: Traffic, witness: AcknowledgementLog) -> None:
-    """Have all envelopes acknowledged, a few at a time."""
+    """Sends the envelopes a few at a time, until all are acknowledged."""
     client = RawClient(nodes.layout, witness)
     generator = random.Random(4)
     left = iter(range(ENVELOPES))

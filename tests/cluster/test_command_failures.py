@@ -1,4 +1,4 @@
-"""What commands say of files that the system refuses."""
+"""Error messages of commands when the operating system denies a file operation."""
 
 from pathlib import Path
 

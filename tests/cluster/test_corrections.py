@@ -1,4 +1,4 @@
-"""Records survive restarts and newer rules: what was paid before is corrected after both."""
+"""Payments can still be corrected after a restart and a rules upgrade."""
 
 import sys
 import time
@@ -23,7 +23,7 @@ SECOND, AUDITOR = SigningKey(b"\x63" * 32), SigningKey(b"\x64" * 32)
 
 @pytest.fixture
 def nodes(tmp_path: Path) -> Iterator[Nodes]:
-    """A ledger of the first rules, with two operators who have to agree on newer ones."""
+    """A ledger on rules version 1, with two operators who must both approve an upgrade."""
     with nodes_in(tmp_path) as made:
         genesis = Genesis.decode(made.layout.genesis)
         operators = (*genesis.operators, SECOND.public_key)
@@ -46,7 +46,7 @@ def test_a_capture_is_refunded_and_disputed_after_restarts(nodes: Nodes) -> None
         client.issue(unit, till, 1_000, signer=alice)
         with client.reserve(till, shop, 600, signer=alice, payee=bob) as hold:
             captured = hold.capture(500).sequence
-    nodes.stop()  # with a checkpoint
+    nodes.stop()  # with a snapshot
     change_over(nodes)
     with Client.from_profile(directory, key=bob) as client:
         receipt = client.refund(captured, 200)
@@ -60,7 +60,7 @@ def test_a_capture_is_refunded_and_disputed_after_restarts(nodes: Nodes) -> None
         with pytest.raises(errors.DisputeRefused):
             client.dispute(captured, 1, signer=alice)
     nodes.settled()
-    nodes.kill()  # without a checkpoint: the refund is replayed
+    nodes.kill()  # without a snapshot, so the refund is replayed
     nodes.start()
     nodes.ready()
     with Client.from_profile(directory, key=bob) as client:
@@ -70,7 +70,7 @@ def test_a_capture_is_refunded_and_disputed_after_restarts(nodes: Nodes) -> None
         shown = [record.sequence for record in client.history(till, signer=alice)]
         assert {captured, receipt.sequence} <= set(shown)
     complete_an_order(nodes)
-    digest = nodes.settled()  # all three say the same
+    digest = nodes.settled()  # all three agree
     nodes.stop()
     home = nodes.directory(1)
     store = Store.open(home / DATABASE_DIRECTORY, NodeIdentity.load(home, 1))
@@ -81,7 +81,7 @@ def test_a_capture_is_refunded_and_disputed_after_restarts(nodes: Nodes) -> None
 
 
 def change_over(nodes: Nodes) -> None:
-    """Start the nodes and let them follow the second rules, which takes all of them."""
+    """Starts the nodes and upgrades to rules version 2, which requires all of them."""
     nodes.start(1, 2)
     nodes.leader(1, 2)
     with Client.from_profile(nodes.layout.directory) as client:
@@ -101,7 +101,7 @@ def change_over(nodes: Nodes) -> None:
 
 
 def complete_an_order(nodes: Nodes) -> None:
-    """An AUDIT key, which the second rules have both operators sign."""
+    """Adds an AUDIT key, which both operators must sign under rules version 2."""
     with Client.from_profile(nodes.layout.directory) as client:
         assert client.add_key(AUDITOR, Scope.AUDIT).missing_signatures == 1
         with pytest.raises(errors.AccessDenied):

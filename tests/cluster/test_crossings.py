@@ -1,4 +1,4 @@
-"""`verify` and `audit` on payments between two real ledgers, by honest and dishonest agents."""
+"""`verify` and `audit` on cross-ledger payments by honest and dishonest relayers."""
 
 import asyncio
 import shutil
@@ -24,7 +24,7 @@ __all__ = ["run"]  # a fixture
 
 @dataclass
 class Story:
-    """The directory has both ledgers, logs of several moments, and receipts."""
+    """A directory with both ledgers, their logs at several points in time, and receipts."""
 
     directory: Path
     a: Side
@@ -40,7 +40,7 @@ class Story:
         self.b.export(self.directory / f"b-{moment}.log")
 
     def audited(self, a: str, b: str):
-        """The direction from A to B, and its payments by name."""
+        """Returns the audit of the direction from A to B, and its payments by name."""
         given = Given([self.directory / "b.bin", self.directory / "a.bin"])
         logs = (self.directory / f"a-{a}.log", self.directory / f"b-{b}.log")
         there, _ = audit_both(*logs, given).directions
@@ -54,7 +54,7 @@ async def _honest(story: Story) -> None:
     a, b, begin = story.a, story.b, story.begin
     await begin("expired", life_s=3)
     await (await begin("paid and expired", life_s=3, agent="rival")).pay()
-    # The agent's own business, which no hold explains.
+    # A payment by the relayer that matches no hold.
     await replace(await begin("open"), hold=b"\x77" * 16).pay()
     first = await (await begin("arrived")).finish()
     await a.save_receipt("payer", first.captured_at, story.directory / "capture")
@@ -91,7 +91,7 @@ async def _dishonest(story: Story) -> None:
     await (await (await begin("twice")).pay(unique=False)).finish()
     await (await (await begin("given back")).pay()).release()
     await (await begin("wrongly")).pay(amount=7)
-    await (await begin("by the rival", agent="rival")).finish()  # says who the rival is on B
+    await (await begin("by the rival", agent="rival")).finish()  # identifies the rival on B
     await (await begin("last")).capture(10**9)
 
 
@@ -164,7 +164,7 @@ def test_the_address_book_knows_the_other_ledger(story, run, tmp_path):
     b = story.b
     shop = (b.signers["payee"].key, b.genesis, b.accounts["payee"], b.unit, "EUR", 2)
     RemoteAddressBook(tmp_path).add("shop@north", make_introduction(*shop, name="shop"))
-    # Another ledger can say anything about an id, so it must not borrow the reader's own names.
+    # Another ledger can claim any id, so its ids must not be shown with the reader's own names.
     AddressBook(tmp_path / FILE_NAME, accounts={"mine": AccountEntry(b.accounts["agent"])}).save()
     ran = run("verify", "capture", "transfer", "--profile", str(tmp_path))
     assert "10.00 EUR from " in ran.out
@@ -200,7 +200,7 @@ def test_an_honest_agent_cannot_be_framed(story):
     assert {name: each.verdict.value for name, each in payments.items()} == {
         **dict.fromkeys(("arrived", "cheaper", "to the agent"), "arrived"),
         **dict.fromkeys(("expired", "marked", "like a mark", "nobody"), "came back"),
-        "paid and expired": "came back",  # no capture says yet who the rival is on B
+        "paid and expired": "came back",  # no capture identifies the rival on B yet
         **dict.fromkeys(("open", "paid"), "under way"),
     }
     assert (len(payments["paid"].paid), len(payments["open"].paid)) == (1, 0)

@@ -1,4 +1,4 @@
-"""The demo as a user runs it: three real nodes, a real kill, and every way out."""
+"""The demo as a user runs it: three real nodes, a real kill, and every exit path."""
 
 import asyncio
 import json
@@ -26,7 +26,7 @@ REQUESTS = 300
 
 @pytest.fixture(scope="module")
 def kept(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, dict[str, Any]]:
-    """One small demo: its directory and its figures."""
+    """Runs one small demo, and returns its directory and figures."""
     directory = tmp_path_factory.mktemp("demo") / "kept"
     result = subprocess.run(
         [*COMMAND, "--requests", str(REQUESTS), "--json", "--keep", str(directory)],
@@ -80,7 +80,7 @@ def test_an_auditor_finds_each_log_right(kept: tuple[Path, dict[str, Any]], tmp_
         ran = run("audit", str(directory / name), "--json")
         assert ran.returncode == 0, ran.stderr
         said = json.loads(ran.stdout)
-        # One may have been stopped before it heard that the last tick was committed.
+        # A node may have stopped before it learned that the last tick was committed.
         assert found.setdefault(said["blocks"], said) == said
     file, genesis = tmp_path / "log", str(directory / "genesis.bin")
     assert run("node", "export", str(directory / "node-2"), str(file)).returncode == 0
@@ -122,7 +122,7 @@ def test_a_kept_directory_says_the_same_by_itself(kept: tuple[Path, dict[str, An
         assert node.violations == []
         assert node.checkpoints
         assert all(saved == replayed for _, saved, replayed in node.checkpoints)
-        # Two holds a request, of money and of tokens: each was made and billed.
+        # Each request has a money hold and a token hold, and both were created and captured.
         assert len(node.reserved) == len(node.captured) == 2 * figures["settled"]
         tokens = figures["tokens"]["input"] + figures["tokens"]["output"]
         assert sum(node.captured.values()) == tokens + figures["money_nano_usd"]

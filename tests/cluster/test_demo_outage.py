@@ -1,4 +1,4 @@
-"""What the demo says about the kill: who led, and how long nobody got an answer."""
+"""The demo's report on the kill: which node led, and how long the outage lasted."""
 
 import pytest
 
@@ -27,9 +27,9 @@ def test_no_single_leader_is_an_error(roles: tuple[str | None, ...]) -> None:
     ("acknowledged_at_s", "longest_s"),
     [
         ([], 0.0),
-        ([1.0, 2.0], 0.0),  # nothing came after the kill
+        ([1.0, 2.0], 0.0),  # no response after the kill
         ([9.0, 10.5, 12.5, 13.0], 2.0),
-        ([1.0, 13.0, 13.5], 3.0),  # the silence before the kill does not count
+        ([1.0, 13.0, 13.5], 3.0),  # the gap before the kill does not count
     ],
 )
 def test_silence_counts_from_the_kill(acknowledged_at_s: list[float], longest_s: float) -> None:

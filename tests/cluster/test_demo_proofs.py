@@ -1,4 +1,4 @@
-"""The demo's proofs: they hold over good evidence, and each kind of damage fails the right one."""
+"""The demo's proofs pass on valid evidence, and each kind of damage fails the right one."""
 
 import hashlib
 from collections import defaultdict
@@ -43,7 +43,7 @@ PROOFS = [
     "receipt_by_itself",
 ]
 REFUSED = (150).to_bytes(2, "little") + bytes(14)
-# The refused RESERVE of request 3, and five envelopes that did what they say.
+# The rejected RESERVE of request 3, and five envelopes that succeeded.
 RESULTS = (b"", b"", b"", b"", REFUSED * 2)
 
 
@@ -66,7 +66,7 @@ def _population(plan: Plan) -> Population:
 
 
 def _node(raft_id: int, plan: Plan, population: Population, settled: set[int]) -> NodeReplay:
-    """The replay of a ledger that settled these requests and refused the others."""
+    """Builds the replay of a ledger that settled these requests and rejected the others."""
     debits: dict[AccountId, int] = defaultdict(int)
     credits_: dict[AccountId, int] = defaultdict(int)
     node = NodeReplay(raft_id, entries=[b"a", b"b"], state_digest=b"state", tree_root=b"root")

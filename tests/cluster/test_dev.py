@@ -1,4 +1,4 @@
-"""`tallystick dev`: a paid answer right away, and nothing left behind but the ledger."""
+"""`tallystick dev` serves a paid response immediately, and leaves only the ledger behind."""
 
 import json
 import subprocess
@@ -23,7 +23,7 @@ _PROGRAM = "from tallystick.cli import main; main()"
 
 
 def ask(ledger: testing.DevLedger, model: str = "") -> tuple[str, dict[str, object]]:
-    """Returns a streamed answer, and what its end says of the payment."""
+    """Returns a streamed response, and the payment details at its end."""
     body = {
         "model": model or ledger.model,
         "stream": True,
@@ -42,7 +42,7 @@ def ask(ledger: testing.DevLedger, model: str = "") -> tuple[str, dict[str, obje
 
 
 def cost(text: str, price_in: int, price_out: int) -> int:
-    """What an answer to two words costs, at prices for a thousand tokens."""
+    """Returns the cost of a response to a two-word prompt, at prices per thousand tokens."""
     return (2 * price_in + len(text.split()) * price_out) // 1_000
 
 
@@ -53,7 +53,7 @@ def tallystick(directory: Path, *arguments: str) -> subprocess.CompletedProcess[
 
 @pytest.fixture(scope="module")
 def place(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Where one test leaves a ledger to the next."""
+    """A directory in which one test leaves a ledger for the next."""
     return tmp_path_factory.mktemp("dev") / "ledger"
 
 

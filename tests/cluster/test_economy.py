@@ -1,4 +1,4 @@
-"""The economy as a user runs it, small: a real cluster, and every check with something planted."""
+"""Runs a small economy demo on a real cluster, and plants a fault for every check."""
 
 from collections.abc import Callable
 from copy import copy
@@ -20,7 +20,7 @@ from tallystick_demo.economy.run import Options, Outcome, figures_of, play
 from tallystick_demo.economy.statements import Closing
 from tallystick_ledger.ids import AccountId, TimestampNs
 
-# Two minutes, most of them the cards' notice.
+# Takes two minutes, mostly for the cards' notice period.
 pytestmark = [
     pytest.mark.cluster,
     pytest.mark.thorough,
@@ -69,7 +69,7 @@ def test_a_day_of_it_is_right(outcome: Outcome) -> None:
 
 
 def _shares(outcome: Outcome) -> list[int]:
-    """What the grants paid, charge by charge."""
+    """Returns the amount that grants paid for each charge."""
     return [each.paid for each in outcome.acts.subsidies.shares(outcome.stage, outcome.closing)]
 
 
@@ -101,7 +101,7 @@ def _first_posting(closing: Closing, cause: str) -> tuple[AccountId, Posting]:
 
 
 def _posting_changed(outcome: Outcome, cause: str, change: Callable[[Posting], Posting]) -> Outcome:
-    """The same in each account that has a posting of the first such record."""
+    """Changes the postings of the first record with this cause, in every account."""
     closing = outcome.closing
     _, wrong = _first_posting(closing, cause)
     postings = {
@@ -115,7 +115,7 @@ def _posting_changed(outcome: Outcome, cause: str, change: Callable[[Posting], P
 
 
 def _with_act(outcome: Outcome, name: str, **changes: object) -> Outcome:
-    """As if an act had kept something else."""
+    """Returns the outcome with changes to the data that one act recorded."""
     acts = copy(outcome.acts)
     setattr(acts, name, replace(getattr(acts, name), **changes))
     return replace(outcome, acts=acts)
@@ -128,7 +128,7 @@ def _low_hours_at(outcome: Outcome, at_ns: int) -> Outcome:
 
 
 def _share_changed(outcome: Outcome, cause: str, change: Callable[[Posting], Posting]) -> Outcome:
-    """Changes what the first grant that pinned something did first."""
+    """Changes the first posting with this cause in the first grant that has one."""
     postings = dict(outcome.closing.postings)
     for grant in outcome.acts.subsidies.grants.values():
         of_grant = postings[AccountId(grant)]

@@ -1,4 +1,4 @@
-"""What the economy's day is made of, without a node: traces, plan, prices, times, checks."""
+"""The economy demo's inputs, tested without a node: traces, plan, prices, times, checks."""
 
 from dataclasses import replace
 
@@ -178,7 +178,7 @@ def test_a_day_in_seconds() -> None:
     assert day.at_ns(0) == PRICES_AT_NS
     assert day.noon_ns - PRICES_AT_NS == 24 * NS_PER_S
     assert day.at_ns(DAY_MS // 24) - PRICES_AT_NS == 2 * NS_PER_S
-    # It happened on the day before, at the traces' own time.
+    # The usage occurred on the previous day, at the traces' own time.
     assert PRICES_AT_NS - day.occurred_at_ns(0) == 86_400 * NS_PER_S
     assert day.occurred_at_ns(1_500) - day.occurred_at_ns(0) == 1_500_000_000
     assert clock(DAY_MS // 2 + 61_000) == "12:01"
@@ -191,7 +191,7 @@ def test_every_fourth_request_is_passed_on_to_somebody_else(plan: Plan) -> None:
         job.number for job in azure if job.number % 4 == 0
     }
     assert all(debt.debtor != debt.creditor == debt.job.offer.provider for debt in debts)
-    # Everybody owes and is owed but the broker, which nobody owes.
+    # Every party both owes and is owed, except the broker, which only owes.
     providers = {of.provider for of in PRICE_LISTS}
     assert {debt.creditor for debt in debts} == providers
     assert {debt.debtor for debt in debts} == providers - {"moonshot"} | {"broker"}

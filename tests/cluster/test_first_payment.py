@@ -1,4 +1,4 @@
-"""What `tallystick cluster up` prints leads to a payment and its verified receipt, line by line."""
+"""The commands that `tallystick cluster up` prints lead to a payment and a verified receipt."""
 
 import shlex
 from collections.abc import Iterator
@@ -17,9 +17,9 @@ pytestmark = pytest.mark.cluster
 
 @pytest.fixture(autouse=True)
 def cluster_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
-    """Where the cluster will be; its nodes are stopped at the end."""
+    """The directory for the cluster, whose nodes are stopped afterwards."""
     monkeypatch.setenv("HOME", str(tmp_path / "home"))
-    # A person is told after seconds that no node answers; a busy machine may take longer.
+    # The default deadline of a few seconds is too short for a busy machine.
     monkeypatch.setattr("tallystick.cli.commands.status._STATUS_DEADLINE_S", 60.0)
     monkeypatch.setattr("tallystick.cli.support.options._REACHABLE_WITHIN_S", 60.0)
     made = tmp_path / CLUSTER_DIRECTORY
@@ -39,7 +39,7 @@ def test_the_printed_lines_lead_to_a_verified_receipt(run: Run) -> None:
         assert ran.exit_code == 0, (line, ran.err)
     assert "12.50 USD" in ran.out
     assert ran.out.splitlines()[-1] == "Verified."
-    again = run("cluster", "up", "--timeout-s", "200")  # where alice and bob are there already
+    again = run("cluster", "up", "--timeout-s", "200")  # alice and bob already exist
     assert again.out.splitlines()[-1] == "  tallystick status"
     status = run("status", "--digest")
     assert "1 of 1 nodes answer, node 1 leads. State digests agree" in status.out

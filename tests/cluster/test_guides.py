@@ -1,4 +1,4 @@
-"""docs/guides/use-cases.md: its commands, in order, on one ledger that begins in an empty directory."""
+"""Runs the commands of docs/guides/use-cases.md in order, starting in an empty directory."""
 
 import json
 import re
@@ -29,12 +29,12 @@ FENCE = re.compile(r"^```(\w+)\n(.*?)^```", re.MULTILINE | re.DOTALL)
 
 
 class Reader:
-    """Types what the page says, after what has to happen before, such as the loss of a disk."""
+    """Runs the page's commands, after any preconditions such as the loss of a disk."""
 
     def __init__(self, run: Run, ledger: Path, model_url: str, running: ExitStack) -> None:
         self.run, self.ledger, self.running = run, ledger, running
         this_month = datetime.now(UTC).replace(day=1)
-        self.instead = {  # of what stands on the page
+        self.instead = {  # replacements for text on the page
             "http://127.0.0.1:8000/v1": model_url,
             "2026-12": f"{this_month:%Y-%m}",
             "2027-01": f"{this_month + timedelta(31):%Y-%m}",
@@ -46,7 +46,7 @@ class Reader:
         words = shlex.split(line, comments=True)
         match words[1:]:
             case ["cluster", "up"]:
-                words += ["--timeout-s", "200"]  # a busy machine may take longer than people wait
+                words += ["--timeout-s", "200"]  # a busy machine may exceed the default timeout
             case ["gateway", "run"]:
                 return self.start_gateway()
             case ["dispute", "list", *_]:
@@ -85,7 +85,7 @@ class Reader:
 
 @pytest.fixture
 def model() -> Iterator[fake_model.FakeModel]:
-    """The reader's own model server. An answer costs enough for the refunds of the page."""
+    """Stands in for the reader's model server. A response costs enough for the page's refunds."""
     serving = fake_model.running()
     served = blocking_calls.run(serving.__aenter__())
     served.tokens = 3_000

@@ -1,7 +1,7 @@
-"""An idle ledger decides what is open, and then rests.
+"""An idle ledger decides all open envelopes, and then stops writing.
 
-That an envelope was never accepted can be said only once log time has passed the moment until which
-it could have been. While nobody submits, log time moves by the leader's TICKs alone.
+An envelope can be reported as never accepted only after log time passes its last possible expiry.
+Without traffic, only the leader's TICKs advance log time.
 """
 
 import asyncio
@@ -49,7 +49,7 @@ def _id_now() -> EnvelopeId:
 
 
 def _registration(nodes: Nodes) -> bytes:
-    """An operator's envelope that registers somebody, valid for as long as any may be."""
+    """Builds an operator's envelope that registers a principal, with the maximum lifetime."""
     genesis = Genesis.decode(nodes.layout.genesis)
     operator, envelope_id = operator_principal(genesis.ledger_id, 0), _id_now()
     key = SigningKey(os.urandom(32))
@@ -62,7 +62,7 @@ def _registration(nodes: Nodes) -> bytes:
 
 
 def _presence(nodes: Nodes, raft_id: int, envelope_id: EnvelopeId) -> Presence:
-    """What a node says of an envelope of the operator's."""
+    """Returns the presence that a node reports for an operator's envelope."""
 
     async def ask() -> Presence:
         async with nodes.client(raft_id, nodes.layout.operator_key) as client:
@@ -79,7 +79,7 @@ def _submit(nodes: Nodes, leader: int) -> EnvelopeId:
 
 
 def _decided(nodes: Nodes, raft_id: int, envelope_id: EnvelopeId) -> None:
-    """Wait until the node says NEVER of an id; it must not say so while it may still be ordered."""
+    """Waits for the node to report NEVER for an id, and checks that it does not do so too early."""
     made_ns = (int.from_bytes(envelope_id, "little") >> 80) * 1_000_000
 
     def is_decided() -> bool:
@@ -114,7 +114,7 @@ def test_a_new_leader_decides_what_its_predecessor_admitted(nodes: Nodes) -> Non
 
 
 def test_a_new_leader_decides_although_its_predecessor_left_no_trace(nodes: Nodes) -> None:
-    """What was lost with a leader may have been the first envelope for a long time."""
+    """The envelope lost with a leader may have been the first in a long time."""
     first = nodes.leader()
     lost = _id_now()
     nodes.kill(first)
@@ -135,7 +135,7 @@ def test_an_idle_ledger_with_nothing_open_rests(nodes: Nodes) -> None:
 
 
 def _unchanged_for(nodes: Nodes, leader: int, seconds: float) -> int:
-    """The log's end if nothing is added to it for that long, else 0. Silence has no event."""
+    """Returns the log's end if it does not grow for the given time, otherwise 0."""
     before = nodes.must_say(leader).last_index
     deadline_s = time.monotonic() + seconds
     while time.monotonic() < deadline_s:

@@ -1,4 +1,4 @@
-"""A provider on another machine joins: it shares one file with the ledger, and nothing else."""
+"""A provider on another machine joins the ledger by exchanging a single file."""
 
 import json
 import os
@@ -87,7 +87,7 @@ def test_a_provider_joins_and_is_part_of_the_majority(
     assert provider.start().wait(60) == ExitCode.REFUSED
     assert "no operator has admitted this node yet" in provider.log()
 
-    # Whoever has the authority's key, but no operator's, gets the node no further than this.
+    # With the CA key but no operator key, the node gets no further than this.
     sent = provider.node.parent / "sent.json"
     certify(nodes, provider, sent)
     provider.start()
@@ -103,7 +103,7 @@ def test_a_provider_joins_and_is_part_of_the_majority(
 
 
 def certify(nodes: Nodes, provider: Provider, sent: Path) -> None:
-    """Give a node a good certificate, but no order that invites it; keep the file."""
+    """Issues a node a valid certificate without a proposal that invites it, and saves the file."""
     path, authority = (
         provider.node / JOINING_FILE,
         pki.read_ca(nodes.layout.directory / "authority"),
@@ -117,7 +117,7 @@ def certify(nodes: Nodes, provider: Provider, sent: Path) -> None:
 
 
 def pay(nodes: Nodes, symbol: str = "TOKEN") -> int:
-    """Pay 2 from an account to a new one; return what that has."""
+    """Pays 2 to a new account, and returns that account's balance."""
     with Client.from_profile(nodes.layout.directory) as client:
         key = SigningKey(os.urandom(32))
         owner = Signer(key, client.principals.register(key).id)
@@ -129,7 +129,7 @@ def pay(nodes: Nodes, symbol: str = "TOKEN") -> int:
 
 
 def test_one_operator_of_two_lets_nobody_in(changeable: Nodes, provider: Provider) -> None:
-    """Not even with the key of the TLS authority; the second one signs the same file."""
+    """The CA key is not enough either. The second operator signs the same file."""
     nodes, directory = changeable, changeable.layout.directory
     profile = ("--profile", str(directory))
     for words in (

@@ -1,7 +1,6 @@
-"""Nodes die by SIGKILL under load, thirty times and then all at once; nothing acknowledged is lost.
+"""Nothing acknowledged is lost when nodes are killed under load, 30 times and then all at once.
 
-What is checked, and how, stands in tests/campaign. That it would be seen if something
-were lost is shown in test_campaign.py.
+tests/campaign describes the checks. test_campaign.py shows that they would detect a loss.
 """
 
 from collections.abc import Callable
@@ -23,7 +22,7 @@ def _check_counts(findings: Findings, kills: int, leaders: int) -> None:
     assert len(findings.kills.acknowledged_between) == kills + 1
     assert min(findings.kills.acknowledged_between) >= BETWEEN
     assert findings.witness.count >= BETWEEN * (kills + 2)
-    # Outcomes that were told again, after kills too, and compared with the first telling.
+    # Repeated outcomes, including after kills, that were compared with the first response.
     assert findings.witness.repeats >= findings.witness.count // 100
     assert findings.executed >= findings.witness.count
 

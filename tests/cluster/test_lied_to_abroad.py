@@ -1,4 +1,4 @@
-"""One of three nodes lies about the payer's history: no payment abroad looks as if it failed."""
+"""One of three nodes falsifies the payer's history, yet no cross-ledger payment looks failed."""
 
 import time
 from collections.abc import Callable, Iterator
@@ -28,7 +28,7 @@ Lie = Callable[[ListRecordsResponse], None]
 
 @dataclass
 class Payer:
-    """Its payment with the reference 1 came back, that with 2 is open. No agent answers."""
+    """A payer whose payment 1 was returned and whose payment 2 is open. No relayer responds."""
 
     client: Client
     offer: RouteOffer
@@ -72,7 +72,7 @@ def payer(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Payer]:
 
 @pytest.fixture
 def lie(monkeypatch: pytest.MonkeyPatch) -> Callable[[Lie], None]:
-    """The node that answers first about a history changes all such answers."""
+    """Makes the first node to serve a history falsify all its history responses."""
 
     def begin(change: Lie) -> None:
         ask, asked = Node.ask, []

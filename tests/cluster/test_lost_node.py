@@ -1,4 +1,4 @@
-"""A ledger that has lost a node gets newer rules, if its operators say so together."""
+"""A ledger that has lost a node can upgrade its rules if its operators agree."""
 
 from dataclasses import replace
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""Node processes of a cluster directory: started once, found again, killed, stopped, explained."""
+"""Managing a cluster directory's node processes: start, find, kill, stop and diagnose."""
 
 import errno
 import fcntl
@@ -49,7 +49,7 @@ from tallystick_ledger.genesis import Genesis
 from tallystick_node.config import NodeConfig
 from tallystick_node.peers.identity import INCARNATION_FILE
 
-# Many threads, and memory to give back: it takes a while to end.
+# With many threads and much memory to free, it takes a while to exit.
 LOCK_HOLDER = """
 import fcntl, sys, threading, time
 file = open(sys.argv[1], "w")
@@ -64,7 +64,7 @@ time.sleep(60)
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[ClusterLayout]:
-    """A new cluster of one node, not started; whatever a test starts is stopped."""
+    """A new single-node cluster, not started. Any node that a test starts is stopped afterwards."""
     made = create_cluster(tmp_path / "cluster", node_count=1, now_ns=time.time_ns())
     yield made
     stop_nodes(made)
@@ -181,11 +181,11 @@ def test_a_clock_that_was_set_does_not_hide_a_node(cluster: ClusterLayout, has_s
     pid = os.getpid()
     started = psutil.Process(pid).create_time()
     noted: dict[str, object] = {"pid": pid, "started": started}
-    if has_start:  # an hour ago, by the clock of then
+    if has_start:  # an hour ago, by the clock at the time
         noted |= {"started": started - 3600, "start": manage._start_of(pid)}
     (cluster.node_directory(1) / PID_FILE).write_text(json.dumps(noted))
     process = process_of(cluster, 1)
-    (cluster.node_directory(1) / PID_FILE).unlink()  # nobody shall stop this process
+    (cluster.node_directory(1) / PID_FILE).unlink()  # so that this process is not stopped
     assert process is not None
     assert process.pid == pid
 
@@ -314,7 +314,7 @@ def test_one_node_of_three_never_leads(tmp_path: Path) -> None:
 
 
 def test_a_killed_process_counts_until_its_last_thread_is_gone(tmp_path: Path) -> None:
-    """Its first thread ends before the others, with which it still holds its store's lock."""
+    """The main thread exits first, while the other threads still hold the store's lock."""
     lock = tmp_path / "lock"
     process = subprocess.Popen(
         [sys.executable, "-c", LOCK_HOLDER, str(lock)], stdout=subprocess.PIPE

@@ -27,7 +27,7 @@ TALLYSTICK = str(Path(sys.executable).with_name("tallystick"))
 
 @pytest.fixture
 def directory(tmp_path: Path) -> Iterator[Path]:
-    """An empty one; nodes that run in it at the end are stopped."""
+    """An empty directory. Any nodes running in it are stopped afterwards."""
     yield tmp_path
     if (tmp_path / "market" / CLUSTER_FILE).exists():
         stop_nodes(ClusterLayout.open(tmp_path / "market"))
@@ -49,14 +49,14 @@ def run(command: list[str], directory: Path) -> dict[str, Any]:
 
 
 def until_in_force(directory: Path) -> None:
-    """Returns once log time is past the beginning of every card."""
+    """Waits until every card is in effect by log time."""
     while True:
         asked = ["market", "--usage", "input=1", "-k", "unit-sales"]
         offers = run(asked, directory)["offers"]
         if all(offer["amount"] is not None for offer in offers):
             return
-        # Cards begin when this machine's clock says so, a minute after they were published; to ask
-        # takes two seconds of processor time.
+        # Cards take effect by this machine's clock, a minute after publication. Each poll takes two
+        # seconds of CPU time.
         time.sleep(10)
 
 

@@ -1,4 +1,4 @@
-"""Nodes join and leave a running ledger, and no acknowledged payment is missing or there twice."""
+"""Nodes join and leave a running ledger without losing or duplicating an acknowledged payment."""
 
 import asyncio
 import signal
@@ -48,7 +48,7 @@ def test_a_node_joins_and_another_leaves_under_load(nodes: Nodes) -> None:
 
 
 def test_a_node_that_was_away_follows_one_that_joined_meanwhile(nodes: Nodes) -> None:
-    """It has never heard of its leader, and can learn of it only from the others."""
+    """The node does not know its new leader, and can only learn of it from the others."""
     setup_traffic(nodes.layout)
     nodes.kill(3)
     assert "Node 4 has joined: 4 nodes vote" in _run("add", nodes)
@@ -64,7 +64,7 @@ def test_a_node_that_was_away_follows_one_that_joined_meanwhile(nodes: Nodes) ->
 def test_a_node_that_was_invited_and_not_started_is_taken_up_again(
     nodes: Nodes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Wherever the command ends, the same one finishes what it has begun."""
+    """Wherever the command is interrupted, running it again completes the change."""
     for step in ("_order", "_initialise", "start_node"):
         with monkeypatch.context() as broken:
             broken.setattr(membership, step, _fail)
@@ -92,7 +92,7 @@ def _fail(*_: object) -> None:
 
 
 def test_a_node_that_was_away_while_all_others_were_replaced(nodes: Nodes) -> None:
-    """It finds nobody, says what to do, and is back once that is done."""
+    """The node finds no peers, reports what to do, and rejoins once that is done."""
     setup_traffic(nodes.layout)
     nodes.kill(3)
     layout = add_node(add_node(nodes.layout))
@@ -110,8 +110,9 @@ def test_a_node_that_was_away_while_all_others_were_replaced(nodes: Nodes) -> No
 
 
 def test_a_newcomer_is_called_off(nodes: Nodes) -> None:
-    """By Ctrl-C, and by an order, while it copies the log. Then nothing is left of it."""
-    with Client.from_profile(nodes.layout.directory) as client:  # the log takes half a minute
+    """The join is cancelled during catch-up, by Ctrl-C or by a proposal, and leaves no trace."""
+    # copying the log takes half a minute
+    with Client.from_profile(nodes.layout.directory) as client:
         for number in range(60):
             client.principals.register(SigningKey(bytes([number]) * 32))
     nodes.stop()

@@ -1,8 +1,8 @@
-"""A leader that is frozen for longer than an election and wakes up again, not knowing that it was.
+"""A leader is paused for longer than an election, and resumes without knowing it.
 
-SIGSTOP and SIGCONT stand for a suspended virtual machine, a long collection, a stuck disk. What is
-sent to the frozen node waits in its sockets, and is the first thing it sees when it wakes up: the
-very moment in which it still takes itself for the leader.
+SIGSTOP and SIGCONT simulate a suspended virtual machine, a long garbage collection or a stuck disk.
+Requests queue in the paused node's sockets, so it reads them on resuming, while it still believes
+that it is the leader.
 """
 
 import asyncio
@@ -38,7 +38,7 @@ def _payment(traffic: Traffic, payer: Party, payee: Party, nonce: bytes) -> byte
 
 
 async def _credited(client: AsyncClient, party: Party) -> int | None:
-    """What the account has received, by a linearizable read; None if the node does not say."""
+    """Returns the account's credits by a linearizable read, or None if the node gives no result."""
     try:
         row = await client.get_account(party.account, deadline_s=DEADLINE_S)
     except ConnectionFailed:
@@ -60,7 +60,7 @@ async def _submit(channel: aio.Channel, envelope: bytes) -> wire.SubmitResponse 
 
 
 async def _pay(nodes: Nodes, witness: AcknowledgementLog, node: int, envelope: bytes) -> None:
-    """Have one payment acknowledged by a leader that is known."""
+    """Sends one payment to a known leader and waits for the acknowledgement."""
     sent_after = witness.newest
     answer = await asyncio.to_thread(nodes.order, node, envelope)
     assert int.from_bytes(answer.outcomes[:2], "little") == Code.OK
@@ -109,12 +109,12 @@ async def test_a_frozen_leader_wakes_up_and_answers_nothing_stale(nodes: Nodes) 
             await _pay(nodes, witness, successor, envelope)
             paid += 1
             waiting.append((paid, asyncio.create_task(_credited(client, payee))))
-            await asyncio.sleep(0)  # lets the read leave before the next payment
+            await asyncio.sleep(0)  # sends the read before the next payment
 
         nodes.signal(frozen, signal.SIGCONT)
         for _ in range(READS_AFTER):
             waiting.append((paid, asyncio.create_task(_credited(client, payee))))
-            await asyncio.sleep(0.002)  # spreads the reads over the moment in which it learns
+            await asyncio.sleep(0.002)  # spreads the reads across the moment when it steps down
         for acknowledged, read in waiting:
             found = await read
             assert found is None or found >= acknowledged
@@ -123,7 +123,7 @@ async def test_a_frozen_leader_wakes_up_and_answers_nothing_stale(nodes: Nodes) 
         await channel.close()
         await client.close()
         await asyncio.to_thread(nodes.leader)
-    # As a follower it answers by its leader's read index: it must not just have been silent.
+    # As a follower it serves reads by the leader's read index, so it must have responded.
     assert answered > ROUNDS * READS_AFTER // 2
     assert await asyncio.to_thread(nodes.faults, witness) == []
 

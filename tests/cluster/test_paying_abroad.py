@@ -1,4 +1,4 @@
-"""A payer pays on another ledger, with real nodes and agents that are honest, absent or hostile."""
+"""Cross-ledger payments with real nodes, and relayers that are honest, absent or hostile."""
 
 import asyncio
 import io
@@ -286,7 +286,7 @@ def test_a_spend_key_pays_with_a_client_that_has_no_book(world: World, alice: Cl
 def test_nodes_of_the_other_ledger_change(tmp_path: Path) -> None:
     with world_in(tmp_path) as world, Client.from_profile(world.south, key="alice") as alice:
         tallystick("cluster", "add", "--dir", world.north)
-        while len(world.swift.there.endpoints) < 2:  # a look gives a new node half a second
+        while len(world.swift.there.endpoints) < 2:  # each lookup gives a new node half a second
             blocking_calls.run(world.swift.there.proofs.members())
         tallystick("cluster", "remove", "--node", 1, "--dir", world.north)
         world.swift.answers = {"members": lambda _: status(404)}
@@ -362,7 +362,7 @@ def test_a_terminal_is_asked(world, monkeypatch, typed: str, more: tuple, pays: 
 
 @pytest.fixture
 def own_book(world: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """The introductions of a copy of the payer's profile."""
+    """Returns the introductions in a copy of the payer's profile."""
     shutil.copytree(world.south, tmp_path / "copy", ignore=shutil.ignore_patterns("node-*"))
     monkeypatch.setenv("TALLYSTICK_PROFILE", str(tmp_path / "copy"))
     return tmp_path / "copy/introductions"

@@ -1,7 +1,7 @@
-"""The cluster's authority: certificates, their identities, their files, and real handshakes.
+"""The cluster's CA: certificates, their identities and files, and real handshakes.
 
-The handshakes run gRPC's own TLS on both ends in this process. Each refusal differs from the
-accepted case in one thing only, so that a test cannot pass for another reason.
+Both ends of each handshake use gRPC's TLS in this process. Each rejected case differs from the
+accepted one in a single detail, so a test cannot pass for the wrong reason.
 """
 
 import hashlib
@@ -33,8 +33,8 @@ def ca() -> pki.CertificateAuthority:
 
 
 def _answer(_request: bytes, context: grpc.ServicerContext) -> bytes:
-    """Answers with the transport identity of the caller, as the server sees it."""
-    # The stubs call this value bytes; gRPC gives a list of them.
+    """Responds with the caller's transport identity, as the server sees it."""
+    # The stubs declare bytes, but gRPC returns a list of bytes.
     certificates = cast("list[bytes]", context.auth_context()["x509_pem_cert"])
     return pki.transport_identity(certificates[0])
 

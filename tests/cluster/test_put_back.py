@@ -1,4 +1,4 @@
-"""A node that was put back to an older copy of itself elects nobody who lacks payments."""
+"""A node restored from a stale copy does not help elect a leader that lacks payments."""
 
 import asyncio
 import shutil
@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
 
 def _put_back_in_place(backup: Path, home: Path) -> None:
-    """As `rsync -a --inplace --checksum --delete` does it."""
+    """Restores a directory like `rsync -a --inplace --checksum --delete`."""
     for path in home.rglob("*"):
         if path.is_file() and not (backup / path.relative_to(home)).exists():
             path.unlink()
@@ -33,7 +33,7 @@ def _put_back_in_place(backup: Path, home: Path) -> None:
 
 
 def test_no_acknowledged_payment_is_lost_after_a_restore_in_place(nodes: Nodes) -> None:
-    """The leader and one follower have them; then that one is put back, and the leader is away."""
+    """The leader and one follower have them. That follower is restored while the leader is down."""
     traffic, witness = setup_traffic(nodes.layout), AcknowledgementLog()
     leader = nodes.leader()
     restored, behind = (each for each in nodes.raft_ids if each != leader)

@@ -1,4 +1,4 @@
-"""A node whose disk is lost comes back under its own id, and no acknowledged payment is missing."""
+"""A node that lost its disk rejoins under its own id, and no acknowledged payment is lost."""
 
 import asyncio
 import json
@@ -28,7 +28,7 @@ def _run(*arguments: object) -> Result:
 
 
 def _lose(nodes: Nodes, raft_id: int) -> Path:
-    """Kill a node, and take its directory away; only the copy of its keys stays."""
+    """Kills a node and moves its directory away, leaving only the key backup."""
     directory = nodes.directory(raft_id)
     if not keep_of(directory).exists():
         keep(directory)
@@ -38,7 +38,7 @@ def _lose(nodes: Nodes, raft_id: int) -> Path:
 
 
 def _find_again(nodes: Nodes, raft_id: int) -> None:
-    """Start a node in the directory that was lost: the others refuse it, and it ends."""
+    """Starts a node in the lost directory, and checks that it is rejected and exits."""
     directory = nodes.directory(raft_id)
     (found,) = directory.parent.glob(f"lost-{raft_id}-*")
     newer = directory.rename(directory.with_name("newer"))
@@ -72,7 +72,7 @@ def test_a_disk_is_lost_under_load(nodes: Nodes) -> None:
     _find_again(nodes, lost)
     nodes.start(lost)  # as a child of this test, like the others
     nodes.ready()
-    # It votes: without the leader, the other one needs it.
+    # The node votes again: without the leader, the remaining node needs it.
     nodes.kill(nodes.leader())
     two = [each for each in nodes.raft_ids if nodes.is_running(each)]
     nodes.leader(*two)
@@ -81,7 +81,7 @@ def test_a_disk_is_lost_under_load(nodes: Nodes) -> None:
 
 
 def test_operators_sign_a_file_where_nodes_have_their_own_machines(nodes: Nodes) -> None:
-    """Then a second disk is lost before the first node has come back: that is a majority."""
+    """A second disk is then lost before the first node is back, which makes a majority."""
     (nodes.layout.directory / CLUSTER_FILE).unlink()
     first, second = 2, 3
     directory = _lose(nodes, first)
@@ -107,7 +107,7 @@ def test_operators_sign_a_file_where_nodes_have_their_own_machines(nodes: Nodes)
 
 
 def test_disks_are_lost_after_nodes_have_come_and_gone(changeable: Nodes) -> None:
-    """That of a node which joined later, and that of a first one, whose log begins with others."""
+    """Covers a node that joined later, and an original node whose log starts with other members."""
     directory = changeable.layout.directory
     for command in (("add",), ("remove", "--node", "1")):
         done = CliRunner().invoke(app, ["cluster", *command, "--dir", str(directory)])
@@ -116,7 +116,7 @@ def test_disks_are_lost_after_nodes_have_come_and_gone(changeable: Nodes) -> Non
     for lost in (4, 2):
         wait_ready(layout)
         kill_node(layout, lost)
-        if lost == 2:  # `add` has kept the keys of node 4
+        if lost == 2:  # `add` has backed up the keys of node 4
             keep(layout.node_directory(lost))
         shutil.rmtree(layout.node_directory(lost))
         done = _run("recover", layout.node_directory(lost), "--json")

@@ -1,4 +1,4 @@
-"""A node that runs gets new keys, and the old ones are worth nothing afterwards."""
+"""A running node rotates its keys, and the old ones stop working."""
 
 import asyncio
 from pathlib import Path
@@ -37,7 +37,7 @@ def test_the_leader_gets_new_keys_while_another_node_is_away(changeable: Nodes) 
     run("rekey", directory)
     assert not (directory / NEXT_DIRECTORY).exists()
     assert identity_of(directory).member != stolen.member
-    nodes.start(away)  # it has never seen these keys, and may need another leader for that
+    nodes.start(away)  # it has never seen these keys, and may need another leader to learn them
     pay(nodes, "LATER")
     nodes.settled()
     until(lambda: not (directory / FORMER_FILE).exists(), "its former keys are removed")
@@ -56,14 +56,14 @@ def test_a_node_finds_out_at_its_start_that_its_old_keys_have_ended(changeable: 
     pay(nodes)
     former = identity_of(nodes.directory(lost)).member
     nodes.start(lost)
-    # It looks once a second, and may have caught up before.
+    # The node checks once a second, and may have caught up earlier.
     until(lambda: not (nodes.directory(lost) / NEXT_DIRECTORY).exists(), "it takes its new keys")
     nodes.settled()
     assert identity_of(nodes.directory(lost)).member != former
 
 
 def test_who_is_connected_with_the_old_keys_does_not_stay(changeable: Nodes) -> None:
-    """A node that does not get its file back is what a thief of its directory would run."""
+    """A node without its new keys behaves like one run from a stolen directory."""
     nodes = changeable
     leader = nodes.leader()
     robbed = next(each for each in nodes.raft_ids if each != leader)
@@ -87,7 +87,7 @@ def test_who_is_connected_with_the_old_keys_does_not_stay(changeable: Nodes) -> 
 
 
 def test_a_newcomer_finds_nodes_that_all_have_new_keys(changeable: Nodes) -> None:
-    """Its log begins with the keys of the genesis, which nobody has any more."""
+    """Its log starts with the genesis keys, which no node has any more."""
     nodes = changeable
     for raft_id in nodes.raft_ids:
         run("rekey", nodes.directory(raft_id))

@@ -1,6 +1,6 @@
-"""Starts from whole, old, damaged and emptied directories: the right state, or no start at all.
+"""From an intact, stale, damaged or emptied directory, a node starts correctly or not at all.
 
-What the store itself refuses is tested byte by byte in tests/node; here it is a process with peers.
+tests/node covers the store's own checks byte by byte. These tests run a process with peers.
 """
 
 import asyncio
@@ -36,7 +36,7 @@ def _load(nodes: Nodes, traffic: Traffic, witness: AcknowledgementLog, seed: int
 
 
 def _checkpoints(nodes: Nodes, raft_id: int) -> list[Path]:
-    """Files of a node's checkpoints, newest first."""
+    """Returns a node's snapshot files, newest first."""
     directory = nodes.directory(raft_id) / DATABASE_DIRECTORY / "checkpoints"
     return sorted(directory.glob("*.checkpoint"), reverse=True)
 
@@ -48,7 +48,7 @@ def _flip_a_bit(path: Path) -> None:
 
 
 def _replayed(nodes: Nodes, raft_id: int) -> tuple[int, int]:
-    """(index of the checkpoint that the node started from, entries that it replayed)."""
+    """Returns the index of the snapshot that the node started from, and the entries replayed."""
     (loaded,) = nodes.events(raft_id, "checkpoint loaded")
     return loaded["index"], loaded["replays"]
 
@@ -64,7 +64,7 @@ def test_after_a_stop_in_good_order_nothing_is_replayed(nodes: Nodes) -> None:
     for raft_id in nodes.raft_ids:
         index, replays = _replayed(nodes, raft_id)
         assert index > 0
-        # At most what Raft wrote for itself while leadership went from node to node.
+        # At most Raft's own entries from leadership changes.
         assert replays <= 3
     _load(nodes, traffic, witness, seed=2)
     assert nodes.faults(witness) == []
@@ -123,7 +123,7 @@ def _passed_over(nodes: Nodes, raft_id: int) -> list[Path]:
 
 
 def _replace_payload(nodes: Nodes, raft_id: int, index: int) -> None:
-    """Write another payload under an index, in such a way that RocksDB itself finds no fault."""
+    """Replaces the payload at an index in a way that RocksDB does not detect."""
     directory = nodes.directory(raft_id) / DATABASE_DIRECTORY / "rocks"
     database = Database.open(directory)
     found: bytes | None = database.log.get(index_key(index))
@@ -140,7 +140,7 @@ def _replace_payload(nodes: Nodes, raft_id: int, index: int) -> None:
 def _goes_on_without(
     nodes: Nodes, raft_id: int, traffic: Traffic, witness: AcknowledgementLog
 ) -> None:
-    """The others settle more; the node that was refused acknowledges nothing."""
+    """Checks that the other nodes keep settling, and the rejected node acknowledges nothing."""
     others = [each for each in nodes.raft_ids if each != raft_id]
     leader = nodes.leader(*others)
     before = nodes.match_index(leader, raft_id)
@@ -153,7 +153,7 @@ def _goes_on_without(
 
 
 def _repair(nodes: Nodes, raft_id: int, index: int, witness: AcknowledgementLog) -> None:
-    """Have the one damaged entry put back; the node has everything then, and goes on."""
+    """Restores the damaged entry, and checks that the node has everything and continues."""
     command = Path(sys.executable).with_name("tallystick")
     done = subprocess.run(
         [command, "node", "repair", nodes.directory(raft_id), "--json"],
@@ -186,7 +186,7 @@ def test_a_damaged_acknowledged_entry_is_refused_until_it_is_repaired(nodes: Nod
 
 
 def test_a_damaged_entry_behind_a_checkpoint_stops_the_node_when_it_is_read(nodes: Nodes) -> None:
-    """A start does not read it. Whoever asks for it gets no answer, and the node does not stay."""
+    """Startup does not read the entry. A request for it gets no response, and the node exits."""
     traffic, witness = setup_traffic(nodes.layout), AcknowledgementLog()
     _load(nodes, traffic, witness)
     nodes.settled()
@@ -231,7 +231,7 @@ def test_a_damaged_write_ahead_log_is_refused(nodes: Nodes) -> None:
 
 
 def test_an_emptied_directory_does_not_start_and_is_no_old_friend(nodes: Nodes) -> None:
-    """Emptied more and more, at last made anew: each time the node does not come back."""
+    """The directory is emptied in stages and finally recreated. The node never rejoins."""
     traffic, witness = setup_traffic(nodes.layout), AcknowledgementLog()
     _load(nodes, traffic, witness)
     nodes.kill(3)
@@ -263,7 +263,7 @@ def _is_refused(nodes: Nodes, raft_id: int, why: str) -> None:
 
 
 def test_a_node_made_anew_is_no_majority_with_one_other(nodes: Nodes) -> None:
-    """With one node down, the one that forgot must not help to elect or to acknowledge."""
+    """With one node down, the wiped node must not count towards an election or a commit."""
     traffic, witness = setup_traffic(nodes.layout), AcknowledgementLog()
     _load(nodes, traffic, witness)
     leader = nodes.leader()

@@ -1,4 +1,4 @@
-"""All nodes restart one after another, and clients hear of a new leader before their calls end."""
+"""In a rolling restart, clients learn of the new leader before their calls are closed."""
 
 import asyncio
 import time
@@ -24,7 +24,7 @@ NO_ENVELOPE = b"?"
 
 
 async def _answers(nodes: Nodes, raft_id: int, codes: list[Code]) -> None:
-    """Keep one call open, and ask in it for as long as the node lets it."""
+    """Keeps one call open, and sends requests on it until the node closes it."""
     async with nodes.async_channel(raft_id) as channel:
         call = channel.stream_stream(
             wire.SUBMIT_STREAM_METHOD,
@@ -73,12 +73,12 @@ async def test_a_rolling_restart_hands_over_before_calls_end_and_stops_at_a_lost
 
 
 class Machine:
-    """Stands for three node processes, of which the first leads until it is stopped."""
+    """Simulates three node processes. The first is the leader until it is stopped."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.leader = 1
         self.stopped: list[int] = []
-        self.behind = 0  # so many questions long the latest to start has not caught up
+        self.behind = 0  # number of polls for which the last started node still lags
         monkeypatch.setattr(rolling, "node_states", self._states)
         monkeypatch.setattr(rolling, "process_of", lambda *_: object())
         monkeypatch.setattr(rolling, "stop_nodes", self._stop)
@@ -125,7 +125,7 @@ def test_each_node_waits_for_the_one_before_it_and_the_leader_for_all(
 def test_a_second_restart_waits_for_the_first(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Each could stop another node, and the ledger would stand still."""
+    """Each could stop a different node, which would halt the ledger."""
     layout = create_cluster(tmp_path / "cluster", node_count=3, now_ns=time.time_ns())
     machine = Machine(monkeypatch)
     second, stop_node = Thread(target=restart_nodes, args=[layout]), machine._stop
@@ -133,7 +133,7 @@ def test_a_second_restart_waits_for_the_first(
     def stop(_: object, raft_ids: list[int]) -> None:
         if second.ident is None:
             second.start()
-            second.join(0.1)  # it would be through by then
+            second.join(0.1)  # it would have finished by then
             assert machine.stopped == []
         stop_node(_, raft_ids)
 

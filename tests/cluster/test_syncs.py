@@ -1,9 +1,8 @@
-"""Nothing is acknowledged before a majority has synced it: as many syncs as acknowledged groups.
+"""Nothing is acknowledged before a majority has synced it, as the sync counts show.
 
-Under small traffic at most one block is uncommitted. So for each block there are two nodes that
-synced after it was made and before the next one was, and no such sync can count for two blocks:
-there are at least twice as many syncs as blocks. That what is counted are real ones is shown in
-tests/faults, where they fail.
+Under light traffic, at most one block is uncommitted. So two nodes sync after each block is created
+and before the next, and no sync counts for two blocks: there are at least twice as many syncs as
+blocks. tests/faults shows that the counted syncs are real, by making them fail.
 """
 
 import asyncio
@@ -23,7 +22,7 @@ LONE_REQUESTS = 200
 
 
 def _counts(nodes: Nodes) -> tuple[int, dict[int, int]]:
-    """Entries committed so far, and the syncs of each node, of an idle cluster."""
+    """Returns an idle cluster's number of committed entries, and each node's number of syncs."""
     nodes.settled()
     statuses = {raft_id: nodes.must_say(raft_id) for raft_id in nodes.raft_ids}
     commit = max(status.commit_index for status in statuses.values())
@@ -52,6 +51,6 @@ def test_each_group_under_load_costs_a_sync_on_a_majority(nodes: Nodes) -> None:
     groups = committed_after - committed
     syncs = {raft_id: after[raft_id] - before[raft_id] for raft_id in nodes.raft_ids}
     print(f"{witness.count} acknowledged in {groups} groups, syncs by node: {syncs}")
-    assert witness.count > groups  # there were groups at all
+    assert witness.count > groups  # some batching took place
     assert sum(syncs.values()) >= MAJORITY * groups
     assert nodes.faults(witness) == []

@@ -1,4 +1,4 @@
-"""The unit file with which systemd runs a node."""
+"""The systemd unit file for a node."""
 
 import time
 from configparser import ConfigParser

@@ -1,8 +1,8 @@
-"""Writes that the system refuses: a node whose files may not grow ends, and acknowledges nothing.
+"""A node whose writes fail exits without acknowledging anything.
 
-The limit on a file's size (RLIMIT_FSIZE) can be set on a running process and applies to regular
-files only: a true failure of write(2), in the middle of a record of the write-ahead log, without
-any help from outside. Failing syncs and full disks are in tests/faults.
+The file size limit (RLIMIT_FSIZE) can be set on a running process and only affects regular files.
+It causes a real write(2) failure in the middle of a write-ahead log record, without external tools.
+tests/faults covers failing syncs and full disks.
 """
 
 import resource
@@ -17,10 +17,10 @@ pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
 
 def _stop_growth(nodes: Nodes, raft_id: int) -> None:
-    """No file of the node may become longer than its write-ahead log is now."""
+    """Limits the node's files to the current size of its write-ahead log."""
     rocks = nodes.directory(raft_id) / DATABASE_DIRECTORY / "rocks"
     longest = max(path.stat().st_size for path in rocks.glob("*.log"))
-    assert longest > 100_000  # the node's own messages must still find room
+    assert longest > 100_000  # the node's own log messages must still fit
     resource.prlimit(nodes.pid(raft_id), resource.RLIMIT_FSIZE, (longest, longest))
 
 

@@ -1,4 +1,4 @@
-"""Two ledgers of one node each, and an agent that a test plays by hand."""
+"""Two single-node ledgers, and a relayer that the test operates manually."""
 
 import time
 from collections.abc import AsyncIterator
@@ -23,7 +23,7 @@ PRICE, AMOUNT = 1_100, 1_000
 
 @dataclass
 class Side:
-    """A ledger. The agent also owns the account `spare`."""
+    """One of the ledgers. The relayer also owns the account `spare`."""
 
     layout: ClusterLayout
     node: Node
@@ -40,7 +40,7 @@ class Side:
         write_log(NodeBlocks(self.node.store, self.node.store.last_index), path)
 
     async def save_receipt(self, name: str, sequence: int, path: Path) -> None:
-        self.node.proofs._newest_at_s -= 10  # else it signs once a second
+        self.node.proofs._newest_at_s -= 10  # otherwise it only signs once a second
         found = await self.client.proofs.receipt(
             self.accounts[name], sequence, signer=self.signers[name]
         )
@@ -66,7 +66,7 @@ async def side(directory: Path, symbol: str) -> AsyncIterator[Side]:
 
 @dataclass
 class Trip:
-    """A payment whose steps a test takes one by one."""
+    """A cross-ledger payment that a test runs step by step."""
 
     here: Side
     there: Side

@@ -1,7 +1,7 @@
-"""Each complaint is first shown on a naive model, then tried on what is here.
+"""Each complaint is reproduced on a naive model, then tested against Tallystick.
 
-Numbers are those of README.md. Tests of the rules take `book` and run on the specification
-and on the kernel; those of the SDK take `market`, nodes with real gRPC that misbehave on order.
+The numbers refer to README.md. Tests of the rules use `book` and run on the specification and the
+kernel. Tests of the SDK use `market`: real gRPC nodes with injectable faults.
 """
 
 from collections.abc import AsyncIterator

@@ -1,4 +1,4 @@
-"""C1 to C4: budgets overspent, or exhausted by phantoms, because truth is in two places."""
+"""C1 to C4: budgets that are overspent or falsely exhausted, due to two sources of truth."""
 
 from tests.differential.book import SECOND_NS, Book
 from tests.differential.builders import raw
@@ -9,7 +9,7 @@ from tallystick_ledger.state_rows import HoldStatus
 
 
 def test_c01_concurrent_calls_all_pass_the_check(book: Book) -> None:
-    # Naive: each call looks at what is booked, and books only after it was served.
+    # Naive: each call checks the recorded spend, and records its own only after it is served.
     budget, booked = 1_000, 0
     passed = [cost for cost in [100] * 50 if booked + cost <= budget]
     booked += sum(passed)
@@ -28,10 +28,10 @@ def test_c02_leaked_holds_are_phantom_spend(book: Book) -> None:
     # Naive: a counter goes up before the call and down after it, unless the process dies between.
     limit, counter = 1_000, 0
     for _ in range(10):
-        counter += 100  # and nobody comes back for it
+        counter += 100  # and is never decremented
     assert counter + 1 > limit  # "budget exceeded", with nothing spent
-    # Here: a hold nobody comes back for ends on its nanosecond, for everybody, before funds are
-    # looked at; and until then it is a row that tells whose it is.
+    # Here: an abandoned hold expires at its exact time, before any funds check. Until then it is a
+    # row that shows its owner.
     holds = [book.reserve(book.alice, book.bob, 100, 10 * SECOND_NS) for _ in range(10)]
     rows = [book.hold(hold) for hold in holds]
     assert sum(row.rest for row in rows) == book.row(book.alice.account).debits_pending == 1_000
@@ -43,14 +43,14 @@ def test_c02_leaked_holds_are_phantom_spend(book: Book) -> None:
 
 
 def test_c03_cached_counters_drift_and_are_reseeded_several_times() -> None:
-    # Naive: after the cache was lost, each of four replicas adds the truth of the database to it.
+    # Naive: after the cache is lost, each of four replicas adds the database's value to it.
     truth, cache = 55, 0
     for _ in range(4):
         if cache < 220:
             cache += truth
     assert cache == 4 * truth
-    # Here: there is no second place. What nodes keep apart is the same function of the same log,
-    # and a node that comes back from a checkpoint has not counted anything twice.
+    # Here: there is one source of truth. Every node derives its state from the same log, and a node
+    # restored from a snapshot counts nothing twice.
     taped = Tape()
     book = Book(taped.engine)
     book.ok(book.alice.key, raw.transfer(book.alice.account, book.bob.account, 55))
@@ -65,7 +65,7 @@ def test_c03_cached_counters_drift_and_are_reseeded_several_times() -> None:
 
 
 class Tape(KernelEngine):
-    """A kernel that remembers its blocks."""
+    """A kernel that records the blocks that it applies."""
 
     def __init__(self) -> None:
         self.blocks: list[bytes] = []
@@ -84,7 +84,8 @@ class Tape(KernelEngine):
 
 
 def test_c04_a_failed_reconciliation_loses_or_doubles_spend(book: Book) -> None:
-    # Naive: free the estimate, then book the actual; a failure between them, or a retry of both.
+    # Naive: release the estimate, then record the actual cost. It may fail in between, or retry
+    # both.
     def reconcile(fails_between: bool, tries: int) -> int:
         spent = 100  # the estimate
         for attempt in range(tries):
@@ -95,9 +96,10 @@ def test_c04_a_failed_reconciliation_loses_or_doubles_spend(book: Book) -> None:
         return spent
 
     assert reconcile(fails_between=True, tries=1) == 0  # 70 were used
-    assert reconcile(fails_between=False, tries=2) == 40  # 70 once more, and a second estimate less
+    # 70 added again, and the estimate subtracted again
+    assert reconcile(fails_between=False, tries=2) == 40
 
-    # Here: one record moves what was used and frees the rest; said again, it changes nothing.
+    # Here: one record pays for the usage and releases the rest, and it is idempotent.
     hold = book.reserve(book.alice, book.bob, 100)
     final = raw.capture(hold, 70, flags=raw.FINAL)
     for _ in range(3):

@@ -1,4 +1,4 @@
-"""C19 and C20: what is served, and what is paid, when the ledger does not answer."""
+"""C19 and C20: what is served and paid when the ledger does not respond."""
 
 import asyncio
 
@@ -22,10 +22,11 @@ async def test_c19_the_gate_fails_open_when_the_store_is_down(market: Market) ->
     if await check():
         served.append("naive")
 
-    # Here: without an answer there is no hold, and without a hold there is nothing to serve with.
+    # Here: without a response there is no hold, and nothing is served without a hold.
     for node in market.cluster.nodes:
         await node.stop()
-    async with market.new_client() as client:  # the other may not know yet that it is cut off
+    # the other client may not have noticed the disconnect yet
+    async with market.new_client() as client:
         with pytest.raises(errors.ConnectionFailed):
             async with client.reserve(
                 market.payer_account, market.payee_account, 100, payee=market.payee, deadline_s=0.2
@@ -35,7 +36,7 @@ async def test_c19_the_gate_fails_open_when_the_store_is_down(market: Market) ->
 
 
 async def test_c19_what_is_pinned_already_can_be_used_up(market: Market) -> None:
-    """The explicit policy: holds that were granted go on, up to what is pinned and no further."""
+    """The explicit policy: existing holds can still be used, up to the reserved amount."""
     pinned = await market.client.reserve(
         market.payer_account, market.payee_account, 100, payee=market.payee
     )
@@ -50,7 +51,7 @@ async def test_c19_what_is_pinned_already_can_be_used_up(market: Market) -> None
 
 
 async def test_c20_an_unknown_outcome_is_taken_for_a_failure(market: Market) -> None:
-    # Naive: the payment went through, the answer was lost, a timeout is a failure, so: once more.
+    # Naive: the payment succeeds, the response is lost, and the timeout triggers a second payment.
     paid = []
 
     def naive_pay(*, answer_is_lost: bool) -> None:
@@ -64,7 +65,7 @@ async def test_c20_an_unknown_outcome_is_taken_for_a_failure(market: Market) -> 
         naive_pay(answer_is_lost=False)
     assert sum(paid) == 50
 
-    # Here: the SDK sends the same bytes again, and the ledger takes them for the same.
+    # Here: the SDK resends the same bytes, and the ledger detects the duplicate.
     client = market.client
     for manner in (Manner.DROP_ANSWER, Manner.COMMIT_UNAVAILABLE):
         market.cluster.nodes[0].manners.append(manner)
@@ -72,7 +73,7 @@ async def test_c20_an_unknown_outcome_is_taken_for_a_failure(market: Market) -> 
         assert receipt.ok
     assert await client.balance(market.payee_account, signer=market.payee) == 50
 
-    # And where nobody can say in time, that is what is said; the id finds out later.
+    # If no node responds in time, the outcome is reported as unknown. The id resolves it later.
     market.cluster.nodes[0].manners.append(Manner.COMMIT_AND_HANG)
     with pytest.raises(OutcomeUnknown) as caught:
         await client.transfer(market.payer_account, market.payee_account, 25, deadline_s=0.3)

@@ -1,4 +1,4 @@
-"""C5, C6, C16, C17: tokens counted twice, missing and changing prices, money that is a float."""
+"""C5, C6, C16, C17: tokens counted twice, missing and changing prices, and money as floats."""
 
 import pytest
 from tests.differential.book import SECOND_NS, Book
@@ -25,7 +25,7 @@ CARD = Card(
 
 
 def test_c05_cached_tokens_are_counted_twice_or_not_at_all() -> None:
-    # The same request, as two APIs tell it: 1,000 tokens in, 900 of them from the cache.
+    # The same request as two APIs report it: 1,000 input tokens, 900 of them cached.
     openai = {"prompt_tokens": 1_000, "completion_tokens": 10, "total_tokens": 1_010}
     openai_body = {
         "model": "m",
@@ -45,7 +45,7 @@ def test_c05_cached_tokens_are_counted_twice_or_not_at_all() -> None:
     assert naive(1_000, 900, subtracts=False) > 5 * right
     assert naive(100, 900, subtracts=True) < 0
 
-    # Here: an adapter for each API, to meters of which each counts what no other counts.
+    # Here: an adapter for each API converts the counts to meters that do not overlap.
     usages = [read_usage(body).usage for body in (openai_body, anthropic_body)]
     assert usages[0] == usages[1]
     charge = CARD.price(usages[0], Served("m", 0))
@@ -64,12 +64,12 @@ def test_c06_a_missing_price_bills_nothing(book: Book) -> None:
     prices = {"input": 3_000, "output": 15_000}
     usage = {"input": 10, "reasoning": 1_000_000}
     assert sum(prices.get(meter, 0) * count for meter, count in usage.items()) == 30_000
-    # Here: no price is no amount, and no amount is no charge.
+    # Here: usage without a price cannot be charged.
     with pytest.raises(Unpriced):
         CARD.price(Usage({Meter.INPUT: 10, Meter.REASONING: 1_000_000}), Served("m", 0))
     with pytest.raises(Unpriced):
         CARD.price(Usage({Meter.INPUT: 10}), Served("redirected", 0))
-    # Nor is there one for the ledger, whatever amount the payee names.
+    # The ledger rejects it too, whatever amount the payee specifies.
     names = names_of(book)
     card = published_card(book, book.bob, names)
     book.now_ns += 3 * MINUTE_NS
@@ -82,11 +82,11 @@ def test_c06_a_missing_price_bills_nothing(book: Book) -> None:
 
 
 def test_c16_money_is_a_float(book: Book) -> None:
-    # Naive: ten tenths are not one, and of large sums the last digit is lost.
+    # Naive: ten tenths do not add up to one, and large sums lose their last digit.
     huge = 9_007_199_254_740_993  # 2**53 + 1
     assert sum([0.1] * 10) != 1.0
     assert int(float(huge)) != huge
-    # Here: ints of 128 bits from the record to the row; the SDK takes nothing else.
+    # Here: 128-bit integers from record to row. The SDK accepts nothing else.
     book.issue(book.alice.account, huge)
     book.ok(book.alice.key, raw.transfer(book.alice.account, book.bob.account, huge))
     assert book.available(book.bob) == 1_000 + huge
@@ -101,14 +101,14 @@ def test_c16_money_is_a_float(book: Book) -> None:
 
 
 def test_c17_prices_are_wrong_or_stale_and_models_redirected(book: Book) -> None:
-    # Naive: one table of prices, read when the bill is made. What was agreed is nowhere.
+    # Naive: one price table, read at billing time. The agreed price is not stored.
     prices = {"m": 1}
     agreed = 10 * prices["m"]
     prices["m"] = 5  # meanwhile
     assert 10 * prices["m"] == 5 * agreed
     # Here: a card never changes, and a hold names its card and its model.
     names = names_of(book)
-    first = published_card(book, book.bob, names)  # 1 a token
+    first = published_card(book, book.bob, names)  # 1 per token
     book.now_ns += 3 * MINUTE_NS
     hold = book.ok(book.alice.key, priced_hold(book, first, names.model)).ids[0]
     envelope_id = book.new_id()
@@ -124,11 +124,11 @@ def test_c17_prices_are_wrong_or_stale_and_models_redirected(book: Book) -> None
     assert book.codes(book.bob.key, at_new_price) == [Code.PRICE_MISMATCH]
     receipt = book.ok(book.bob.key, raw.used(raw.capture(hold, 10), ten))
     assert [effect.card for effect in receipt.effects] == [first]
-    # Who agrees from now on, agrees to the new card.
+    # New holds must use the new card.
     refused = book.codes(book.alice.key, priced_hold(book, first, names.model))
     assert refused == [Code.CARD_NOT_EFFECTIVE]
     book.ok(book.alice.key, priced_hold(book, second, names.model))
-    # Who wants a price for longer has it signed: the card is dearer by now, the quote is not.
+    # A signed quote locks in a price for longer: the card's price has risen, but not the quote's.
     key = book.price_key(book.bob)
     until_ns = book.now_ns + 60 * SECOND_NS
     quoted = [raw_quotes.quote_line(names.model, names.meter, 1_000_000)]

@@ -1,4 +1,4 @@
-"""C10 to C15 and C18: what is sent twice, what is sent in bulk, and what becomes of the past."""
+"""C10 to C15 and C18: duplicates, bulk submissions, and the handling of history."""
 
 from collections import Counter
 
@@ -17,8 +17,8 @@ def test_c10_one_request_is_counted_twice(book: Book) -> None:
     for _attempt in range(3):
         spent["alice"] += 30
     assert spent["alice"] == 90
-    # Here: the request has one hold, and what is captured is the sum so far: attempts, retries and
-    # callbacks say it again. A second hold for the same request is refused by its reference.
+    # Here: the request has one hold, and captures are cumulative, so retries and callbacks only
+    # repeat the total. The idempotency key rejects a second hold for the same request.
     until_ns = book.now_ns + 60 * SECOND_NS
     request = raw.reserve(
         book.alice.account, book.bob.account, 100, until_ns, reference=0x1234, flags=raw.UNIQUE
@@ -37,19 +37,19 @@ def test_c11_a_top_up_is_posted_twice(book: Book) -> None:
     for _post in range(2):
         wallet += 105
     assert wallet == 210
-    # Here: the same envelope has the same id, and takes effect once whoever sends it how often.
+    # Here: the same envelope has the same id, and takes effect once however often it is sent.
     envelope = book.envelope(book.bank.key, raw.issue(book.usd, book.alice.account, 105))
     codes = [receipt.codes[0] for receipt in (*book.apply(envelope), *book.apply(envelope))]
     assert codes == [Code.OK, Code.DUPLICATE]
     assert book.available(book.alice) == 1_105
-    # And another content under the id is told apart from the same.
+    # Different content under the same id is detected.
     other = book.envelope(
         book.bank.key,
         raw.issue(book.usd, book.alice.account, 106),
         envelope_id=envelope.envelope_id,
     )
     assert book.apply(other)[0].codes == [Code.ID_CONFLICT]
-    # A form that makes a new envelope each time names its order.
+    # A form that builds a new envelope each time uses its order number as the idempotency key.
     top_up = raw.issue(book.usd, book.alice.account, 105, 77, flags=raw.UNIQUE)
     assert book.codes(book.bank.key, top_up) == [Code.OK]
     assert book.codes(book.bank.key, top_up) == [Code.REFERENCE_USED]
@@ -69,9 +69,10 @@ def test_c12_a_batch_is_half_done_and_nobody_knows_which_half(book: Book) -> Non
             done += 1
     except OverflowError:
         pass
-    assert (balance, done) == (600, 1)  # and the caller has one exception
+    assert (balance, done) == (600, 1)  # and the caller gets a single exception
 
-    # Here: each record has its result, in its place; or all are undone, and it is said whose fault.
+    # Here: each record gets its own result, or all are rolled back and the failing one is
+    # identified.
     def pay() -> list[bytes]:
         return [raw.transfer(book.alice.account, book.bob.account, amount) for amount in amounts]
 
@@ -85,15 +86,15 @@ def test_c12_a_batch_is_half_done_and_nobody_knows_which_half(book: Book) -> Non
 
 
 def test_c13_a_prepaid_balance_is_minutes_late(book: Book) -> None:
-    # Naive: events are rated every five minutes; the wallet shows what it had.
+    # Naive: events are rated every five minutes, so the wallet shows a stale balance.
     wallet, unrated, passed = 1_000, 0, 0
     for _call in range(50):
-        if wallet >= 100:  # what the clock job has left there
+        if wallet >= 100:  # the balance as of the last rating job
             passed += 1
             unrated += 100
     wallet -= unrated
     assert (passed, wallet) == (50, -4_000)
-    # Here: the row after a record has it; on hold, posted and available are told apart.
+    # Here: the row is current after each record, with separate held, posted and available amounts.
     hold = book.reserve(book.alice, book.bob, 900)
     row = book.row(book.alice.account)
     assert (row.available, row.debits_pending, row.balance) == (100, 900, 1_000)
@@ -107,14 +108,14 @@ def test_c13_a_prepaid_balance_is_minutes_late(book: Book) -> None:
 def test_c14_one_hot_account_stalls_everybody(book: Book) -> None:
     payers = 40
 
-    # Naive: each reads the row's version, and writes only if nobody else has; who lost tries again.
+    # Naive: optimistic locking. Each writer checks the row's version, and the losers retry.
     waiting, tries = payers, 0
     while waiting:
         tries += waiting
         waiting -= 1  # of all that read the same version, one wins
     assert tries == payers * (payers + 1) // 2
 
-    # Here: an order first, then one pass. So many payers, one payee, one block: each tried once.
+    # Here: sequence first, then apply in one pass. Many payers, one payee, one block, no retries.
     people = [book.customer(10) for _ in range(payers)]
     envelopes = [
         book.envelope(person.key, raw.transfer(person.account, book.bob.account, 10))
@@ -128,7 +129,7 @@ def test_c14_one_hot_account_stalls_everybody(book: Book) -> None:
 
 
 def _settle(book: Book, payer: Person, payee: Person, count: int) -> None:
-    """So many requests, each with a hold that ends, in the log for ever."""
+    """Settles `count` requests, each with a hold that ends and stays in the log."""
     for _ in range(count):
         hold = book.reserve(payer, payee, 10, 20 * SECOND_NS)
         book.ok(payee.key, raw.capture(hold, 1, flags=raw.FINAL))
@@ -136,7 +137,7 @@ def _settle(book: Book, payer: Person, payee: Person, count: int) -> None:
 
 
 def test_c15_the_log_grows_and_reports_read_all_of_it() -> None:
-    # Naive: the state is the log, and a report adds it all up, each day again.
+    # Naive: the state is the log, and every daily report sums all of it again.
     log: list[int] = []
     read = []
     for _day in range(5):
@@ -144,11 +145,12 @@ def test_c15_the_log_grows_and_reports_read_all_of_it() -> None:
         read.append(len(log))
     assert read == [100, 200, 300, 400, 500]
 
-    # Here: what a node keeps to apply the next block does not grow with what was settled …
+    # Here: the state that a node needs does not grow with the settled history …
     book = Book(KernelEngine)
     engine = book.engine
     assert isinstance(engine, KernelEngine)
-    _settle(book, book.alice, book.bob, 150)  # past every window: ended holds are forgotten
+    # past every retention window, so ended holds are pruned
+    _settle(book, book.alice, book.bob, 150)
     sizes, sequences = [], []
     for _ in range(3):
         _settle(book, book.alice, book.bob, 60)
@@ -157,7 +159,7 @@ def test_c15_the_log_grows_and_reports_read_all_of_it() -> None:
     assert len(set(sizes)) == 1
     assert sizes[0] < 60
     assert sequences[2] - sequences[0] == 2 * 120
-    # … and a report goes on where it was: it is not given what it has booked.
+    # … and a report resumes where it stopped, without rereading what it has booked.
     told = random_ledger(3, 30)
     row, entries = max(
         ((row, told.histories[row.account]) for row in told.state.accounts),
@@ -178,7 +180,7 @@ def test_c15_the_log_grows_and_reports_read_all_of_it() -> None:
 
 
 def test_c18_backdated_usage_and_resets_corrupt_balances(book: Book) -> None:
-    # Naive: the balance of a month is what happened in it; what arrives late changes a closed one.
+    # Naive: a month's balance sums its events, so a late event changes a closed month.
     events = [(1, 100), (2, 50)]  # month, amount
 
     def statement(month: int) -> int:
@@ -188,8 +190,8 @@ def test_c18_backdated_usage_and_resets_corrupt_balances(book: Book) -> None:
     events.append((1, 30))
     assert statement(1) != closed
 
-    # Here: a record has two times. It is booked when it is ordered, behind all that is there, and
-    # says besides when it was used; nothing before it changes.
+    # Here: a record has two times. It is booked at commit time, after all existing records, and
+    # also states when the usage occurred. Nothing earlier changes.
     hold = book.reserve(book.alice, book.bob, 500)
     first = book.ok(book.bob.key, raw.capture(hold, 100))
     closed_rows = book.row(book.alice.account), book.row(book.bob.account)
@@ -199,7 +201,7 @@ def test_c18_backdated_usage_and_resets_corrupt_balances(book: Book) -> None:
     assert late.first_sequence > first.first_sequence
     assert [effect.amount for effect in late.effects] == [30]
     assert book.row(book.alice.account).debits_posted == closed_rows[0].debits_posted + 30
-    # What was wrong is corrected by a record of its own that cites it, up to what it paid.
+    # A mistake is corrected by a separate record that cites it, up to the amount paid.
     assert book.codes(book.bob.key, raw.refund(first.first_sequence, 101)) == [
         Code.CORRECTION_EXCEEDS
     ]

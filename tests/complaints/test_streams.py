@@ -1,4 +1,4 @@
-"""C7 and C8: streams whose usage never arrives, and clients that leave before it does."""
+"""C7 and C8: streams whose usage never arrives, and clients that disconnect before it does."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -11,17 +11,17 @@ CHUNKS = (40, 40, 40)
 
 
 async def _answer() -> AsyncIterator[int]:
-    """Chunks of an answer, each with its cost; the final one with the usage never comes."""
+    """Yields response chunks with their costs. The final chunk with the usage never arrives."""
     for cost in CHUNKS:
         await asyncio.sleep(0)
         yield cost
 
 
 async def test_c07_the_usage_of_a_stream_is_missing(market: Market) -> None:
-    # Naive: bill what the last chunk says; there was none.
+    # Naive: bill the usage in the last chunk, which never arrived.
     told = [chunk for chunk in [{"cost": cost} async for cost in _answer()] if "usage" in chunk]
     assert sum(chunk["usage"] for chunk in told) == 0
-    # Here: what was handed over is what is observed, and pinned before it is.
+    # Here: each chunk is observed, and its cost reserved, before it is delivered.
     past = PastCaptures()
     for _ in range(20):
         past.add(market.payee_account, "", 50)
@@ -42,7 +42,7 @@ async def test_c07_the_usage_of_a_stream_is_missing(market: Market) -> None:
 async def test_c08_a_client_that_disconnects_is_not_billed(market: Market) -> None:
     billed = []
 
-    # Naive: bill when the answer is over. A cancelled task never gets there.
+    # Naive: bill when the response is complete. A cancelled task never gets there.
     async def naive(served: "asyncio.Future[None]") -> None:
         used = 0
         async for cost in _answer():
@@ -52,7 +52,7 @@ async def test_c08_a_client_that_disconnects_is_not_billed(market: Market) -> No
                 await asyncio.Event().wait()
         billed.append(used)
 
-    # Here: the block's end charges what was observed, whichever way it is left.
+    # Here: leaving the `with` block charges the observed usage, however it is left.
     async def gateway(served: "asyncio.Future[None]") -> None:
         async with market.client.reserve(
             market.payer_account, market.payee_account, 1_000, payee=market.payee

@@ -1,4 +1,4 @@
-"""The table of README.md and the tests are about the same complaints."""
+"""The table in README.md and the tests cover the same complaints."""
 
 import ast
 import re
@@ -12,7 +12,7 @@ NAME = re.compile(r"test_c(\d\d)_\w+")
 
 
 def _tests() -> dict[int, set[str]]:
-    """By complaint: the files with its tests."""
+    """Maps each complaint to the files that test it."""
     found: dict[int, set[str]] = {}
     for path in HERE.glob("test_*.py"):
         for node in ast.parse(path.read_text(encoding="utf-8")).body:

@@ -1,4 +1,4 @@
-"""C9: a budget's day ends when somebody else's does, or when a server was started."""
+"""C9: a daily budget resets in the wrong time zone, or at the time a server started."""
 
 import itertools
 from datetime import UTC, datetime, timedelta
@@ -17,15 +17,15 @@ SINCE, UNTIL = datetime(2026, 1, 1, tzinfo=UTC), datetime(2028, 1, 1, tzinfo=UTC
 
 
 def test_c09_budget_windows_reset_in_the_wrong_zone(book: Book) -> None:
-    # Naive: the day of a team in Shanghai ends at midnight UTC, at eight in its morning.
+    # Naive: for a team in Shanghai, the day ends at midnight UTC, which is 8 a.m. local time.
     naive_ns = _instant(datetime(2026, 11, 3, tzinfo=UTC))
     assert datetime.fromtimestamp(naive_ns // SECOND_NS, ZoneInfo("Asia/Shanghai")).hour == 8
-    # Naive: days have 24 hours each, so the day after clocks were put back ends an hour early.
+    # Naive: every day has 24 hours, so the day after the clocks go back ends an hour early.
     berlin = ZoneInfo("Europe/Berlin")
     sunday = datetime(2026, 10, 25, tzinfo=berlin)
     assert (sunday.astimezone(UTC) + timedelta(hours=24)).astimezone(berlin).hour == 23
 
-    # Here: a limit names its zone, whose table operators publish; the kernel knows no other clock.
+    # Here: a limit specifies its zone, and the kernel only uses zone tables that operators publish.
     shanghai = _published(book, "Asia/Shanghai")
     assert _lengths(book, shanghai, datetime(2026, 11, 2, 20, tzinfo=UTC), 3) == [24, 24, 24]
     assert _end(book) == _instant(datetime(2026, 11, 7, tzinfo=ZoneInfo("Asia/Shanghai")))
@@ -33,14 +33,14 @@ def test_c09_budget_windows_reset_in_the_wrong_zone(book: Book) -> None:
     # Clocks are put forward on 28 March 2027, and back on 31 October.
     assert _lengths(book, europe, datetime(2027, 3, 26, 12, tzinfo=UTC), 4) == [24, 23, 24, 24]
     assert _lengths(book, europe, datetime(2027, 10, 29, 12, tzinfo=UTC), 4) == [24, 25, 24, 24]
-    # Behind the horizon of the table nobody guesses.
+    # Beyond the end of the zone table, the ledger does not guess.
     pays = raw.transfer(book.alice.account, book.bob.account, 1)
     late_ns = _instant(UNTIL - timedelta(minutes=30))
     assert book.codes(book.alice.key, pays, at_ns=late_ns) == [Code.ZONE_HORIZON]
 
 
 def _published(book: Book, name: str) -> bytes:
-    """Publishes the zone as the time-zone database has it; returns its id."""
+    """Publishes the zone from the time-zone database, and returns its id."""
     table = zone_tables.make(name, SINCE, UNTIL)
     times = (table.from_ns, table.horizon_ns, table.first_offset_s)
     book.ok(book.operator.key, raw.zone(name.encode(), 1, *times, table.transitions))
@@ -48,7 +48,7 @@ def _published(book: Book, name: str) -> bytes:
 
 
 def _lengths(book: Book, zone: bytes, first: datetime, days: int) -> list[int]:
-    """Hours of so many days of a limit, that of `first` left out."""
+    """Returns the length in hours of a limit's days, excluding the day of `first`."""
     book.now_ns = _instant(first)
     subject = book.alice.principal + bytes(16)
     book.ok(

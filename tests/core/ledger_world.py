@@ -17,7 +17,7 @@ CAP_LIVE_IDS: Final = 50
 
 
 def digest(label: str) -> bytes:
-    """Returns 32 bytes that look random and never change."""
+    """Returns 32 deterministic, random-looking bytes."""
     return hashlib.sha256(label.encode()).digest()
 
 
@@ -58,9 +58,9 @@ def registration(label: str, key: SigningKey, *, spoil: int | None = None) -> by
     """Returns an envelope in which the operator registers `key`.
 
     Args:
-        label: Tells envelopes apart.
+        label: Makes the envelope unique.
         key: The first key of the new principal.
-        spoil: Offset in the record of a byte to change, under a good envelope signature.
+        spoil: Offset of a record byte to corrupt. The envelope signature stays valid.
     """
     made = envelope_id(label)
     operator = ids.operator_principal(LEDGER_ID, 0)

@@ -1,20 +1,20 @@
-"""A whole cluster of Raft cores in one process, with disks and a network that can be broken.
+"""A cluster of Raft cores in one process, with simulated disks and network.
 
-Theory of operation: `Cluster` owns one `SimNode` per member and one list of packets in flight.
-Nothing happens by itself: a test ticks clocks, delivers packets, flushes disks. `settle` does the
-last two until nothing is left to do. The same calls always give the same run.
+`Cluster` owns one `SimNode` per member and a list of packets in flight. The test drives everything:
+it ticks clocks, delivers packets and flushes disks. `settle` repeats the last two until no work is
+left. Runs are deterministic.
 
-A `SimDisk` holds what is durable. Writes wait in the node's queue, as in a real node; `flush` makes
-the first ones durable and only then releases the messages that depend on them; `crash` forgets the
-rest. A restart sees the durable image alone.
+A `SimDisk` holds the durable state. Writes wait in the node's queue, as in a real node. `flush`
+makes the oldest ones durable and only then releases the messages that depend on them. `crash`
+discards the rest. A restart sees only the durable state.
 
-Checked after every delivery and flush, for every cluster, always:
+Invariants, checked after every delivery and flush:
 
-* at most one leader per term, and at most one durable vote of a node per term;
-* every node is handed the same entries as committed, each once per run and in order;
-* what is handed out as committed is durable on a majority of disks;
-* what a core takes for durable is what its disk holds;
-* terms and commit indexes on disk never go back.
+* at most one leader per term, and at most one durable vote per node and term;
+* every node gets the same committed entries, in order and once per run;
+* a committed entry is durable on a majority of disks;
+* everything that a core considers durable is on its disk;
+* terms and commit indexes on disk never decrease.
 """
 
 from collections.abc import Callable, Iterable
@@ -46,7 +46,7 @@ class Packet(NamedTuple):
 
 @dataclass(slots=True)
 class Write:
-    """What one Ready asks of the disk, and the messages that wait for it."""
+    """The disk write for one Ready, and the messages that wait for it."""
 
     number: int
     hard_state: tuple[int, int, int] | None
@@ -70,10 +70,10 @@ class SimDisk:
     replacements: int = 0
 
     def write(self, item: Write) -> None:
-        """Makes one Ready's changes, as one atomic batch would.
+        """Applies one Ready's changes as an atomic batch.
 
         Raises:
-            AssertionError: If term or commit go back, or the log gets a hole.
+            AssertionError: If the term or commit index decreases, or the log would have a gap.
         """
         if item.truncate_from is not None:
             assert item.truncate_from > self.commit, "a committed entry was deleted"
@@ -110,7 +110,7 @@ class CoreOptions:
 
 
 class SimNode:
-    """A node: its disk, and while it runs its core."""
+    """A simulated node: its disk and, while it is running, its core."""
 
     def __init__(self, node_id: int, voters: list[int], options: CoreOptions, seed: int) -> None:
         self.id = node_id
@@ -179,12 +179,12 @@ class SimNode:
         self.reads.clear()
 
     def save_state(self) -> None:
-        """Makes the applied state durable, as a checkpoint does."""
+        """Makes the applied state durable, as a snapshot does."""
         self.disk.applied = self.status.applied
         self.core.trim(self.disk.applied)
 
     def take(self, ready: Ready) -> None:
-        """Does everything with a Ready except its messages and its write."""
+        """Processes a Ready, except for its messages and its write."""
         for row in ready.committed:
             assert row[0] == len(self.committed) + 1, "committed out of order"
             self.committed.append(Entry(*row))
@@ -222,7 +222,7 @@ class Cluster:
     # --- the work of a node ------------------------------------------------------------------
 
     def pump(self, member: int) -> None:
-        """Takes all work out of a core. Flushes at once unless the disk is slow."""
+        """Processes all pending work of a core. Flushes immediately unless the disk is slow."""
         node = self.nodes[member]
         while True:
             self._fetch(node)
@@ -294,7 +294,7 @@ class Cluster:
                 self.settle()
 
     def deliver(self, packet: Packet) -> None:
-        """Gives a packet to its addressee, if the link and the node are up."""
+        """Delivers a packet, if the link and the recipient are up."""
         node = self.nodes[packet.to]
         if (packet.sender, packet.to) in self.blocked or not node.running:
             return
@@ -318,7 +318,7 @@ class Cluster:
             self.blocked |= {(member, other), (other, member)}
 
     def heal(self) -> None:
-        """Mends all links."""
+        """Restores all links."""
         self.blocked.clear()
 
     def crash(self, member: int) -> None:
@@ -342,7 +342,7 @@ class Cluster:
         return node
 
     def propose(self, member: int, payload: bytes, *, settle: bool = True) -> tuple[int, int]:
-        """Proposes at a node; returns (term, index). The next heartbeat says that it committed."""
+        """Proposes at a node and returns (term, index). The next heartbeat announces the commit."""
         place = self.nodes[member].core.propose(payload)
         self.pump(member)
         if settle:

@@ -1,4 +1,4 @@
-"""Admission through the kernel: what clients send, screened against the state and verified."""
+"""Admission through the kernel: client envelopes are screened against state and verified."""
 
 import struct
 from typing import Final
@@ -143,7 +143,7 @@ def test_a_lost_boundary_keeps_what_stands_before_it() -> None:
 
 
 def test_the_header_alone_does_not_get_the_results_of_its_records() -> None:
-    """Each receipt has it."""
+    """Every receipt contains the header."""
     state = kernel()
     envelope = world.tick("a", 2)
     state.apply(world.build(envelope))
@@ -152,7 +152,7 @@ def test_the_header_alone_does_not_get_the_results_of_its_records() -> None:
 
 
 def key_record(operation: KeyOperation, key: SigningKey, until_ns: int = 0) -> bytes:
-    """What the operator signs to add or revoke an AUDIT key of its own principal."""
+    """Builds the operator's record that adds or revokes an AUDIT key of its own principal."""
     principal = ids.operator_principal(world.LEDGER_ID, 0)
     adds = operation is KeyOperation.ADD
     record = Key(
@@ -203,7 +203,7 @@ def test_a_message_is_charged_to_those_who_signed_it() -> None:
     admission.turn_away(0, node)
     assert codes(admission, 0) == [Code.TOO_LATE, OK, Code.OVERLOADED]
     assert admission.payers(0) == [(operator, len(mine))]
-    with_key = len(mine) + 256 * 1024  # a new key is dear to check
+    with_key = len(mine) + 256 * 1024  # a new key is expensive to check
     shares = {world.NODE.public_key: len(others), world.OPERATOR.public_key: with_key}
     assert dict(bytes_by_signer(world.build(mine, others))) == shares
 

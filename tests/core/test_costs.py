@@ -1,6 +1,6 @@
-"""What needs no money must not keep the kernel busy: somebody would stop all nodes that way.
+"""Records that cost no money must be cheap to apply, or anyone could stall all nodes.
 
-Costs are compared with that of a TRANSFER in the same process, so that the machine does not matter.
+Costs are relative to a TRANSFER in the same process, so they do not depend on the machine.
 """
 
 import time
@@ -11,14 +11,14 @@ from tests.differential.engines import KernelEngine
 
 from tallystick_ledger.limits import MAX_CARD_LINES, MAX_LINES_OF_PLACE
 
-# A card's tree is kept as its lines come. Hashing it each time costs as much as 3,000 transfers.
+# A card's tree is built incrementally. Rehashing it each time would cost 3,000 transfers.
 MAX_TRANSFERS = 20
 RECORDS = 200
 TRIES = 5
 
 
 def cost_s(book: Book, key: bytes, records: list[bytes]) -> float:
-    """What a record takes, at the best of some tries: others may have needed the processor."""
+    """Returns a record's cost in seconds: the best of several tries, to exclude other load."""
     times = []
     for _ in range(TRIES):
         block = raw.Block(book.now_ns, (book.envelope(key, *records),))
@@ -32,7 +32,7 @@ def cost_s(book: Book, key: bytes, records: list[bytes]) -> float:
 
 
 def publish(book: Book) -> list[bytes]:
-    """A card of as many lines as there can be, whose root is wrong."""
+    """Builds a card with the maximum number of lines and a wrong root."""
     model = book.ok(book.alice.key, raw.name(b"m", 1)).ids[0]
     meters = MAX_CARD_LINES // MAX_LINES_OF_PLACE
     names = [raw.name(b"meter %d" % number, 2) for number in range(meters)]

@@ -1,4 +1,4 @@
-"""CONTs cut out of blocks, against the plain Python formats, and out of what is no block."""
+"""Extracting CONTs from valid and invalid blocks, checked against the Python formats."""
 
 from functools import cache
 from random import Random

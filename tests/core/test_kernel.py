@@ -1,7 +1,7 @@
-"""The kernel as Python sees it: layouts of what it gives out, errors, checkpoints, threads.
+"""The kernel's Python interface: output layouts, errors, snapshots and threads.
 
-The rules themselves are tested against the specification in tests/differential, and without
-Python in core/tests/kernel.
+The rules themselves are tested against the specification in tests/differential, and without Python
+in core/tests/kernel.
 """
 
 import threading
@@ -34,7 +34,9 @@ OPERATOR_PRINCIPAL: Final = ids.operator_principal(world.LEDGER_ID, 0)
 
 
 def mixed_block() -> bytes:
-    """Two envelopes that are executed, one of them refused by scope; a stranger; a duplicate."""
+    """Builds a block: two executed envelopes (one denied by scope), an unknown signer, a
+    duplicate.
+    """
     ticks = world.tick("a", 2)
     return world.build(
         ticks,
@@ -105,7 +107,7 @@ def test_results_agree_with_the_specification(kernel: Kernel) -> None:
         index = int.from_bytes(sparse[at : at + 4], "little")
         rebuilt[16 * index : 16 * index + 16] = sparse[at + 4 : at + 20]
     assert bytes(rebuilt) == applied.results
-    assert len(sparse) == 20 * 4  # the stranger, the operator's tick, two duplicates
+    assert len(sparse) == 20 * 4  # the unknown signer, the operator's tick, two duplicates
 
 
 def test_consumed_ids_ascend_and_are_big_endian(kernel: Kernel) -> None:

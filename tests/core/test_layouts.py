@@ -1,4 +1,4 @@
-"""What is written of record kinds and rows elsewhere is what Python declares."""
+"""Generated descriptions of record kinds and rows match the Python declarations."""
 
 import importlib.util
 from pathlib import Path
@@ -10,7 +10,7 @@ ROOT = Path(__file__).resolve().parents[2]
 
 
 def generator() -> ModuleType:
-    """`core/generate_layouts.py`, which is no part of a package."""
+    """Imports `core/generate_layouts.py`, which is not in a package."""
     spec = importlib.util.spec_from_file_location(
         "generate_layouts", ROOT / "core" / "generate_layouts.py"
     )
@@ -25,7 +25,7 @@ GENERATOR = generator()
 
 
 def squeezed(text: str) -> str:
-    """Without what a formatter adds and takes away."""
+    """Strips everything that a formatter may add or remove."""
     return "".join(text.split()).replace(",)", ")").replace(",}", "}").replace(",]", "]")
 
 

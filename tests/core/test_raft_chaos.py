@@ -1,7 +1,7 @@
-"""Random schedules of everything that can go wrong, then a healed cluster that must converge.
+"""Runs random fault schedules, after which the healed cluster must converge.
 
-The invariants are those of `raft_sim`, checked after every step. Each schedule is one seed: to
-repeat a failure, run its parameter alone.
+The invariants of `raft_sim` are checked after every step. Each schedule has one seed: to reproduce
+a failure, run only that parameter.
 """
 
 import random
@@ -84,7 +84,7 @@ class Chaos:
 
     def propose(self) -> None:
         leaders = [node for node in self.cluster.running() if node.role == RaftRole.LEADER]
-        node = self.rng.choice(leaders) if leaders else self.node()  # a deposed one, too
+        node = self.rng.choice(leaders) if leaders else self.node()  # may be a deposed leader
         if node is None:
             return
         self.proposed += 1
@@ -126,7 +126,7 @@ class Chaos:
         node = self.node()
         if node is not None:
             other = self.rng.choice(list(self.cluster.nodes))
-            self.cluster.blocked.add((node.id, other))  # one way
+            self.cluster.blocked.add((node.id, other))  # one direction only
             if self.rng.random() < 0.5:
                 self.cluster.cut(node.id)
 
@@ -162,7 +162,7 @@ class Chaos:
         self.cluster.fetching = not self.cluster.fetching
 
     def converge(self) -> None:
-        """After all faults end, a leader must emerge and everybody must have the same log."""
+        """Ends all faults, and checks that a leader emerges and all logs match."""
         cluster = self.cluster
         cluster.heal()
         cluster.slow_disks.clear()
@@ -172,7 +172,7 @@ class Chaos:
                 cluster.restart(node.id)
             cluster.flush(node.id)
             for low, *_ in cluster.fetches:
-                node.core.fetched(low, [])  # reads that the faulty disk never answered
+                node.core.fetched(low, [])  # reads that the faulty disk never completed
         cluster.settle()
         cluster.tick(times=20 * ELECTION_TICK)
         leader = cluster.leader()
@@ -202,7 +202,7 @@ def test_any_schedule_is_safe_and_its_end_is_agreement(seed: int) -> None:
     chaos.converge()
     entries = {(entry.term, entry.at): entry.payload for entry in chaos.cluster[1].committed}
     for place, payload in chaos.acknowledged.items():
-        # propose told where the entry would be: there it is, or nowhere.
+        # The entry is at the position that `propose` returned, or nowhere.
         assert entries.get(place, payload) == payload
 
 

@@ -19,7 +19,7 @@ def test_entries_between_applied_and_commit_are_handed_out_again() -> None:
     cluster.crash(2)
     cluster[2].start()
     assert cluster[2].committed == before[: disk.applied]
-    cluster.pump(2)  # alone: nobody has said a word yet
+    cluster.pump(2)  # no messages have been exchanged yet
     assert cluster[2].committed == before[: disk.commit]
 
 
@@ -28,7 +28,7 @@ def test_a_commit_index_behind_the_applied_state_is_raised() -> None:
     cluster.elect(1)
     cluster.propose(1, b"a")
     cluster[2].save_state()
-    cluster[2].disk.commit = 0  # it was to ride along with a write that never came
+    cluster[2].disk.commit = 0  # it would have been saved with a later write that never happened
     cluster.crash(2)
     cluster.restart(2)
     assert cluster[2].status.commit == cluster[2].disk.applied == 2
@@ -126,7 +126,7 @@ def test_an_uncommitted_suffix_is_replaced_in_the_same_write() -> None:
 
 
 def append_frame(leader: int, term: int, at: tuple[int, int], rows: list[Entry]) -> bytes:
-    """The append that a leader would send to node 1, made by hand."""
+    """Builds the append that a leader would send to node 1."""
     words = [leader, 1, term, at[1], at[0], at[0], 0, 0]
     table = b"".join(
         row.term.to_bytes(8, "little") + len(row.payload).to_bytes(4, "little") + bytes(4)
@@ -138,16 +138,16 @@ def append_frame(leader: int, term: int, at: tuple[int, int], rows: list[Entry])
 
 
 def test_a_late_completion_of_an_overwritten_write_acknowledges_nothing() -> None:
-    """The A-B-A race: an entry is written, replaced, and comes back while disks are slow.
+    """The A-B-A race: an entry is written, replaced and written again while disks are slow.
 
-    Completion of the first write must not pass for the third: between them the disk holds B, and
-    a power cut there would leave a node that has applied A on a log with B.
+    Completing the first write must not count as completing the third. In between the disk holds B,
+    and a power cut then would leave a node that applied A with B in its log.
     """
     cluster = Cluster()
     cluster.slow_disks = {1}
     node = cluster[1]
     a, b, c = Entry(1, 1, b"A"), Entry(1, 2, b"B"), Entry(2, 3, b"C")
-    cluster[2].disk.log = [a, c]  # what the last leader has, and with node 1 a majority will have
+    cluster[2].disk.log = [a, c]  # the last leader's log, which has a majority once node 1 has it
     for leader, term, rows in ((2, 1, [a]), (3, 2, [b]), (2, 3, [a, c])):
         node.core.step(leader, append_frame(leader, term, (0, 0), rows))
         cluster.pump(1)

@@ -53,7 +53,7 @@ def test_the_vote_request_waits_for_the_disk() -> None:
     assert {kind(packet) for packet in cluster.packets} == {RaftMessageType.REQUEST_PRE_VOTE}
     cluster.settle()
     assert node.role == RaftRole.CANDIDATE
-    assert node.disk.term == 0  # a candidate in memory only, and nobody knows
+    assert node.disk.term == 0  # a candidate only in memory, unknown to the others
     cluster.flush(1)
     assert (node.disk.term, node.disk.vote) == (1, 1)
     cluster.settle()
@@ -72,7 +72,7 @@ def test_a_vote_survives_a_restart() -> None:
         cluster.restart(member)
     assert [cluster[member].status.vote for member in (1, 2, 3)] == [1, 1, 1]
     assert [cluster[member].status.term for member in (1, 2, 3)] == [1, 1, 1]
-    # Whoever asks for the same term again is refused: only a new term can be won.
+    # Another request for the same term is rejected, so only a new term can be won.
     rival = RaftCore(
         3,
         [1, 2, 3],
@@ -99,7 +99,7 @@ def test_a_vote_survives_a_restart() -> None:
 
 
 def steal_campaign(core: RaftCore, voter: int) -> list[bytes]:
-    """Drives a core on its own through pre-vote, and returns its real vote request."""
+    """Drives an isolated core through pre-vote, and returns its real vote request."""
     frames: list[tuple[int, bytes]] = []
 
     def drain() -> None:
@@ -120,11 +120,11 @@ def steal_campaign(core: RaftCore, voter: int) -> list[bytes]:
 
 
 def test_a_vote_is_kept_when_a_candidate_steps_down_in_its_term() -> None:
-    """Two leaders in one term, if the vote were cleared on the way back to follower.
+    """Clearing the vote when reverting to follower would allow two leaders in one term.
 
-    Nodes 1 and 3 campaign in the same term; 2 votes for 1, which becomes leader. 3 hears of it and
-    follows in the same term. Should 3's late vote request for that term, or another node's, find
-    anybody who forgot its vote, a second leader could be elected.
+    Nodes 1 and 3 campaign in the same term. Node 2 votes for 1, which wins, and 3 follows it in
+    that term. If a late vote request for that term then reached a node that had forgotten its vote,
+    a second leader could be elected.
     """
     cluster = Cluster()
     for member in (1, 3):
@@ -160,7 +160,7 @@ def test_a_pre_candidate_that_falls_back_keeps_its_vote() -> None:
     voted = [cluster[member].status.vote for member in (2, 3)]
     assert voted == [1, 1]
     cluster.cut(2)
-    cluster[2].core.campaign()  # a pre-vote that nobody hears
+    cluster[2].core.campaign()  # a pre-vote that no node receives
     cluster.pump(2)
     cluster.settle()
     assert cluster[2].role == RaftRole.PRE_CANDIDATE
@@ -176,7 +176,7 @@ def test_a_node_back_from_a_partition_does_not_disturb() -> None:
     cluster.cut(3)
     cluster.tick(times=20 * ELECTION_TICK)
     assert cluster[3].role == RaftRole.PRE_CANDIDATE
-    assert cluster[3].status.term == 1  # terms rise by real elections only
+    assert cluster[3].status.term == 1  # only real elections increase the term
     cluster.propose(1, b"meanwhile")
     cluster.heal()
     cluster.tick(times=2 * ELECTION_TICK)

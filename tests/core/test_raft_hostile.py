@@ -1,4 +1,4 @@
-"""Frames from peers that lie: refused with a reason, and without any effect."""
+"""Frames from lying peers are rejected with a reason, and have no effect."""
 
 import random
 from collections import Counter
@@ -22,7 +22,7 @@ def word(frame: bytes, at: int, value: int) -> bytes:
 
 
 def caught(cluster: Cluster, *, to: int, kind: RaftMessageType) -> bytes:
-    """A frame of this type on its way to a node; all packets are dropped."""
+    """Intercepts a frame of this type on its way to a node, and drops all packets."""
     found = [
         packet.frame
         for packet in cluster.packets
@@ -43,7 +43,7 @@ def append(cluster: Cluster, payload: bytes = b"payload") -> bytes:
 
 
 def refusal(cluster: Cluster, sender: int, frame: bytes, member: int = 2) -> str:
-    """Steps a frame that must be refused, and checks that nothing has changed."""
+    """Steps a frame that must be rejected, and checks that nothing changed."""
     core = cluster[member].core
     before = core.status()
     with pytest.raises(RaftFrameError) as caught_error:
@@ -117,7 +117,7 @@ def test_terms_cannot_be_used_up() -> None:
 
 
 def test_a_hole_in_the_log_cannot_be_sent() -> None:
-    """Raft gives term 0 for indexes beyond its log, and would take this for a match."""
+    """Raft returns term 0 for indexes beyond its log, and would treat this as a match."""
     cluster = Cluster()
     cluster.elect(1)
     frame = word(word(append(cluster), INDEX, 1000), LOG_TERM, 0)

@@ -14,7 +14,7 @@ def ledger() -> Cluster:
 
 
 def change(cluster: Cluster, voters: set[int], learners: set[int] = frozenset()) -> None:
-    """All nodes apply a change."""
+    """Applies a membership change on all nodes."""
     for member in cluster.nodes:
         cluster[member].core.apply_members(voters, learners)
         cluster.pump(member)
@@ -87,7 +87,7 @@ def test_whoever_is_removed_hears_that_it_is_committed() -> None:
 
 def test_a_node_votes_for_one_that_it_does_not_know() -> None:
     cluster = ledger()
-    for member in (1, 2, 4):  # 3 has not heard of it
+    for member in (1, 2, 4):  # node 3 does not know of the change
         cluster[member].core.apply_members({1, 2, 3, 4}, set())
         cluster.pump(member)
     cluster.crash(1)

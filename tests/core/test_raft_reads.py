@@ -1,4 +1,4 @@
-"""ReadIndex: never stale, whoever leads."""
+"""ReadIndex never returns stale data, whichever node leads."""
 
 from collections.abc import Callable
 
@@ -111,7 +111,7 @@ def test_a_read_forwarded_to_a_deposed_leader_is_never_answered_by_it() -> None:
 
 
 def test_acknowledgements_from_before_a_change_of_leader_confirm_nothing() -> None:
-    """The heartbeats of a read are answered, but the answers arrive after a new election."""
+    """A read's heartbeats are acknowledged, but the responses arrive after a new election."""
     cluster = Cluster()
     cluster.elect(1)
     answers = is_kind(RaftMessageType.HEARTBEAT_RESPONSE)

@@ -67,7 +67,7 @@ def test_a_rejected_frame_does_not_lend_its_payloads() -> None:
     cluster[2].core.step(1, frame)
     forged = RaftCore.peek(frame.replace(b"honest", b"forged"))
     assert forged.entries[0][3] == b"forged"
-    cluster[2].core.step(1, forged)  # same place: raft keeps what it has
+    cluster[2].core.step(1, forged)  # same index and term, so raft keeps its entry
     cluster.pump(2)
     cluster.flush(2)
     assert cluster[2].disk.log[-1].payload == b"honest"
@@ -79,7 +79,7 @@ def test_followers_acknowledge_only_what_is_on_disk() -> None:
     cluster.slow_disks = {2, 3}
     cluster.propose(1, b"payload")
     assert cluster.payloads(1) == []
-    assert len(cluster[1].disk.log) == 2  # the leader's own disk is no majority
+    assert len(cluster[1].disk.log) == 2  # the leader's own disk is not a majority
     cluster.flush(2)
     cluster.settle()
     assert cluster.payloads(1) == [b"payload"]
@@ -167,7 +167,7 @@ def test_one_piece_from_disk_fills_the_window() -> None:
 
 
 def answer_from_disk(cluster: Cluster) -> None:
-    """Answers the newest want of node 1."""
+    """Serves node 1's latest request for entries from its disk."""
     low, high, *_ = cluster.fetches[-1]
     cluster[1].core.fetched(low, [*cluster[1].disk.log[low - 1 : high - 1]])
     cluster.pump(1)

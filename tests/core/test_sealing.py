@@ -1,4 +1,4 @@
-"""The thread that seals beside its owner."""
+"""The background thread that seals envelopes."""
 
 import subprocess
 import sys

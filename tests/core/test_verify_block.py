@@ -1,4 +1,4 @@
-"""The native block check, against blocks that the plain Python formats made."""
+"""The native block check, on blocks built with the Python formats."""
 
 from collections.abc import Callable
 from typing import Final
@@ -38,7 +38,7 @@ def check(
 
 
 def python_code(data: bytes) -> Code:
-    """What the plain Python check says of the same block."""
+    """Returns the code that the Python check gives for the same block."""
     try:
         validation.check_block(
             data,
@@ -116,7 +116,7 @@ def test_every_changed_byte_is_noticed_as_python_does(at: int, mask: int) -> Non
     data = bytearray(BLOCK)
     data[at] ^= mask
     code = check(bytes(data)).code
-    if not 8 <= at < 16:  # another timestamp may be good
+    if not 8 <= at < 16:  # a different timestamp may still be valid
         assert code != 0
     assert code == python_code(bytes(data))
 

@@ -60,7 +60,7 @@ def _line(row: Row) -> str:
 
 
 def _cell(row: Row, party: str) -> str:
-    """The party's answer, and where a scope of it is answered otherwise."""
+    """Formats a party's result code, with the scopes that get a different one."""
     own = [scope for who, scope in SIGNERS if who == party and scope in row.scopes]
     if not own:
         return "-"

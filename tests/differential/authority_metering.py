@@ -1,4 +1,4 @@
-"""Records of metering and mandates, for the table of who may sign what: `authority_table`."""
+"""Metering and mandate records for the authorisation table in `authority_table`."""
 
 from tests.differential.authority_world import World
 from tests.differential.book import SECOND_NS

@@ -1,22 +1,22 @@
-"""Who may sign what: one row for each record kind and operation. This is the whole table.
+"""The authorisation table: who may sign each record kind and operation.
 
 To add a record kind, add a `Row` to `ROWS` and run `python -m tests.differential.authority`, which
-writes authority.md from it. `test_authority.py` then tries every signer there is on both
-implementations, and fails for a kind without a row. A row says
+generates authority.md. `test_authority.py` then tries every signer on both implementations, and
+fails for a kind without a row. A row has:
 
-- `name`: of the kind and its operation, as semantics.md calls it;
-- `kind`: its number;
-- `make`: makes a record that is right in everything but, perhaps, its signer. It gets the world
-  (`w.payer`, `w.payee`, `w.issuer`, `w.signer`, `w.book`, with all that a `Book` can do); what the
-  record needs (a hold, a payment) it makes anew, since a right signer uses it up;
-- `scopes`: which scopes may sign. All others answer SCOPE_DENIED, whoever they belong to;
-- `answers`: what the ledger answers a key of these scopes, by whose key it is. "else" is for all
-  that are not named. The parties: the payer (owner of the debit side), the payee (owner of the
-  credit side), the issuer of the unit, a stranger (who has an account of the unit), the operator
-  and the node of the genesis;
-- `exceptions`: where party and scope together answer something else.
+- `name`: the kind and operation, as named in semantics.md;
+- `kind`: the kind's number;
+- `make`: builds a record that is valid except possibly for its signer. It gets the world
+  (`w.payer`, `w.payee`, `w.issuer`, `w.signer`, and the `Book` in `w.book`). It must create what
+  the record needs (a hold, a payment) on every call, since an authorised signer consumes it;
+- `scopes`: the scopes that may sign. All others get SCOPE_DENIED, whoever owns the key;
+- `answers`: the result code for a key with one of these scopes, by party. "else" covers parties not
+  listed. The parties are the payer (owner of the debit side), the payee (owner of the credit side),
+  the unit's issuer, a stranger (with an account in the unit), and the operator and node of the
+  genesis;
+- `exceptions`: combinations of party and scope that get a different code.
 
-A new scope needs nothing: every principal gets a key of it, and no row allows it.
+A new scope needs no changes: every principal gets a key with it, and no row allows it.
 """
 
 from collections.abc import Callable, Mapping
@@ -45,7 +45,7 @@ EVERYBODY: Final = {ELSE: Code.OK}
 
 @dataclass(frozen=True)
 class Row:
-    """One kind of record, or one operation of it; see the module."""
+    """One record kind, or one of its operations. See the module docstring."""
 
     name: str
     kind: Kind
@@ -55,7 +55,7 @@ class Row:
     exceptions: Mapping[tuple[str, Scope], Code] = field(default_factory=dict)
 
     def answer(self, party: str, scope: Scope) -> Code:
-        """What the ledger has to answer."""
+        """Returns the expected result code."""
         if scope not in self.scopes:
             return Code.SCOPE_DENIED
         by_party = self.answers.get(party, self.answers.get(ELSE))
@@ -65,12 +65,12 @@ class Row:
 
 
 def only(party: str, others: Code) -> dict[str, Code]:
-    """OK for one party."""
+    """Returns result codes in which only one party gets OK."""
     return {party: Code.OK, ELSE: others}
 
 
 def sides(payer: Code, payee: Code, others: Code) -> dict[str, Code]:
-    """Answers for both sides of a hold, channel or payment, which strangers do not see."""
+    """Returns result codes for the two sides of a hold, channel or payment, hidden from others."""
     return {PAYER: payer, PAYEE: payee, ELSE: others}
 
 
@@ -79,7 +79,7 @@ def scopes(*named: Scope) -> frozenset[Scope]:
 
 
 def _adds(scope: Scope) -> Callable[[World], bytes]:
-    """A KEY that gives the payer, or the operator, one more key."""
+    """Builds a KEY that adds a key for the payer or the operator."""
 
     def make(w: World) -> bytes:
         owner = w.book.operator if scope in OPERATORS_SCOPES else w.payer
@@ -89,7 +89,7 @@ def _adds(scope: Scope) -> Callable[[World], bytes]:
 
 
 def _operator(w: World) -> bytes:
-    """One that leaves at once: there may be 16."""
+    """Adds an operator that leaves immediately, since there may be at most 16."""
     book = w.book
     key = book.fresh_key()
     principal = joined_operator_principal(LedgerId(book.genesis.ledger_id), PublicKey(key))
@@ -97,14 +97,14 @@ def _operator(w: World) -> bytes:
 
 
 def _recover(w: World) -> bytes:
-    """By a key of its own: the veto that makes room for the next one revokes it."""
+    """Uses a fresh key, because the veto that clears the way for the next recovery revokes it."""
     w.end_recovery()
     w.signer.use_new_key()
     return raw_recovery.recover(w.book.fresh_key(), w.payer.principal)
 
 
 def _account(operation: int) -> Callable[[World], bytes]:
-    """ACCOUNT of another account of the payer's, in the state that the operation needs."""
+    """Builds an ACCOUNT for another of the payer's accounts, in the state the operation needs."""
 
     def make(w: World) -> bytes:
         account = w.book.account(w.payer)
@@ -126,7 +126,7 @@ def _reserve_quoted(w: World) -> bytes:
 
 
 def _limit(target: int, window: int) -> Callable[[World], bytes]:
-    """A LIMIT that nothing here reaches."""
+    """Builds a LIMIT that these tests never reach."""
 
     def make(w: World) -> bytes:
         first = w.payer.principal if target == raw.OF_PRINCIPAL else w.payer.account

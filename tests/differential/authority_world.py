@@ -1,4 +1,4 @@
-"""A ledger on which every party has a key of every scope, for the table of authority."""
+"""A ledger on which every party has a key of every scope, for the authorisation table."""
 
 from dataclasses import dataclass, field
 from itertools import count
@@ -27,7 +27,7 @@ from tallystick_ledger.state_rows import AuthorityRow, NodeRow, RecoveryRow, Tab
 if TYPE_CHECKING:
     from tests.differential.authority_table import Row
 
-# Those that only a genesis or an operator gives.
+# Scopes that only the genesis or an operator can grant.
 SYSTEM_SCOPES: Final = {
     Scope.NODE: "node",
     Scope.OPERATE: "operator",
@@ -40,15 +40,15 @@ SIGNERS: Final = (
     *((party, scope) for scope, party in SYSTEM_SCOPES.items()),
 )
 
-# All that the table makes has to fit; no cap is what these tests are about.
+# High enough for everything that the table creates. These tests are not about caps.
 _CAPS: Final = Caps(keys=100_000)
-# More than are asked for, less than a card may have of one meter.
+# More than the tests need, and less than a card's limit per meter.
 _SPARE_LINES: Final = 60
 
 
 @dataclass
 class Signed:
-    """Who signs, under which id: a record may have to know."""
+    """The signer and envelope id, which some records depend on."""
 
     world: "World"
     party: str
@@ -58,11 +58,11 @@ class Signed:
     envelope_id: bytes
 
     def derives(self) -> bytes:
-        """The id of what the record makes."""
+        """Returns the id of the object that the record creates."""
         return self.world.book.derived(self.principal, self.envelope_id, 0)
 
     def use_new_key(self) -> bytes:
-        """Signs with another key of the same scope, which may be used up."""
+        """Switches to a disposable key with the same scope."""
         person = self.world.person(self.party)
         if self.scope not in (Scope.NODE, Scope.OPERATE):
             self.key = self.world.book.add_key(person, self.scope)
@@ -71,7 +71,7 @@ class Signed:
 
 @dataclass
 class Debt:
-    """What the payer owes the payee in a deferred unit."""
+    """A debt from the payer to the payee in a deferred unit."""
 
     book: Book
     unit: bytes
@@ -91,13 +91,13 @@ class Debt:
 
 @dataclass
 class World:
-    """The parties, and what their records are about.
+    """The parties, and the objects that their records refer to.
 
     Attributes:
         book: The ledger.
-        keys: By party and scope.
-        channel_key: A key of the payer's that signs vouchers.
-        signer: Who signs the record that is being made.
+        keys: Keys by party and scope.
+        channel_key: The payer's key for signing vouchers.
+        signer: The signer of the record being built.
     """
 
     book: Book
@@ -119,7 +119,7 @@ class World:
 
     @classmethod
     def on(cls, make_engine: MakeEngine, rules_version: int = NEWEST) -> "World":
-        """A fresh ledger."""
+        """Creates a world on a fresh ledger."""
         book = Book(make_engine, genesis_for_tests(_CAPS, rules_version=rules_version))
         bank = book.bank
         issuer = Person(bank.principal, bank.key, book.account(bank))
@@ -142,7 +142,7 @@ class World:
         return system[party] if party in system else getattr(self, party)
 
     def answer(self, row: "Row", party: str, scope: Scope) -> Code:
-        """Sends one record, right but for its signer; returns what the ledger says."""
+        """Sends one record that is valid except possibly for its signer, and returns the code."""
         key = self.keys[party, scope]
         principal = self.person(party).principal
         self.signer = by = Signed(self, party, scope, key, principal, self.book.new_id())
@@ -164,7 +164,7 @@ class World:
         return new
 
     def moved_node(self) -> bytes:
-        """The node gets another certificate, and keeps the keys by which it signs."""
+        """Builds a record that gives the node a new certificate but the same signing keys."""
         genesis = self.book.genesis
         signers = [SigningKey(bytes([number]) * 32) for number in (2, 3)]
         assert signers[0].public_key == genesis.nodes[0].ledger_key
@@ -172,26 +172,26 @@ class World:
         return NewNode(genesis.ledger_id, raft_id, number, signers).change()
 
     def next_configuration(self) -> bytes:
-        """The step that this takes."""
+        """Builds the membership change that follows `moved_node`."""
         self.book.ok(self.book.operator.key, self.moved_node())
         (row,) = map(NodeRow.decode, self.book.engine.rows(Table.NODE))
         return members(VOTER, row.raft_id, row.number + 1, row.next_keys.encode())
 
     def new_authority(self) -> bytes:
-        """The only one that there is to be."""
+        """Retires all TLS authorities, and builds a record that adds a new one."""
         for row in map(AuthorityRow.decode, self.book.engine.rows(Table.AUTHORITY)):
             ended = authority(2, row.certificate_hash)
             self.book.ok(self.book.operator.key, ended)
         return authority(1, self.book.fresh_key())
 
     def end_recovery(self) -> None:
-        """Leaves nothing pending for the payer."""
+        """Vetoes any pending recovery of the payer."""
         for row in map(RecoveryRow.decode, self.book.engine.rows(Table.RECOVERY)):
             if row.principal == self.payer.principal:
                 self.book.ok(self.payer.key, raw_recovery.veto(row.key))
 
     def announced(self) -> bytes:
-        """The key of a recovery of the payer's that is pending."""
+        """Starts a recovery for the payer, and returns the announced key."""
         self.end_recovery()
         key, recovery_key = self.book.fresh_key(), self.book.add_key(self.payer, Scope.RECOVERY)
         self.book.ok(recovery_key, raw_recovery.recover(key, self.payer.principal))
@@ -204,7 +204,7 @@ class World:
         return (b"U%d" % next(self._numbers)).ljust(16, b"\0")
 
     def agent(self, above: bytes | None = None) -> bytes:
-        """A SPEND key of the payer's, perhaps under another."""
+        """Adds a SPEND key for the payer, optionally delegated under `above`."""
         key = self.book.add_key(self.payer, Scope.SPEND)
         if above is not None:
             self.book.ok(self.payer.key, raw.delegate(key, above))
@@ -215,7 +215,7 @@ class World:
         return raw.zone(name, 1, self.book.now_ns, self.book.now_ns + SECOND_NS, 0)
 
     def outsider(self) -> bytes:
-        """An account of the payer in a deferred unit that may join and has not."""
+        """Opens a payer account in a deferred unit that may join netting but has not."""
         unit = self.book.deferred_unit(self.new_symbol())
         account = self.book.account(self.payer, unit)
         self.book.admit(unit, account, 1)
@@ -230,7 +230,7 @@ class World:
         return Debt(book, unit, debtor, creditor)
 
     def closed_debt(self, *, can_pay: bool = True) -> Debt:
-        """A debt whose window waits for settlement."""
+        """Creates a debt whose window awaits settlement."""
         debt = self.debt(5 if can_pay else 0)
         self.book.ok(self.issuer.key, raw.window_close(debt.unit, 1))
         return debt
@@ -251,7 +251,7 @@ class World:
         return cited
 
     def repriced(self) -> bytes:
-        """A new price of what the payer paid for 2 of a meter: that of 1."""
+        """Meters a quantity of 2, and builds a REPRICE that lowers it to 1."""
         card, names = self.card(), self.names()
 
         def used(quantity: int) -> bytes:
@@ -263,7 +263,7 @@ class World:
         return raw.reprice(cited, 1, raw.repriced(card, names.model, used(1)))
 
     def claim(self) -> bytes:
-        """Something that the payer owes the payee, from an account that no other row is about."""
+        """Creates a claim of the payee against the payer, on an account that no other row uses."""
         if self._shop is None:
             self._shop = Shop.of(self.book, self.payee, self.names())
         account = self.book.account(self.payer)
@@ -271,7 +271,7 @@ class World:
         return self._shop.claim(Person(self.payer.principal, self.payer.key, account), 10)
 
     def grant(self) -> bytes:
-        """A live grant of the payer's to the payee."""
+        """Returns a live grant from the payer to the payee."""
         row = None if self._grant is None else self.book.engine.grant(self._grant)
         if self._grant is None or row is None or not row.is_open:
             self._grant = self.book.grant(self.payer, self.payee, 1)
@@ -282,13 +282,13 @@ class World:
         return sorted((self.payer.principal, self.payee.principal))
 
     def related_by_stranger(self) -> list[bytes]:
-        """Payer and issuer, whom the stranger says to be related."""
+        """Has the stranger declare payer and issuer related, and returns the pair."""
         pair = sorted((self.payer.principal, self.issuer.principal))
         self.book.codes(self.stranger.key, raw_grants.relation(pair))
         return pair
 
     def names(self) -> Names:
-        """Names that a line of a card asks for."""
+        """Returns the names that a card line needs."""
         if self._price_names is None:
             model, meter = (
                 self.book.ok(self.issuer.key, raw.name(self.new_text(), kind)).ids[0]
@@ -298,20 +298,20 @@ class World:
         return self._price_names
 
     def line(self) -> bytes:
-        """A line that a draft of the payee's does not have yet."""
+        """Returns a line that the payee's draft card still lacks."""
         if not self._spare_lines:
             draft = draft_card(self.book, self.payee, self.names(), lines=_SPARE_LINES)
             self._spare_lines = draft.lines
         return self._spare_lines.pop()
 
     def mandate(self) -> bytes:
-        """A mandate of the payer's for the payee."""
+        """Creates a mandate from the payer to the payee."""
         until_ns = self.book.now_ns + 900 * SECOND_NS
         record = raw.mandate(self.payer.account, self.payee.principal, 10, 10, until_ns)
         return self.book.ok(self.payer.key, record).ids[0]
 
     def quote(self) -> tuple[bytes, bytes]:
-        """The id of a quote of the payee's for the payer, and the quote itself."""
+        """Returns the id and content of a quote from the payee to the payer."""
         if not self._quote:
             names = self.names()
             key = self.book.price_key(self.payee)
@@ -323,7 +323,7 @@ class World:
         return self._quote
 
     def exchange(self) -> bytes:
-        """The payer pays the payee, who has signed that it gives as much of another unit."""
+        """Builds a TRANSFER that takes the payee's one-to-one exchange quote."""
         if not self._exchange:
             book, payer, payee = self.book, self.payer, self.payee
             tokens = book.unit(self.new_symbol())
@@ -338,7 +338,7 @@ class World:
         return self._exchange
 
     def card(self) -> bytes:
-        """A published card of the payee's that is in force: a meter costs 1."""
+        """Returns the payee's card in effect, which prices a meter at 1."""
         if not self._card:
             draft = self.filled_draft()
             self.book.ok(self.payee.key, raw.card_publish(draft.card))
@@ -347,7 +347,7 @@ class World:
         return self._card
 
     def filled_draft(self) -> Draft:
-        """A card of the payee's that only has to be published."""
+        """Creates a draft card of the payee that is ready to publish."""
         draft = draft_card(self.book, self.payee, self.names())
         draft.fill(self.book, self.payee)
         return draft

@@ -86,7 +86,7 @@ class Person:
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """Who takes part in netting: an account in the deferred unit, and one that settles."""
+    """A netting participant, with an account in the deferred unit and a settlement account."""
 
     person: Person
     account: bytes
@@ -99,16 +99,16 @@ class Member:
 
 @dataclass(frozen=True, slots=True)
 class Receipt:
-    """What became of one envelope.
+    """The result of one envelope.
 
     Attributes:
-        envelope: As sent.
+        envelope: The envelope as sent.
         first_sequence: Sequence number of its first record.
-        timestamp_ns: Of its first record.
-        outcome: All that the engine said.
-        results: One a record, CONTs included.
-        codes: One a head.
-        ids: The id that each head derives.
+        timestamp_ns: Timestamp of its first record.
+        outcome: The engine's full output.
+        results: One per record, including CONTs.
+        codes: One per head.
+        ids: The derived id of each head.
     """
 
     envelope: raw.Envelope
@@ -148,7 +148,7 @@ class Book:
         self._open()
 
     def _open(self) -> None:
-        """Lets the bank, Alice and Bob in, and gives them their money, all in one block."""
+        """Registers the bank, Alice and Bob, and funds their accounts, all in one block."""
         newcomers = [self._newcomer() for _ in range(3)]
         self.bank, *people = [person for person, _ in newcomers]
         unit = self.envelope(
@@ -170,7 +170,7 @@ class Book:
         assert all(receipt.codes == [Code.OK] for receipt in self.apply(*sent))
 
     def copy(self) -> Self:
-        """The same ledger once more, to go on with."""
+        """Returns an independent copy of the ledger."""
         twin = copy(self)
         twin.engine, twin._numbers = self.engine.copy(), copy(self._numbers)
         twin._principals = dict(self._principals)
@@ -185,7 +185,7 @@ class Book:
         envelope = self.envelope(self.operator.key, record, envelope_id=envelope_id)
         return Person(principal, key), envelope
 
-    # What a test builds on.
+    # Setup.
 
     def fresh_key(self) -> bytes:
         return b"key".ljust(24, b".") + next(self._numbers).to_bytes(8, "big")
@@ -200,7 +200,7 @@ class Book:
         return self.ok(self.operator.key, record).ids[0]
 
     def deferred_unit(self, symbol: bytes = b"IOU", settlement: bytes | None = None) -> bytes:
-        """A unit of obligations, which the bank nets and USD settles."""
+        """Creates a deferred unit that the bank nets, settled in USD by default."""
         record = raw.unit(
             self.bank.principal,
             symbol.ljust(16, b"\0"),
@@ -219,7 +219,7 @@ class Book:
         return Member(person, account, settlement)
 
     def admit(self, unit: bytes, account: bytes, maximum: int) -> None:
-        """The bank lets an account of its deferred unit owe so much, where that takes its word."""
+        """Sets the account's credit limit in a deferred unit, if the rules version requires it."""
         if self.rules_version >= 2:
             self.ok(self.bank.key, raw.credit_limit(unit, account, maximum))
 
@@ -281,7 +281,7 @@ class Book:
         lifetime_ns: int = 500 * SECOND_NS,
         **terms: int | bytes,
     ) -> bytes:
-        """A grant from the sponsor's account; `terms` as those of `raw_grants.grant`."""
+        """Creates a grant from the sponsor's account. `terms` go to `raw_grants.grant`."""
         until_ns, given = self.now_ns + lifetime_ns, (grantee.principal, amount)
         pool = sponsor.account
         record = raw_grants.grant(pool, *given, until_ns, **terms)  # type: ignore[arg-type]
@@ -291,11 +291,11 @@ class Book:
         return self.ok(owner.key, raw_grants.id_list(sorted(ids))).ids[0]
 
     def channel_key(self, person: Person, until_ns: int = 0) -> SigningKey:
-        """A key of the person with scope CHANNEL, which can really sign."""
+        """Adds a CHANNEL key for the person, and returns its secret key."""
         return self.signing_key(person, raw.CHANNEL_SCOPE, until_ns)
 
     def signing_key(self, person: Person, scope: int, until_ns: int = 0) -> SigningKey:
-        """A key of the person which can really sign."""
+        """Adds a key for the person, and returns its secret key."""
         key = SigningKey(self.fresh_key())
         record = raw.key(raw.ADD, key.public_key, person.principal, scope=scope, until_ns=until_ns)
         self.ok(person.key, record)
@@ -303,16 +303,16 @@ class Book:
         return key
 
     def price_key(self, person: Person) -> SigningKey:
-        """A key of the person with scope PRICE, which can really sign."""
+        """Adds a PRICE key for the person, and returns its secret key."""
         return self.signing_key(person, raw.PRICE_SCOPE)
 
     def quote(self, key: SigningKey, body: bytes) -> bytes:
-        """The content of a quote with a good signature."""
+        """Returns the content of a quote with a valid signature."""
         prefix = b"tallystick/quote/v1\0"
         return raw_quotes.quote(body, key.sign(prefix + self.genesis.ledger_id + body))
 
     def exchange_quote(self, key: SigningKey, body: bytes) -> bytes:
-        """An exchange quote with a good signature."""
+        """Returns an exchange quote with a valid signature."""
         return body + key.sign(raw_exchange.DOMAIN + self.genesis.ledger_id + body)
 
     def channel(
@@ -329,13 +329,13 @@ class Book:
     def voucher(
         self, key: SigningKey, channel: bytes, cumulative: int, commitment: bytes = b"c" * 24
     ) -> bytes:
-        """A VOUCHER with a good signature."""
+        """Builds a VOUCHER with a valid signature."""
         signature = sign_voucher(
             key, self.genesis.ledger_id, ChannelId(channel), cumulative, commitment
         )
         return raw.voucher(channel, cumulative, commitment, signature)
 
-    # What a test looks at.
+    # Inspection.
 
     def row(self, account: bytes) -> AccountRow:
         row = self.engine.account(account)
@@ -368,7 +368,7 @@ class Book:
         return self._principals.get(key, raw.ZERO_ID)
 
     def owns(self, key: bytes, principal: bytes) -> None:
-        """Tells the book about a key that a test registered by itself."""
+        """Records the owner of a key that a test registered itself."""
         self._principals[PublicKey(key)] = principal
 
     def envelope(

@@ -1,11 +1,10 @@
-"""The differential campaign: random blocks on the specification and the kernel, compared.
+"""The differential campaign: compares the specification and the kernel on random blocks.
 
     python -m tests.differential.campaign --seed 7 --blocks 100 [--rules 2] [--shrink]
 
-One seed is one ledger with its genesis and its blocks, by one version of the rules. After each
-block the two must agree on results, effects, leaf hashes, tree root and state digest, and the
-invariants of semantics.md section 4 must hold. Now and then the kernel goes on from its own
-checkpoint.
+A seed determines one ledger's genesis and blocks, under one rules version. After each block, the
+engines must agree on results, effects, leaf hashes, tree root and state digest, and the invariants
+of semantics.md section 4 must hold. The kernel occasionally restarts from its own snapshot.
 """
 
 import argparse
@@ -33,7 +32,7 @@ from tallystick_ledger.spec.digest import rows
 from tallystick_ledger.state_rows import Row, framed
 
 RESTART_PROBABILITY: Final = 0.02
-# Ledgers of these seeds begin with version 1 of the rules and change over to version 2.
+# Ledgers with these seeds start on rules version 1 and upgrade to version 2.
 CHANGING: Final = range(20_000, 30_000)
 LAST_OF_VERSION_1: Final = 15
 
@@ -46,7 +45,7 @@ class DisagreementError(AssertionError):
 
 @dataclass(slots=True)
 class Tally:
-    """What a campaign has seen."""
+    """Statistics of a campaign."""
 
     blocks: int = 0
     records: int = 0
@@ -73,7 +72,7 @@ class Tally:
             self.causes[outcome.effects[start]] += 1
 
     def table(self) -> str:
-        """Counts of heads by code, for people."""
+        """Formats the counts of heads by result code as a table."""
         summary = (
             f"{self.blocks} blocks, {self.envelopes} envelopes, {self.records} records, "
             f"{self.effects} effects, {self.restarts} restarts from a checkpoint"
@@ -87,9 +86,9 @@ class Run:
     """One ledger of a campaign.
 
     Attributes:
-        genesis: Of the ledger; decided by the seed, as all its blocks are.
-        blocks: Applied so far; on the last one the engines perhaps disagree.
-        spec: The specification's side.
+        genesis: The ledger's genesis. Like the blocks, it is determined by the seed.
+        blocks: Blocks applied so far. The engines may disagree on the last one.
+        spec: The specification's engine.
     """
 
     def __init__(self, seed: int, make_other: MakeEngine, rules_version: int = FIRST) -> None:
@@ -106,10 +105,10 @@ class Run:
         self._invariants = Invariants()
 
     def step(self, tally: Tally) -> Outcome:
-        """Makes the next block, applies it to both engines, and returns what they agree on.
+        """Generates the next block, applies it to both engines, and returns the common outcome.
 
         Raises:
-            DisagreementError: They differ.
+            DisagreementError: The engines differ.
         """
         block = random_block(self._world) if self.blocks else first_block(self._world)
         block = replace(block, rules_version=self.spec.state.rules.version)
@@ -128,8 +127,10 @@ class Run:
         return outcome
 
     def _with_upgrade(self, block: raw.Block) -> raw.Block:
-        """The block as the first of version 2, approved by all operators."""
-        rng = Random(self._seed)  # which began with their keys
+        """Turns the block into the first of version 2, with an upgrade approved by all
+        operators.
+        """
+        rng = Random(self._seed)  # its first draws were the operators' keys
         operators = [SigningKey(rng.randbytes(32)) for _ in self.genesis.operators]
         approvals = [Approval.sign(key, self.genesis.ledger_id, 2) for key in operators]
         parts = [each.encode() for each in sorted(approvals, key=lambda each: each.key)]
@@ -152,7 +153,7 @@ def run_seed(
     """Applies `block_count` random blocks to both engines.
 
     Raises:
-        DisagreementError: With the seed, the block, what differs, and how to see it again.
+        DisagreementError: With the seed, the block, the difference, and how to reproduce it.
     """
     run = Run(seed, make_other, rules_version)
     for number in range(block_count):
@@ -164,7 +165,7 @@ def run_seed(
 
 
 def how_to_see(error: DisagreementError, seed: int, number: int, rules_version: int = FIRST) -> str:
-    """Says where the engines disagree, and the command that shows it again."""
+    """Describes where the engines disagree, with the command that reproduces it."""
     command = f"python -m tests.differential.campaign --seed {seed} --blocks {number + 1}"
     command += f" --rules {rules_version}" if rules_version != FIRST else ""
     return f"seed {seed}, block {number}: {error}\nreplay: {command} --shrink"
@@ -173,17 +174,17 @@ def how_to_see(error: DisagreementError, seed: int, number: int, rules_version: 
 def compare_block(
     genesis: Genesis, spec: SpecEngine, other: Engine, block: raw.Block, invariants: Invariants
 ) -> Outcome:
-    """As `agreed`, of a block that is not written yet."""
+    """Like `agreed`, for a block that is not encoded yet."""
     data = block.encode(genesis.ledger_id, spec.state.next_sequence_number)
     return agreed(spec, other, data, invariants)
 
 
 def agreed(spec: SpecEngine, other: Applier, data: bytes, invariants: Invariants) -> Outcome:
-    """Applies one block to both and returns the outcome that they agree on.
+    """Applies one block to both engines and returns their common outcome.
 
     Raises:
-        DisagreementError: They do not, or an invariant is broken.
-        ValueError: The specification refuses the block; the other one was not asked.
+        DisagreementError: The engines differ, or an invariant is broken.
+        ValueError: The specification rejected the block, so the other engine was not run.
     """
     expected = spec.apply(data)
     try:

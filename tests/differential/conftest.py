@@ -7,7 +7,7 @@ from tests.differential.engines import ENGINES
 
 @pytest.fixture(params=sorted(ENGINES))
 def engine(request: pytest.FixtureRequest) -> MakeEngine:
-    """Makes an engine of a genesis."""
+    """A factory that creates an engine from a genesis."""
     name: str = request.param
     return ENGINES[name]
 

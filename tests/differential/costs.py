@@ -1,13 +1,13 @@
-"""What each kind of record costs the kernel at worst, as a multiple of a TRANSFER.
+"""Measures each record kind's worst-case kernel time, as a multiple of a TRANSFER.
 
-`python -m tests.differential.costs` prints the table. Compared is what fills 1 MiB, in three ways:
+`python -m tests.differential.costs` prints the table. It compares 1 MiB of records in three ways:
 
 - *taken*: the ledger executes each record;
-- *undone*: it does so in ATOMIC envelopes of two, and the second record is refused. Nothing is used
-  up by that, so the same envelope costs as much again and again;
-- *refused*: the same record many times over, of which all but the first may be refused.
+- *undone*: each record is in an ATOMIC envelope whose second record is rejected. The rollback
+  consumes nothing, so the envelope can be repeated at the same cost;
+- *refused*: the same record is repeated, and all but the first may be rejected.
 
-Each kind runs on a small ledger, and some also against the crowds of `worst_cases.py`.
+Each kind runs on a small ledger, and some also on the large states of `worst_cases.py`.
 """
 
 from collections.abc import Callable, Collection, Iterator, Sequence
@@ -45,13 +45,13 @@ Made = tuple[bytes, bytes, bytes]
 
 @dataclass(frozen=True)
 class Cost:
-    """One line of the table: how many times as long a MiB of it takes as one of TRANSFERs.
+    """One table row: the time for 1 MiB of a record, relative to 1 MiB of TRANSFERs.
 
     Attributes:
-        name: The kind, and what it meets.
-        taken: None if it costs most when it is refused, or is good once only.
-        undone: None if it costs most when it is refused.
-        refused: None if it is dearest when it is taken, which crowds are about.
+        name: The kind, and the state that it runs against.
+        taken: None if rejection is the worst case, or the record is only valid once.
+        undone: None if rejection is the worst case.
+        refused: None if execution is the worst case, as with the large states.
     """
 
     name: str
@@ -64,9 +64,9 @@ class Cost:
         return max(self.taken or 0, self.undone or 0, self.refused or 0)
 
 
-# Rules that let a kind do more than at first.
+# The rules version that introduced each of these variants.
 _SINCE: Final = {"RESERVE under a mandate": 3, "EXTEND under a mandate": 3}
-# The same signers as without a destination, but another table to write.
+# The same signers as without a destination, but they write an extra table.
 _CROSSING: Final = tuple(
     replace(row, name=f"{row.name} with a destination", make=make)
     for name, make in (
@@ -80,7 +80,7 @@ _SINCE.update((row.name, 3) for row in _CROSSING)
 
 
 def costs(only: Collection[str] = ()) -> list[Cost]:
-    """Dearest first: all kinds, or those with these names, under the first rules that have them."""
+    """Measures all kinds, or the named ones, under their first rules version. Slowest first."""
     scale = cache(Scale.of)
     found = []
     for row in (*ROWS, *_CROSSING):
@@ -97,13 +97,13 @@ def costs(only: Collection[str] = ()) -> list[Cost]:
 
 @dataclass(frozen=True)
 class Scale:
-    """What a TRANSFER takes, and small envelopes by themselves.
+    """Baseline times for a TRANSFER and for the overhead of small envelopes.
 
     Attributes:
-        rules_version: Of the ledgers to measure on.
-        transfer_s: One of many.
-        envelope_s: An envelope of one refused record, among others.
-        atomic_s: The same with an ATOMIC one of two.
+        rules_version: Rules version of the ledgers to measure on.
+        transfer_s: One TRANSFER in a large envelope.
+        envelope_s: One envelope with a single rejected record, in a batch.
+        atomic_s: The same for an ATOMIC envelope with two records.
     """
 
     rules_version: int
@@ -130,7 +130,7 @@ class Scale:
         )
 
     def of_row(self, row: Row) -> Cost:
-        """By somebody who may sign it, if anybody may."""
+        """Measures a row's record, with an authorised signer if there is one."""
         right = [each for each in SIGNERS if row.answer(*each) == Code.OK]
         party, scope = (right or SIGNERS)[0]
         world = World.on(KernelEngine, self.rules_version)
@@ -143,7 +143,8 @@ class Scale:
 
         taken = undone = None
         if right:
-            # What is undone is as good again, unless it has an id that follows from its envelope's.
+            # A rolled-back record can be reused, unless it contains an id derived from its
+            # envelope's.
             undone = self._least(world, _repeated(world, make()), atomic=True)
             if undone is None:
                 undone = self._least(world, make, atomic=True)
@@ -164,7 +165,7 @@ class Scale:
         return Cost(name, self._least(world, make, FEW) or once, undone, None)
 
     def of_block(self, meet: Callable[[World], Meeting]) -> float:
-        """A full block of ATOMIC envelopes that are undone, as a multiple of one of TRANSFERs."""
+        """Times a full block of rolled-back ATOMIC envelopes, relative to a block of TRANSFERs."""
         world = World.on(KernelEngine, self.rules_version)
         met = meet(world)
         records = (met.record, _refused(world))
@@ -176,14 +177,14 @@ class Scale:
     def _least(
         self, world: World, make: Callable[[], Made], count: int = BATCH, *, atomic: bool = False
     ) -> float | None:
-        """Of some attempts; None if most records are not good."""
+        """Returns the best of several attempts, or None if most records are invalid."""
         runs = (self._each(world, make, count, atomic=atomic) for _ in range(REPEATS))
         return min((times for times in runs if times is not None), default=None)
 
     def _each(
         self, world: World, make: Callable[[], Made], count: int, *, atomic: bool = False
     ) -> float | None:
-        """What records take in envelopes of their own."""
+        """Measures records that are each in their own envelope."""
         second = [_refused(world)] if atomic else []
         made = [make() for _ in range(count)]
         envelopes = [
@@ -213,12 +214,12 @@ def _repeated(world: World, made: Made) -> Callable[[], Made]:
 
 
 def _refused(world: World) -> bytes:
-    """A record that nobody may send, and that costs next to nothing."""
+    """Builds a record that is always rejected, at almost no cost."""
     return raw.transfer(world.payer.account, world.payer.account, 0)
 
 
 def _seconds(world: World, envelopes: Sequence[raw.Envelope]) -> tuple[float, list[Code]]:
-    """What a block takes the kernel, and the first result of each envelope."""
+    """Returns the kernel's time for a block, and the first result of each envelope."""
     book = world.book
     block = raw.Block(book.now_ns, tuple(envelopes), book.rules_version)
     data = block.encode(book.genesis.ledger_id, book.next_sequence)
@@ -234,7 +235,7 @@ def _seconds(world: World, envelopes: Sequence[raw.Envelope]) -> tuple[float, li
 
 
 def table(all_costs: Sequence[Cost]) -> Iterator[str]:
-    """The lines of the table in docs/benchmarks.md, all of them."""
+    """Yields the full table for docs/benchmarks.md, line by line."""
     yield "| record | taken | undone | refused |"
     yield "|---|---|---|---|"
     for cost in all_costs:

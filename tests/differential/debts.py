@@ -1,4 +1,4 @@
-"""A provider whose card prices a meter at 1, and holds with a debt limit that it captures."""
+"""A provider whose card prices a meter at 1, and holds with a debt limit for it to capture."""
 
 from dataclasses import dataclass
 from typing import Final
@@ -16,9 +16,9 @@ class Shop:
 
     Attributes:
         book: The ledger.
-        provider: Owns the card, and the accounts that are paid.
-        names: What the card prices.
-        card: In force.
+        provider: Owns the card and the receiving accounts.
+        names: The names that the card prices.
+        card: The card, which is in effect.
     """
 
     book: Book
@@ -28,7 +28,7 @@ class Shop:
 
     @classmethod
     def of(cls, book: Book, provider: Person, names: Names | None = None) -> "Shop":
-        """Publishes the card and waits for it."""
+        """Publishes the card and waits until it is in effect."""
         names = names or names_of(book)
         card = published_card(book, provider, names)
         book.now_ns += 2 * MINUTE_NS
@@ -55,18 +55,18 @@ class Shop:
         payee_account: bytes = b"",
         lifetime_ns: int = LONG_NS,
     ) -> bytes:
-        """A hold on the payer's account, for the provider's or another account of it."""
+        """Creates a hold from the payer to the provider's main account or another one."""
         accounts = (payer.account, payee_account or self.provider.account)
         record = self.reserve_record(*accounts, maximum, limit, lifetime_ns)
         return self.book.ok(payer.key, record).ids[0]
 
     def used(self, hold: bytes, amount: int, *, flags: int = 0) -> bytes:
-        """A CAPTURE of so much of the meter, which costs as much."""
+        """Builds a CAPTURE whose quantity and cost both equal the given amount."""
         lines = [(self.names.meter, amount)] if amount else []
         return raw.used(raw.capture(hold, amount, flags=flags), raw.usage(lines))
 
     def claim(self, payer: Person, owed: int, payee_account: bytes = b"") -> bytes:
-        """A claim of so much: the hold held 1, and the account was frozen meanwhile."""
+        """Creates a claim for the amount, by capturing a hold of 1 while the account is frozen."""
         book = self.book
         hold = self.reserve(payer, 1, owed, payee_account)
         book.ok(payer.key, raw.account(raw.FREEZE, account_id=payer.account))

@@ -56,15 +56,15 @@ _Row = TypeVar("_Row", bound=Row)
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """All that applying a block says.
+    """The full output of applying a block.
 
     Attributes:
-        results: 16 bytes a record.
-        effects: 128 bytes an effect.
-        effect_counts: For each envelope.
-        leaf_hashes: For each envelope.
-        envelope_codes: For each envelope: 0 if it was executed.
-        originals: For each envelope: first sequence number of the one that had consumed the id.
+        results: 16 bytes per record.
+        effects: 128 bytes per effect.
+        effect_counts: One per envelope.
+        leaf_hashes: One per envelope.
+        envelope_codes: One per envelope, 0 if it was executed.
+        originals: Per envelope, the first sequence number of the one that had consumed its id.
     """
 
     results: bytes
@@ -76,7 +76,7 @@ class Outcome:
 
 
 class Applier(Protocol):
-    """What two implementations are compared by."""
+    """The interface through which two implementations are compared."""
 
     def apply(self, block: bytes) -> Outcome:
         """Applies a block; raises ValueError if it does not continue the ledger."""
@@ -95,55 +95,55 @@ class Engine(Applier, Protocol):
     """One implementation of the rules, with the state of one ledger."""
 
     def copy(self) -> Self:
-        """The same ledger once more; what is applied to one does not change the other."""
+        """Returns an independent copy of the engine."""
 
     def account(self, account_id: bytes) -> AccountRow | None:
-        """A row of table 6."""
+        """Returns an account row (table 6)."""
 
     def hold(self, hold_id: bytes) -> HoldRow | None:
-        """A row of table 7."""
+        """Returns a hold row (table 7)."""
 
     def channel(self, channel_id: bytes) -> ChannelRow | None:
-        """A row of table 10."""
+        """Returns a channel row (table 10)."""
 
     def correction(self, cited: int) -> CorrectionRow | None:
-        """A row of table 15."""
+        """Returns a correction row (table 15)."""
 
     def disputes(self, principal: bytes) -> list[DisputeRow]:
-        """Rows of table 16 of which this is the payer or the payee."""
+        """Returns the disputes (table 16) in which this party is payer or payee."""
 
     def limits(self, principal: bytes) -> list[LimitRow]:
-        """Rows of table 20 that bound the spending of a principal."""
+        """Returns the limits (table 20) on a principal's spending."""
 
     def mandate(self, mandate_id: bytes) -> MandateRow | None:
-        """A row of table 17."""
+        """Returns a mandate row (table 17)."""
 
     def quote(self, quote_id: bytes) -> QuoteRow | None:
-        """A row of table 13."""
+        """Returns a quote row (table 13)."""
 
     def claims(self, principal: bytes) -> list[ClaimRow]:
-        """Rows of table 30 of which this is the payer or the payee, ascending by id."""
+        """Returns the claims (table 30) in which this party is payer or payee, sorted by id."""
 
     def grant(self, grant_id: bytes) -> GrantRow | None:
-        """A row of table 18."""
+        """Returns a grant row (table 18)."""
 
     def shares(self, hold_id: bytes) -> SharesRow | None:
-        """A row of table 19."""
+        """Returns a hold's grant shares (table 19)."""
 
     def grants(self, principal: bytes) -> list[GrantRow]:
-        """Rows of table 18 of which this is the sponsor or the grantee."""
+        """Returns the grants (table 18) in which this party is sponsor or grantee."""
 
     def exchange(self, quote_id: bytes) -> ExchangeRow | None:
-        """A row of table 32."""
+        """Returns an exchange quote row (table 32)."""
 
     def key(self, public_key: bytes) -> KeyRow | None:
-        """A row of table 3."""
+        """Returns a key row (table 3)."""
 
     def rows(self, table: Table) -> list[bytes]:
         """The rows of a table, ascending by key."""
 
     def is_live(self, principal: bytes, envelope_id: bytes) -> bool:
-        """Whether table 8 has this id."""
+        """Whether the id is among the live ids (table 8)."""
 
 
 class SpecEngine:
@@ -174,10 +174,10 @@ class SpecEngine:
         return twin
 
     def digest(self) -> bytes:
-        """As `spec.digest`, which test_blocks.py compares; rows that stayed are not read again."""
+        """Like `spec.digest`, but caches unchanged rows. test_blocks.py compares the two."""
         before, now = self._encoded, {}
         for row in all_rows(self.state):
-            # A row is kept here, so that no other gets its place in memory.
+            # Keep a reference to the row, so that its id() is not reused.
             now[id(row)] = before.get(id(row)) or ((row.TABLE, row.key_bytes()), framed(row), row)
         self._encoded = now
         ordered = sorted(now.values(), key=itemgetter(0))
@@ -263,7 +263,8 @@ class KernelEngine:
         self.postings = Postings() if postings is None else postings
         self.kernel = Kernel(genesis) if kernel is None else kernel
         self._keeps_postings = True
-        self._threads = cycle((1, 2, 3))  # it must not matter how many verify vouchers
+        # the number of voucher verification threads must not matter
+        self._threads = cycle((1, 2, 3))
 
     def apply(self, block: bytes) -> Outcome:
         cited = citations_of(self.postings, block)
@@ -359,7 +360,7 @@ class KernelEngine:
         return self.kernel.live_id(principal, envelope_id) is not None
 
     def restarted(self) -> Self:
-        """The same ledger, out of a checkpoint."""
+        """Returns a copy of the engine, restored from a snapshot."""
         kernel = Kernel.restore(self._genesis, b"".join(self.kernel.snapshot().checkpoint()))
         restarted = type(self)(self._genesis, kernel, self.postings)
         restarted._keeps_postings = self._keeps_postings
@@ -367,7 +368,7 @@ class KernelEngine:
 
 
 def _twin(state: State) -> State:
-    """The same rows in tables of their own, whose functions look at the new state."""
+    """Copies the rows into new tables whose functions refer to the new state."""
     twin = State(state.genesis)
     for name, value in vars(state).items():
         if isinstance(value, Rows):
@@ -382,7 +383,7 @@ def _twin(state: State) -> State:
 
 
 def citations_of(postings: Postings, block: bytes) -> bytes:
-    """Nothing for bytes that are no block: the engine has to say so."""
+    """Returns a block's citations, or none for invalid bytes, which the engine must reject."""
     try:
         return postings.of(block)
     except MalformedError:
@@ -390,7 +391,7 @@ def citations_of(postings: Postings, block: bytes) -> bytes:
 
 
 def _require_consistent(applied: Applied) -> None:
-    """The kernel says some things twice, for speed: they must not contradict each other."""
+    """Checks that the redundant outputs, which the kernel gives for speed, agree."""
     sparse = applied.sparse_results
     spread = bytearray(16 * applied.record_count)
     for at in range(0, len(sparse), 20):

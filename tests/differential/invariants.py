@@ -1,4 +1,4 @@
-"""semantics.md section 4, checked on the specification's state from the rows alone."""
+"""Checks the invariants of semantics.md section 4 on the specification's state rows."""
 
 from collections import Counter
 from dataclasses import dataclass, field
@@ -18,14 +18,14 @@ from tallystick_ledger.state_rows import (
 
 
 class InvariantBrokenError(AssertionError):
-    """The rules allowed what they must never allow."""
+    """An invariant of the ledger was violated."""
 
 
 @dataclass(slots=True)
 class Invariants:
-    """Checks a state after each block; remembers how holds and channels that it has ended.
+    """Checks the state after each block, and remembers how its holds and channels ended.
 
-    Long after that an id can name another one: nodes refuse such envelopes, the rules do not.
+    Much later an id can be reused: nodes reject such envelopes, but the rules do not.
     """
 
     _ends: dict[bytes, tuple[HoldStatus, int, int]] = field(default_factory=dict)
@@ -48,7 +48,7 @@ class Invariants:
     def _check_accounts(self, state: State) -> None:
         posted: Counter[bytes] = Counter()
         pending: Counter[bytes] = Counter()
-        for row in state.accounts:  # there are hundreds: no sentence is made before it is needed
+        for row in state.accounts:  # there are hundreds, so only format a message on failure
             amounts = (
                 row.debits_pending,
                 row.debits_posted,
@@ -165,7 +165,7 @@ class Invariants:
                 raise InvariantBrokenError(f"{account.account.hex()}: {pending} != {rests}")
 
     def _check_grants(self, state: State) -> None:
-        """A grant pays its grantee's holds, within its earmark, and no more than it has."""
+        """Checks that a grant only pays its grantee's holds, within its earmark and its funds."""
         for shared in state.shares:
             hold = state.holds[shared.hold]
             payer = state.accounts[hold.payer_account]
@@ -194,7 +194,7 @@ class Invariants:
             _require(grant.is_open == (grant.ended_at_ns == 0), f"{grant.grant.hex()} ended")
 
     def _check_limits(self, state: State) -> None:
-        """What is marked was counted, of HELD nothing else; nothing is marked that has ended."""
+        """Checks that limits count all marks (HELD: only those), and no mark outlives its hold."""
         marked: Counter[bytes] = Counter()
         rests = {row.hold: row.rest for row in state.holds if row.is_open}
         for hold in state.holds:
@@ -215,7 +215,7 @@ class Invariants:
             _require(counted, f"{row.limit_key.hex()} counts {row.used}, {total} is marked")
 
     def _check_netting(self, state: State) -> None:
-        """The pairs of unsettled windows are the position of each account, exactly."""
+        """Checks that the pairs of unsettled windows add up to each account's position."""
         positions: Counter[bytes] = Counter()
         for pair in state.pairs:
             _require(pair.amount > 0, "a pair of nothing")
@@ -224,7 +224,7 @@ class Invariants:
             both = pair.debtor_account in state.members and pair.creditor_account in state.members
             _require(both, "a pair with a stranger")
         for row in state.accounts:
-            # As numbers: with an IntFlag this line would take as long as all the others.
+            # Uses ints: with IntFlag, this line would take as long as all the others together.
             is_deferred = int(row.flags) & int(AccountFlags.DEFERRED)
             if is_deferred and row.balance != positions[row.account]:
                 raise InvariantBrokenError(f"{row.account.hex()}: {row}")

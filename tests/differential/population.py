@@ -1,7 +1,7 @@
-"""A small ledger to be mean to: its genesis, its first block, and how to choose from its state.
+"""A small ledger for adversarial tests: its genesis, first block and random state sampling.
 
-Everything is drawn from one seeded `random.Random`. Populations are small and caps low, so that
-things collide: the same accounts, keys, holds, references and symbols come up again and again.
+All randomness comes from one seeded `random.Random`. Populations are small and caps are low, so the
+same accounts, keys, holds, references and symbols collide often.
 """
 
 from collections.abc import Sequence
@@ -35,7 +35,7 @@ Item = TypeVar("Item")
 
 
 def is_plain(row: AccountRow) -> bool:
-    """Whether money can move through an account, as far as its flags say."""
+    """Whether the account's flags allow money to move through it."""
     return row.flags in (AccountFlags.NONE, AccountFlags.DEFERRED)
 
 
@@ -68,7 +68,7 @@ def random_genesis(rng: Random) -> Genesis:
 
 @dataclass(slots=True)
 class CardPlan:
-    """A draft on its way: the lines that are still to be sent."""
+    """A draft rate card and the price lines that remain to be sent."""
 
     card: bytes
     lines: list[bytes] = field(default_factory=list)
@@ -76,7 +76,7 @@ class CardPlan:
 
 @dataclass(frozen=True, slots=True)
 class Offer:
-    """A quote that somebody has signed: its lines are (model, meter, price, tier)."""
+    """A signed quote. Its lines are (model, meter, price, tier)."""
 
     quote: bytes
     content: bytes
@@ -88,7 +88,7 @@ class Offer:
 
 @dataclass(frozen=True, slots=True)
 class Bid:
-    """An exchange quote that somebody has signed, with its signature, and what it is about."""
+    """A signed exchange quote, with its signature and its terms."""
 
     quote: bytes
     maker: bytes
@@ -105,21 +105,21 @@ class World:
     """A ledger under test, seen through the specification's state.
 
     Attributes:
-        rng: Where all chance comes from.
-        state: The specification's; only read here.
-        malice: 0 to 1, drawn for each envelope: how much of what could be odd is.
-        sent: Envelopes of earlier blocks, to be sent again.
-        fresh_accounts: (id, unit) made by records of the block being written, perhaps refused.
-        fresh_holds: Ids of holds, likewise.
-        fresh_channels: (id, payee account, key), likewise.
-        card_plans: Drafts on their way, by owner.
-        offers: Quotes that were made, redeemed or not.
-        bids: Exchange quotes that were made, taken or not.
-        orders: Records that operators have signed, for others to sign.
-        postings: What all records have moved: whoever applies the blocks adds to it.
-        busy: Principals that debts are about.
-        forgotten_keys: Keys that made room for others.
-        signing_keys: All that were ever made, by public key: vouchers need real signatures.
+        rng: The only source of randomness.
+        state: The specification's state, read-only here.
+        malice: From 0 to 1, drawn for each envelope: how often to make an invalid choice.
+        sent: Envelopes from earlier blocks, for resending.
+        fresh_accounts: (id, unit) of accounts opened in the current block, possibly rejected.
+        fresh_holds: Ids of holds created in the current block.
+        fresh_channels: (id, payee account, key) of channels opened in the current block.
+        card_plans: Unfinished draft cards, by owner.
+        offers: All quotes created, redeemed or not.
+        bids: All exchange quotes created, accepted or not.
+        orders: Proposals that some operators have signed and others may sign.
+        postings: The postings of all records. The code that applies blocks adds to it.
+        busy: Principals that are involved in debts.
+        forgotten_keys: Keys that were evicted to make room for others.
+        signing_keys: All generated keys, by public key. Vouchers need real signatures.
     """
 
     rng: Random
@@ -150,7 +150,7 @@ class World:
         return self.state.ledger_id
 
     def look(self) -> None:
-        """Takes stock of the state before a block is written."""
+        """Reads the current state before a block is generated."""
         self.accounts = list(self.state.accounts)
         before, self.keys = self.keys, list(self.state.keys)
         self.forgotten_keys += [row.key for row in before if row.key not in self.state.keys]
@@ -167,7 +167,7 @@ class World:
         self.fresh_channels.clear()
 
     def _with_debts(self) -> set[bytes]:
-        """Who can charge on debt, owes or is owed: rare, and so to be looked at closely."""
+        """Returns the parties involved in debts, which are rare and so need extra coverage."""
         state = self.state
         debts = {row.hold for row in state.terms if row.debt_limit}
         ids = {row.payee_account for row in self.holds if row.hold in debts and row.is_open}
@@ -180,7 +180,7 @@ class World:
         return self.rng.random() < probability
 
     def odd(self, probability: float) -> bool:
-        """Whether to do something that is likely to be refused."""
+        """Randomly decides whether to do something that is likely to be rejected."""
         return self.rng.random() < probability * self.malice
 
     def pick(self, items: list[Item] | tuple[Item, ...]) -> Item:
@@ -190,7 +190,7 @@ class World:
         return self.rng.randbytes(16)
 
     def new_key(self) -> bytes:
-        """The public half of a key that can sign."""
+        """Generates a signing key and returns its public key."""
         key = SigningKey(self.rng.randbytes(32))
         self.signing_keys[key.public_key] = key
         return key.public_key
@@ -203,7 +203,7 @@ class World:
 
 
 def first_block(world: World) -> raw.Block:
-    """Registers principals, units and accounts, and issues money: the ledger comes to life."""
+    """Builds the first block, which registers principals, units and accounts and issues money."""
     rng, ledger_id = world.rng, world.ledger_id
     now_ns = START_NS + rng.randrange(SECOND_NS)
     valid_until_ns = now_ns + SECOND_NS
@@ -269,7 +269,7 @@ def _grants(
     grantee: bytes,
     now_ns: int,
 ) -> raw.Envelope:
-    """A grant from each of three pools to a neighbour, for long; two of them pay in part."""
+    """Long-lived grants from three pools to their neighbours. Two pay only a share."""
     records = tuple(
         raw_grants.grant(
             pool,
@@ -292,7 +292,7 @@ def _member(
     settlement: bytes,
     now_ns: int,
 ) -> list[raw.Envelope]:
-    """An account in a deferred unit that joins at once; if need be, the unit's issuer admits it."""
+    """Opens an account in a deferred unit and joins it, with the issuer's admission if needed."""
     (principal, key), (_, issuer_key) = owner_and_issuer
     envelope_id = world.new_envelope_id(now_ns)
     account = world.derived(principal, envelope_id, 0)

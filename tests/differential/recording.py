@@ -1,7 +1,7 @@
-"""What both engines say to the random blocks of a seed, kept for specifications that are wrong.
+"""Records both engines' results for a seed's random blocks, for replay against mutants.
 
-A wrong specification has the right state until it first says something else, which ends its run. So
-its blocks need not be made again, nor given to the kernel again.
+A mutant has the correct state until its first differing result, which ends its run. Its blocks
+therefore need not be regenerated or reapplied to the kernel.
 """
 
 from dataclasses import dataclass
@@ -16,7 +16,7 @@ from tallystick_ledger.rules import FIRST
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """A block and what was said about it; takes the kernel's place for this one block."""
+    """A block and its recorded results. Stands in for the kernel for this block."""
 
     block: bytes
     _outcome: Outcome
@@ -38,13 +38,13 @@ class Step:
 
 
 class Recording:
-    """The ledger of a seed."""
+    """The recorded blocks and results of one seed."""
 
     def __init__(self, seed: int, block_count: int, rules_version: int = FIRST) -> None:
         """Runs the seed on both engines.
 
         Raises:
-            DisagreementError: They differ.
+            DisagreementError: The engines disagree.
         """
         run, tally = Run(seed, KernelEngine, rules_version), Tally()
         self._seed: Final = seed
@@ -59,10 +59,10 @@ class Recording:
             self.steps.append(Step(block, outcome, *after))
 
     def compare(self) -> None:
-        """Gives the blocks to the specification as it is at this moment.
+        """Replays the blocks against the specification as it is currently patched.
 
         Raises:
-            DisagreementError: It says something else than was recorded.
+            DisagreementError: A result differs from the recording.
         """
         spec, invariants = SpecEngine(self._genesis), Invariants()
         for number, step in enumerate(self.steps):

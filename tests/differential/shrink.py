@@ -1,7 +1,7 @@
-"""Makes a failing log small: fewer blocks, fewer envelopes, fewer records, as long as it fails.
+"""Shrinks a failing log by removing blocks, envelopes and records while it still fails.
 
-Sequence numbers are given anew on each try. A record that goes takes the place of those behind it
-with it, so ids derived from places change; what still fails is kept, whatever the reason.
+Sequence numbers are reassigned on each attempt. Removing a record shifts the later ones, which
+changes ids derived from positions. Any log that still fails is kept, whatever the reason.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -28,7 +28,7 @@ Part = TypeVar("Part")
 
 
 def failure(genesis: Genesis, log: Sequence[raw.Block], make_other: MakeEngine) -> str:
-    """How the engines disagree on a log; empty if they do not."""
+    """Returns how the engines disagree on a log, or an empty string."""
     spec, other = SpecEngine(genesis.encode()), make_other(genesis.encode())
     invariants = Invariants()
     for number, block in enumerate(log):
@@ -40,7 +40,7 @@ def failure(genesis: Genesis, log: Sequence[raw.Block], make_other: MakeEngine) 
 
 
 def smallest(log: Log, fails: Callable[[Log], bool]) -> Log:
-    """Drops whatever can go, largest parts first, until nothing can."""
+    """Removes parts of the log, largest first, until no more can be removed."""
     while True:
         smaller = next((smaller for smaller in _smaller(log) if fails(smaller)), None)
         if smaller is None:
@@ -54,7 +54,7 @@ def shrink(
     make_other: MakeEngine = KernelEngine,
     rules_version: int = FIRST,
 ) -> str:
-    """Finds the failing log of a seed and returns its smallest form, as text for people."""
+    """Finds a seed's failing log and returns its smallest form as readable text."""
     run = Run(seed, make_other, rules_version)
     with suppress(DisagreementError):
         for _ in range(block_count):

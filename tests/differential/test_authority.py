@@ -1,4 +1,4 @@
-"""Every signer there is, on every record kind and operation: right ones and wrong ones."""
+"""Tries every signer, authorised or not, on every record kind and operation."""
 
 from functools import cache
 
@@ -18,7 +18,7 @@ ALL_SCOPES = range(1, 13)
 
 @cache
 def world_on(engine: str) -> World:
-    """One ledger for all: a refused record changes nothing, a right one uses up what is its own."""
+    """One shared ledger: rejected records change nothing, and accepted ones use their own rows."""
     return World.on(ENGINES[engine])
 
 
@@ -44,7 +44,7 @@ def test_every_scope_signs_for_everybody_who_can_have_it() -> None:
     assert {scope for _, scope in SIGNERS} == set(Scope)
     for row in ROWS:
         assert row.scopes, f"nobody may sign {row.name}"
-    for kind in {row.kind for row in ROWS} - {Kind.UPGRADE}:  # it is the first of its block
+    for kind in {row.kind for row in ROWS} - {Kind.UPGRADE}:  # UPGRADE must be first in its block
         rows = [row for row in ROWS if row.kind is kind]
         assert any(row.answer(*each) == Code.OK for row in rows for each in SIGNERS), kind.name
 
@@ -52,7 +52,7 @@ def test_every_scope_signs_for_everybody_who_can_have_it() -> None:
 @pytest.mark.parametrize("name", sorted(ENGINES))
 @pytest.mark.parametrize("scope", ALL_SCOPES)
 def test_nobody_gives_keys_of_scopes_that_are_not_given(scope: int, name: str) -> None:
-    """NODE comes from the genesis alone; a number without a meaning is none."""
+    """NODE keys come only from the genesis, and undefined scope numbers are invalid."""
     world = world_on(name)
     book = world.book
     for owner in (world.payer, book.operator, book.node):

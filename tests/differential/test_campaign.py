@@ -1,8 +1,8 @@
-"""Random blocks on both engines: a short run every time, and the full campaign of 10,000 blocks.
+"""Random blocks on both engines: a short default run and a full campaign of 10,000 blocks.
 
-Each third of the full campaign also shows that it looks everywhere: each result code at least 5
-times, and 95 of 100 rules of a kind (rules/test_check_order.py has each of them by name). A
-disagreement prints the command that shows it again.
+Each third of the full campaign also checks its coverage: every result code at least 5 times, and 95
+% of the per-kind rules (rules/test_check_order.py tests each by name). A disagreement prints the
+command that reproduces it.
 """
 
 import pytest
@@ -17,13 +17,13 @@ from tallystick_ledger.results import Cause
 from tallystick_ledger.rules import NEWEST
 
 BLOCKS_PER_LEDGER = 100
-# Among these every code is frequent enough; that changes with every kind that joins them.
+# These seeds produce every code often enough. Adding a record kind can change that.
 FULL_LEDGERS = range(50, 150)
-SHORT_LEDGERS = range(1_000, 1_002)  # other seeds than the full campaign's
+SHORT_LEDGERS = range(1_000, 1_002)  # not in the full campaign
 MIN_RECORDS_PER_BLOCK = 20
 MIN_OF_A_CODE = 30
 MIN_OF_A_CODE_IN_A_THIRD = 5
-# What a third happens to miss changes with every kind that joins them.
+# Which rules a third misses changes with each new record kind.
 MAX_MISSED_RULES = 0.05
 
 KIND_NUMBERS = {
@@ -31,26 +31,26 @@ KIND_NUMBERS = {
     for name, value in vars(raw).items()
     if name in {kind.name.split()[0] for kind in KINDS}
 }
-# Needs a hold or channel that has paid all it can but goes on, of an account that is then emptied
-# and closed, within the life of the hold or channel: rules/test_check_order.py has it.
+# Needs a fully paid but still open hold or channel whose account is emptied and closed before it
+# ends. Covered by rules/test_check_order.py.
 _PAYING = (raw.EXTEND, raw.CAPTURE, raw.TOP_UP, raw.VOUCHER)
 TOO_RARE = {(kind, Code.ACCOUNT_CLOSED) for kind in _PAYING}
-# Need 64 cards of one principal, or 64 lines of one place: rules/test_check_order.py has them.
+# Needs 64 cards of one principal or 64 lines at one position. See rules/test_check_order.py.
 TOO_RARE |= {(kind, Code.CAP_EXCEEDED) for kind in (raw.CARD, raw.PRICE)}
 # Needs 1,024 mandates of one principal.
 TOO_RARE.add((raw.MANDATE, Code.CAP_EXCEEDED))
-# Needs 64 lists of one principal: rules/test_check_order.py has it.
+# Needs 64 lists of one principal. Covered by rules/test_check_order.py.
 TOO_RARE.add((raw.LIST, Code.CAP_EXCEEDED))
-# Needs 2**128 burned in all, most of it on credit.
+# Needs 2**128 burned in total, most of it on credit.
 TOO_RARE.add((raw.BURN, Code.AMOUNT_OVERFLOW))
-# Keys of nodes and operators do not end, and others sign these by mistake only:
+# Node and operator keys do not expire, and other keys rarely sign these kinds. Covered by
 # rules/test_check_order.py.
 TOO_RARE |= {(kind, Code.KEY_EXPIRED) for kind in (raw.TICK, raw.UNIT, raw.PRINCIPAL)}
 
-# Take a block that cites more than 256 records, and one that nets more than it may:
-# test_corrections.py and test_netting_bounds.py have them.
+# These need a block that cites more than 256 records, or one that exceeds the netting limit. See
+# test_corrections.py and test_netting_bounds.py.
 NEVER = {Code.CITATIONS_FULL, Code.NETTING_FULL}
-# No answers of version 1 of the rules.
+# Rules version 1 never returns these codes.
 LATER = {
     *(Code.NOT_ADMITTED, Code.RULES_STATE, Code.AUTHORITY_STATE),
     *(Code.NODE_NOT_FOUND, Code.NODE_EXISTS, Code.NODE_STATE, Code.NODE_UNPROVED),
@@ -68,7 +68,7 @@ def test_200_random_blocks_agree() -> None:
 
 
 def test_random_blocks_agree_under_the_newest_rules() -> None:
-    """From the beginning, and after a change-over."""
+    """Covers a ledger created with the newest rules and one upgraded to them."""
     tally = Tally()
     run_seed(SHORT_LEDGERS.stop, 40, tally, rules_version=NEWEST)
     run_seed(CHANGING[0], 40, tally)

@@ -1,4 +1,4 @@
-"""No small record keeps all nodes busy: what fills an envelope costs about as much in all kinds."""
+"""No small record can overload the nodes: a full envelope costs about the same for all kinds."""
 
 from functools import partial
 from typing import Final
@@ -10,44 +10,44 @@ from tests.differential.worst_cases import ALIKE, CROWDS
 
 from tallystick_ledger.records import Kind
 
-# The ratios differ between processors by a factor of two and more, so each bound is at least twice
-# the most that was measured. A cost that grows with the square of a crowd is far beyond them.
+# The ratios vary by more than a factor of two between processors, so each bound is at least twice
+# the highest measurement. A quadratic cost would far exceed them.
 MOST_TIMES: Final = 40
-# In a crowd: they look at each key of the signer's principal, say, or at each grant to it.
+# For records that scan many rows, such as all keys or grants of the signer's principal.
 MOST_TIMES_IN_A_CROWD: Final = 300
-# It also writes each of these keys, once in their life.
+# KILL also writes each of these keys, once in the key's lifetime.
 MOST_TIMES_OF_A_KILL: Final = 500
-# They look at all members of a unit, FAIL also at what these owe each other. Since version 3 of the
-# rules a block has room for few of them of one issuer.
+# These scan all members of a unit, and FAIL also scans their mutual debts. Since rules version 3, a
+# block allows only a few of them per issuer.
 NETTING: Final = (Kind.WINDOW_CLOSE, Kind.SETTLE, Kind.FAIL)
 MOST_TIMES_OF_A_BLOCK: Final = {2: 2_000, 3: 100}
 MOST_TIMES_OF_A_SMALL_UNIT: Final = 100
-# They carry a signature, which is checked as often as they are undone.
+# These carry a signature, which is verified again after each rollback.
 SIGNED: Final = ("TRANSFER with an exchange quote", "RESERVE under a quote")
 MOST_TIMES_OF_SIGNATURES: Final = 100
-# Operators alone send them: with proofs for two keys, which no other node may have or have had.
+# Only operators send these. They prove two keys, which no other node may ever have used.
 MOST_TIMES_OF_NODES: Final = 600
 # Signatures are verified before the kernel is locked, on all cores that a node may use.
 VERIFIES: Final = ("VOUCHER", *CROWDS[Kind.VOUCHER])
-# What seems too dear is measured again: other processes only ever add to it.
+# Costs above the bound are measured again, since other processes can only inflate them.
 RUNS: Final = 3
 
 
 def test_every_kind_says_what_it_meets() -> None:
-    """Whoever adds a kind says in worst_cases.py whether its cost grows with the ledger."""
+    """A new record kind must declare in worst_cases.py whether its cost grows with the ledger."""
     assert ALIKE.isdisjoint(CROWDS)
     assert ALIKE | CROWDS.keys() == set(Kind)
 
 
 def test_a_member_that_others_follow_costs_one_look_at_its_pairs() -> None:
-    """With a look at all pairs for each of them it would be 10,000 times a TRANSFER."""
+    """Scanning all pairs for each failed member would cost as much as 10,000 TRANSFERs."""
     cost = Scale.of(2).of_crowd("FAIL", partial(worst_cases.fail, size=64))
     assert cost.undone is not None
     assert cost.undone < 1_000
 
 
 def test_a_cut_off_costs_the_same_however_many_disputes_wait() -> None:
-    """With a look at each of them it would be 10,000 times a TRANSFER."""
+    """Scanning every waiting dispute would cost as much as 10,000 TRANSFERs."""
     crowd = partial(worst_cases.window_close, size=8, disputes=5_120)
     cost = Scale.of(2).of_crowd("WINDOW_CLOSE", crowd)
     assert cost.undone is not None
@@ -56,7 +56,7 @@ def test_a_cut_off_costs_the_same_however_many_disputes_wait() -> None:
 
 @pytest.mark.thorough
 def test_disputes_for_which_nothing_is_left_cost_little() -> None:
-    """If each of them were taken out by itself it would be 10,000 times a TRANSFER."""
+    """Removing the disputes one by one would cost as much as 10,000 TRANSFERs."""
     crowd = partial(worst_cases.reopened, disputes=5_120)
     cost = Scale.of(2).of_crowd("WINDOW_CLOSE", crowd)
     assert cost.undone is not None

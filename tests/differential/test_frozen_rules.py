@@ -1,7 +1,7 @@
-"""The vectors hold version 3 in place: one of them notices each use of each difference.
+"""The vectors freeze rules version 3: reverting any use of any rule change breaks one.
 
-`test_vectors.py` pins what the vectors decide. Here the specification gets the answer of version 2
-at one place at a time, and must then decide something else.
+`test_vectors.py` pins the vectors' results. These tests give the specification the version 2
+behaviour at one call site at a time, and require a different result.
 """
 
 import sys
@@ -26,12 +26,12 @@ DIFFERENCES: Final = {
     for field in fields(Rules)
     if getattr(NEWER, field.name) is True and not getattr(SECOND, field.name)
 }
-# The name of a difference, and the function and line that ask for it.
+# The name of a rule change, and the function and line that read it.
 Place = tuple[str, str, int]
 
 
 class Asked:
-    """Version 3, but the test decides where a difference applies."""
+    """Rules version 3, except that the test decides where each rule change applies."""
 
     def __init__(self, applies: Callable[[Place], bool]) -> None:
         self._applies = applies
@@ -44,7 +44,7 @@ class Asked:
 
 
 def agrees(applies: Callable[[Place], bool]) -> bool:
-    """Whether the specification decides as both stories say."""
+    """Whether the specification reproduces both execution vector files."""
     of, asked = Rules.of, Asked(applies)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(Rules, "of", lambda version: asked if version == THIRD else of(version))
@@ -71,6 +71,6 @@ def test_a_vector_notices_each_place_of_each_difference() -> None:
 
 
 def test_a_vector_notices_references_change(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The specification knows this difference by the version that its record kind came with."""
+    """The specification detects this change by the record kind's `SINCE` version."""
     monkeypatch.setattr(ReferenceWindow, "SINCE", THIRD + 1)
     assert not agrees(lambda _: True)

@@ -1,7 +1,7 @@
-"""The differential test can fail: wrong variants of the rules are caught within 10,000 blocks.
+"""The differential test catches mutated rules within 10,000 blocks.
 
-Each mutant changes one thing in the specification, as somebody could get it wrong, and leaves the
-kernel as it is. `test_the_unchanged_specification_survives` is the control.
+Each mutant introduces one plausible mistake into the specification and leaves the kernel unchanged.
+`test_the_unchanged_specification_survives` is the control.
 """
 
 from collections.abc import Callable
@@ -66,11 +66,11 @@ pytestmark = pytest.mark.thorough
 
 SMALL_LOG_BLOCKS = 6
 SEED = 2_008
-# On these ledgers the mutants that take long happen to show early.
+# These seeds happen to expose the hard-to-find mutants early.
 TELLING = (2_014, 2_011, 2_030, 2_026, 2_022, 2_020, 2_019, 2_015, 2_016)
-# A mutant is looked for until it is caught, which for most is within the first hundred blocks.
+# The search stops when the mutant is caught, usually within the first hundred blocks.
 SEARCH = tuple(dict.fromkeys((*TELLING, *range(SEED, SEED + 100))))
-# Where these are caught first. One that moves elsewhere is still found, only later.
+# The seed that first catches each mutant. If that changes, the search only takes longer.
 CAUGHT_ON = {
     2011: (
         "a_new_price_forgets_what_was_given_back",
@@ -122,7 +122,7 @@ CAUGHT_ON = {
         "relations_do_not_count",
     ),
 }
-# The same, of ledgers that follow the newest rules.
+# The same for ledgers on the newest rules.
 CAUGHT_ON_NEWEST = {
     2011: (
         "a_shorter_window_forgets_at_once",
@@ -153,7 +153,7 @@ FIRST = {
     for seed, names in caught.items()
     for name in names
 }
-# Where nearly all are caught, the unchanged specification must not be.
+# The unchanged specification must pass on the seeds that catch nearly all mutants.
 CONTROL = SEARCH[:18]
 BLOCKS = 100
 
@@ -504,7 +504,7 @@ def test_the_unchanged_specification_says_what_was_recorded(seed: int) -> None:
 def look_for(mutant: Mutant, patch: pytest.MonkeyPatch, rules_version: int = RULES_FIRST) -> None:
     first = FIRST.get(mutant.__name__, SEARCH[0])
     for seed in dict.fromkeys((first, *SEARCH)):
-        recording = recorded(seed, rules_version)  # of the unchanged specification
+        recording = recorded(seed, rules_version)  # before the mutation
         with patch.context() as changed:
             mutant(changed)
             recording.compare()
@@ -529,7 +529,7 @@ def test_a_wrong_change_of_the_newest_rules_is_caught(
 
 
 def test_a_disagreement_is_made_small(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Of 100 blocks those stay that the mistake needs, with few records each."""
+    """Only the blocks needed to show the bug remain of 100, with few records each."""
     payer_may_release(monkeypatch)
     text = shrink(SEED, BLOCKS)
     assert "NOT_PAYEE" in text

@@ -1,4 +1,4 @@
-"""semantics.md against the code: its examples are run, its codes are those of the rules."""
+"""Checks semantics.md against the code: runs its examples and compares its result codes."""
 
 import inspect
 import re
@@ -76,7 +76,7 @@ class Step:
 
 
 def examples() -> dict[str, list[Step]]:
-    """The tables of section 5, by the sentence before each."""
+    """Returns the tables in section 5, keyed by the sentence before each."""
     section = PAGE.partition("\n## 5. ")[2]
     parts = re.split(r"^\*\*(.+?)\*\*", section, flags=re.MULTILINE)[1:]
     return dict(zip(parts[::2], map(_steps, parts[1::2]), strict=True))
@@ -104,7 +104,7 @@ EXAMPLES: Final = examples()
 
 
 class Stage:
-    """Plays an example."""
+    """Runs one example."""
 
     def __init__(self, book: Book) -> None:
         self.book = book
@@ -181,7 +181,7 @@ class Stage:
         return self.priced(match, record) if match["card"] or match["quote"] else record
 
     def priced(self, match: re.Match[str], record: bytes) -> bytes:
-        """A RESERVE by the card or the quote."""
+        """Builds a RESERVE priced by the card or the quote."""
         limit = int(match["limit"] or 0)
         overrun = raw.CAP if match["flags"].strip() == "CAP" else raw.REJECT
         overrun = raw.DEBT if limit else overrun
@@ -212,7 +212,7 @@ class Stage:
     def metered(
         self, match: re.Match[str], accounts: tuple[bytes, bytes], reference: int, flags: int
     ) -> bytes:
-        """A METER: by the payer, or by the payee under a mandate; under K1 or the quote Q1."""
+        """Builds a METER, signed by the payer or under a mandate, priced by card K1 or quote Q1."""
         amount, model = int(match["amount"]), self.names.model
         used = raw.usage([(self.names.meter, int(match["usage"]))])
         mandate = self.made.get(match["mandate"], raw.ZERO_ID)
@@ -225,7 +225,7 @@ class Stage:
         return raw_quotes.meter_quoted(record, content, self.signed_quote)
 
     def published_card(self, only: int = 0) -> bytes:
-        """A card of Bob's, already effective: K1, or one with a single price."""
+        """Publishes an already effective card for Bob: K1, or one with a single price."""
         book, names, bob = self.book, self.names, self.book.bob
         envelope_id = book.new_id()
         card = book.derived(bob.principal, envelope_id, 0)
@@ -244,7 +244,7 @@ class Stage:
         return card
 
     def published_zone(self) -> bytes:
-        """The zone Z1, a day of which ends 30 s after the start."""
+        """Publishes zone Z1, in which a day ends 30 s after the start."""
         start_s, rest_ns = divmod(self.start_ns, SECOND_NS)
         assert rest_ns == 0
         offset_s = DAY_S - 30 - start_s % DAY_S
@@ -254,7 +254,7 @@ class Stage:
         return zone_id(self.book.genesis.ledger_id, "Z1")
 
     def of_keys(self, match: re.Match[str]) -> bytes:
-        """A record about keys: what they may spend, which is above, which are no more."""
+        """Builds a record that limits, delegates or revokes keys."""
         if match["key"]:
             return raw.delegate(self.people[match["key"]].key, self.people[match["parent"]].key)
         if match["killed"]:
@@ -277,7 +277,7 @@ class Stage:
         )
 
     def quoted(self) -> tuple[bytes, bytes]:
-        """The quote Q1 of Bob's, without and with its signature."""
+        """Returns Bob's quote Q1, without and with its signature."""
         book, names = self.book, self.names
         key = book.price_key(book.bob)
         lines = [raw_quotes.quote_line(names.model, names.meter, 1_000_000)]
@@ -287,7 +287,7 @@ class Stage:
         return body, book.quote(key, body)
 
     def exchange(self) -> tuple[bytes, bytes]:
-        """Alice's account in the second unit, and the exchange quote X1 of Bob's."""
+        """Returns Alice's account in the second unit, and Bob's exchange quote X1."""
         book, alice, bob = self.book, self.book.alice, self.book.bob
         tokens = book.unit(b"TOK")
         stock, wallet = book.account(bob, tokens), book.account(alice, tokens)
@@ -301,7 +301,7 @@ class Stage:
         return raw_exchange.exchanged(transfer, self.wallet, output, self.exchange_quote)
 
     def correction(self, match: re.Match[str], cited: int, amount: int, until_ns: int) -> bytes:
-        """A record that cites the first one of an earlier envelope."""
+        """Builds a record that cites the first record of an earlier envelope."""
         match match["kind"]:
             case "REFUND":
                 return raw.refund(cited, amount)
@@ -316,7 +316,7 @@ class Stage:
                 return raw.dispute_answer(cited, amount)
 
     def about(self, signer: Person, match: re.Match[str], amount: int, until_ns: int) -> bytes:
-        """A record about a hold, channel or the like that is there."""
+        """Builds a record that refers to an existing hold, channel or similar object."""
         made = self.made[match["made"]]
         match match["kind"]:
             case "EXTEND":
@@ -440,14 +440,14 @@ RULES: Final = {
     "SETTLE": spec.netting.settle,
     "FAIL": spec.netting.fail,
 }
-# Checked, and tested elsewhere or out of reach: see test_idempotency.py and semantics.md.
+# Checks that are tested elsewhere or unreachable: see test_idempotency.py and semantics.md.
 WITHOUT_CASE: Final = {
     ("PRINCIPAL", Code.ID_CONFLICT),
     ("NAME", Code.ID_CONFLICT),
     ("UNIT", Code.ID_CONFLICT),
     ("RESERVE", Code.ID_CONFLICT),
     ("RESERVE", Code.AMOUNT_OVERFLOW),
-    # Of priced holds: rules/test_check_order.py has their order.
+    # Priced holds: rules/test_check_order.py tests the order.
     ("RESERVE", Code.CARD_NOT_FOUND),
     ("RESERVE", Code.NOT_PROVIDER),
     ("RESERVE", Code.CARD_NOT_EFFECTIVE),
@@ -463,7 +463,7 @@ WITHOUT_CASE: Final = {
     ("CAPTURE", Code.UNPRICED),
     ("CAPTURE", Code.PRICE_MISMATCH),
     ("RESERVE", Code.CLAIM_OPEN),
-    ("CAPTURE", Code.CAP_EXCEEDED),  # of holds on debt
+    ("CAPTURE", Code.CAP_EXCEEDED),  # for holds on debt
     # Since version 2: test_consent.py, rules/test_proposals.py, rules/test_upgrade.py and the
     # vectors.
     ("JOIN", Code.NOT_ADMITTED),
@@ -472,7 +472,7 @@ WITHOUT_CASE: Final = {
     ("PRINCIPAL", Code.CAP_EXCEEDED),
     # Since version 3: test_quote_keys.py, test_channels.py and test_returns.py.
     ("EXTEND", Code.BAD_QUOTE),
-    # Of holds under a mandate: test_mandated_holds.py.
+    # Holds under a mandate: test_mandated_holds.py.
     *(("EXTEND", code) for code in Code if "MANDATE" in code.name),
     ("EXTEND", Code.NOT_PAYEE),
     ("CAPTURE", Code.INSUFFICIENT_FUNDS),
@@ -489,7 +489,7 @@ WITHOUT_CASE: Final = {
     ("UPGRADE", Code.BAD_FIELD),
     ("UPGRADE", Code.RULES_STATE),
     ("KEY ROTATE", Code.KEY_STATE),  # test_key_ends.py
-    # Where METER keys have limits: test_returns.py has them.
+    # METER keys with limits: test_returns.py.
     *(
         (kind, code)
         for kind in ("REFUND", "DISPUTE_ANSWER", "REPRICE")
@@ -498,12 +498,12 @@ WITHOUT_CASE: Final = {
     (
         "PAY_CLAIM",
         Code.NOT_A_MEMBER,
-    ),  # any account may pay; rules/test_check_order.py has it of METER
+    ),  # any account may pay; rules/test_check_order.py covers METER
     ("PAY_CLAIM PAY", Code.NOT_A_MEMBER),
     ("EXTEND", Code.AMOUNT_OVERFLOW),
     ("CARD", Code.ID_CONFLICT),
     ("MANDATE", Code.ID_CONFLICT),
-    # Under a mandate: rules/test_check_order.py has their order.
+    # Under a mandate: rules/test_check_order.py tests the order.
     ("METER", Code.MANDATE_NOT_FOUND),
     ("METER", Code.NOT_PAYEE),
     ("METER", Code.MANDATE_ENDED),
@@ -524,7 +524,7 @@ WITHOUT_CASE: Final = {
     ("ZONE", Code.CAP_EXCEEDED),
     ("EXTEND", Code.CAP_EXCEEDED),
     ("TOP_UP", Code.CAP_EXCEEDED),
-    # Of what spends, all the same: TRANSFER and RESERVE have it.
+    # The same check for all spending records, covered by TRANSFER and RESERVE.
     ("EXTEND", Code.ZONE_HORIZON),
     ("CHANNEL", Code.ZONE_HORIZON),
     ("TOP_UP", Code.ZONE_HORIZON),
@@ -551,7 +551,7 @@ CODE_NAMES: Final = {code.name for code in Code}
 
 
 def codes_in(text: str) -> list[Code]:
-    """The codes that a text names, each where it comes first."""
+    """Returns the codes that a text mentions, in order of first appearance."""
     words = re.findall(r"[A-Z][A-Z_]+", text)
     return list(dict.fromkeys(Code[word] for word in words if word in CODE_NAMES and word != "OK"))
 
@@ -561,7 +561,7 @@ def codes_after_shape(kind: KindCases) -> list[Code]:
     return list(dict.fromkeys(rule.code for rule in kind.violations[first:]))
 
 
-# ACCOUNT's docstrings are spread over its operations; rules/test_check_order.py has their order.
+# ACCOUNT's docstrings are split by operation. rules/test_check_order.py tests their order.
 DOCUMENTED: Final = [kind for kind in KINDS if kind.name in RULES]
 
 

@@ -1,4 +1,4 @@
-"""The execution vectors of tests/vectors, on both engines and through the checks of new bytes."""
+"""Runs the execution vectors in tests/vectors on both engines and through input validation."""
 
 import json
 from pathlib import Path
@@ -28,8 +28,8 @@ Json = dict[str, Any]
 
 DIRECTORY: Final = Path(__file__).resolve().parent.parent / "vectors"
 FILES: Final = ("execution.json", "execution_random.json", "execution_third.json")
-# Blocks at the beginning of a file that a release came with, and the log's root and the state's
-# digest behind them. These never change: the files are made anew, ledgers are not.
+# The number of leading blocks that each release shipped, with the log root and state digest after
+# them. These never change: the files are regenerated, but existing ledgers are not.
 RELEASED: Final = (
     (
         "execution.json",
@@ -49,7 +49,7 @@ RELEASED: Final = (
         "28abe2fc7299410521b3f4c7633ea33859f255234092fbe86357d7de8fe3f53b",
         "9a22e0516a0d94c270d8768d3f442c49e931ffdf4e9b59f442dc52d6a703f980",
     ),
-    # Version 3. `test_frozen_rules.py` shows that these depend on all that it changes.
+    # Version 3. `test_frozen_rules.py` shows that these depend on each of its changes.
     (
         "execution.json",
         366,
@@ -80,7 +80,7 @@ def test_the_files_are_what_the_generator_writes() -> None:
 def test_what_releases_decided_stays(
     name: str, count: int, tree_root: str, state_digest: str
 ) -> None:
-    """The root covers all results and effects. Both engines are compared with them below."""
+    """The root covers all results and effects. The tests below compare both engines to them."""
     last = load(name)["blocks"][count - 1]
     assert (last["tree_root"], last["state_digest"]) == (tree_root, state_digest)
 

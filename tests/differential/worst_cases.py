@@ -1,7 +1,7 @@
-"""The most that the rules let a record meet: what `costs.py` measures each kind against.
+"""The worst-case ledger state for each record kind, which `costs.py` measures.
 
-Whoever adds a kind of record decides here: either its cost is the same however much the ledger has,
-or there is a crowd that it meets.
+A new record kind must be added to `ALIKE` if its cost is independent of the ledger's size, or to
+`CROWDS` with a worst case.
 """
 
 from collections.abc import Callable
@@ -29,7 +29,7 @@ DISPUTES: Final = 20_480
 PACK: Final = 8_000
 NODES: Final = 1_000
 
-# They look at rows by id, or at as many as their own bytes name.
+# These read rows by id, or only as many rows as the record itself names.
 ALIKE: Final = frozenset(
     {
         *(Kind.PRINCIPAL, Kind.NAME, Kind.LIST, Kind.ACCOUNT, Kind.RECOVER, Kind.VETO, Kind.UNIT),
@@ -39,7 +39,7 @@ ALIKE: Final = frozenset(
         *(Kind.LIMIT, Kind.ZONE, Kind.REFUND, Kind.DISPUTE_ANSWER, Kind.REPRICE, Kind.TICK),
         *(Kind.REFERENCE_WINDOW, Kind.QUORUM, Kind.AUTHORITY),
         Kind.SUSPEND,
-        *(Kind.UPGRADE, Kind.MEMBERS),  # there is one in a block
+        *(Kind.UPGRADE, Kind.MEMBERS),  # at most one per block
         Kind.CONT,  # belongs to the record before it
     }
 )
@@ -47,12 +47,12 @@ ALIKE: Final = frozenset(
 
 @dataclass(frozen=True)
 class Meeting:
-    """A record with the crowd that it meets.
+    """A record that is measured against its worst-case state.
 
     Attributes:
-        key: Signs.
-        record: The ledger takes it, unless `is_refused`.
-        is_refused: It costs most when the ledger refuses it.
+        key: The signing key.
+        record: The record, which the ledger accepts unless `is_refused` is set.
+        is_refused: Whether the worst case is a rejection.
     """
 
     key: bytes
@@ -69,7 +69,7 @@ def _agents(world: World) -> list[bytes]:
 
 
 def _kill(world: World) -> Meeting:
-    """Each other key stands under the one that goes."""
+    """Kills a key to which all other keys are subordinate."""
     top, *others = _agents(world)
     world.book.ok(world.payer.key, *(raw.delegate(key, top) for key in others))
     return Meeting(world.payer.key, raw.kill(top))
@@ -86,7 +86,7 @@ def _revoke(world: World) -> Meeting:
 
 
 def _publish(world: World) -> Meeting:
-    """A card that is complete, under a wrong root."""
+    """Publishes a complete card with a wrong root."""
     book, payee = world.book, world.payee
     draft = draft_card(book, payee, world.names(), lines=63, root=b"wrong root".ljust(32))
     book.ok(payee.key, *draft.lines)
@@ -103,7 +103,7 @@ def _bad_voucher(world: World) -> Meeting:
 
 
 def _add_grants(world: World) -> None:
-    """64 grants to the payer that all may pay a little, by long lists."""
+    """Adds 64 grants to the payer, each with a small cap and a long provider list."""
     book, payer = world.book, world.payer
     book.issue(payer.account, 10**9)
     for sponsor in (world.stranger, world.issuer):
@@ -111,7 +111,7 @@ def _add_grants(world: World) -> None:
         others = [book.new_id() for _ in range(MAX_LIST_IDS - 1)]
         providers = book.id_list(sponsor, world.payee.principal, *others)
         registrar = world.issuer.principal
-        for cap in range(1, MAX_SPONSOR_GRANTS + 1):  # each pays more than those before it
+        for cap in range(1, MAX_SPONSOR_GRANTS + 1):  # each pays more than the previous one
             terms = {"cap": cap, "priority": cap, "providers": providers, "registrar": registrar}
             book.grant(sponsor, payer, 10**6, **terms)
 
@@ -136,12 +136,12 @@ def _meter(world: World) -> Meeting:
 
 @dataclass(frozen=True)
 class Crowd:
-    """A deferred unit that is full: each member owes each other one.
+    """A full deferred unit in which every member owes every other member.
 
     Attributes:
-        world: Its payer has all accounts, its issuer nets.
-        unit: The unit; its first window is open.
-        members: In the order in which they pay each other more.
+        world: Its payer owns all accounts, and its issuer runs the netting.
+        unit: The unit, with its first window open.
+        members: The members, each of which owes the next one an extra amount.
         pairs: Debtor, creditor, amount.
     """
 
@@ -159,7 +159,7 @@ class Crowd:
         maximum: int = 1_000,
         size: int = MAX_MEMBERS,
     ) -> Self:
-        """Each member owes the next one so much more; but for the first, all may owe `maximum`."""
+        """Each member owes the next `extra` more. All but the first may owe `maximum`."""
         book, payer = world.book, world.payer
         book.issue(payer.account, 1_000 * MAX_MEMBERS)
         unit = book.deferred_unit(world.new_symbol())
@@ -168,7 +168,7 @@ class Crowd:
             for at in range(size)
         ]
         accounts = [member.account for member in members]
-        # There and back, so that nobody owes much meanwhile.
+        # Pay in both directions, so that net debts stay small.
         pairs = [(*way, 1) for pair in combinations(accounts, 2) for way in (pair, pair[::-1])]
         pairs += [(*pair, extra(at)) for at, pair in enumerate(pairwise(accounts))]
         for start in range(0, len(pairs), PACK):
@@ -180,7 +180,7 @@ class Crowd:
         self.world.book.ok(self.world.issuer.key, raw.window_close(self.unit, 1))
 
     def dispute(self, count: int) -> None:
-        """So many disputes keep a step each out of netting, of as many pairs as there are."""
+        """Opens `count` disputes of one minor unit each, spread over all pairs."""
         book, payer = self.world.book, self.world.payer
         until_ns = book.now_ns + 900 * SECOND_NS
         accounts = [member.account for member in self.members]
@@ -199,7 +199,7 @@ def window_close(world: World, size: int = MAX_MEMBERS, disputes: int = DISPUTES
 
 
 def reopened(world: World, disputes: int) -> Meeting:
-    """For half of the disputes nothing is left: each was opened again after a part came back."""
+    """Disputes are partly accepted and then reopened, so half have nothing left to dispute."""
     crowd = Crowd.of(world, lambda _: 1, maximum=3 * disputes, size=2)
     book, payer = world.book, world.payer
     debtor, creditor = (member.account for member in reversed(crowd.members))
@@ -234,7 +234,7 @@ def _settle(world: World) -> Meeting:
 
 
 def fail(world: World, size: int = MAX_MEMBERS) -> Meeting:
-    """The first member cannot pay. Without it the next one owes more than it signed for."""
+    """The first member cannot pay, which pushes the next one over its maximum debit."""
     crowd = Crowd.of(world, lambda _: 1_000, maximum=1, size=size)
     crowd.close()
     return Meeting(world.issuer.key, raw.fail(crowd.unit, 1, crowd.members[0].account))
@@ -256,7 +256,7 @@ def _dispute(world: World) -> Meeting:
 
 
 def _invite(world: World) -> Meeting:
-    """Most of the nodes that a ledger can ever have had have gone."""
+    """Invites a node after most of the ledger's possible nodes have been removed."""
     book, operator = world.book, world.book.operator.key
     ledger_id = book.genesis.ledger_id
     for raft_id in range(100, 100 + NODES):

@@ -1,4 +1,4 @@
-"""Fixtures that these tests share with those of the price catalogs."""
+"""Fixtures shared with the price catalog tests."""
 
 from tests.client.prices.conftest import genai, genai_filled
 

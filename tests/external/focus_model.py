@@ -1,8 +1,8 @@
-"""Interprets the FOCUS 1.2 requirement model, as far as it is mechanical.
+"""Interprets the machine-checkable parts of the FOCUS 1.2 requirement model.
 
-Each of its 621 rules ends in exactly one `Verdict`; none is left out. What the model itself calls
-dynamic has no check in it and needs a person; optional features are told apart by the applicability
-criteria that the data claims to support.
+Each of its 621 rules gets exactly one `Verdict`. Rules that the model calls dynamic have no check
+and need manual review. Optional features are selected by the applicability criteria that the data
+claims to support.
 """
 
 import csv
@@ -29,7 +29,7 @@ _UNIT = re.compile(r"([0-9]+ )?[A-Z][A-Za-z]*([-/ ][A-Z][A-Za-z]*)*")
 
 
 class Verdict(StrEnum):
-    """What became of a rule."""
+    """The outcome of checking one rule."""
 
     HOLDS = "holds"
     BROKEN = "broken"
@@ -44,13 +44,13 @@ class Verdict(StrEnum):
 def check(
     columns: Sequence[str], rows: Sequence[Row], supported: frozenset[str]
 ) -> dict[str, Verdict]:
-    """Judges a data set by each rule of the model."""
+    """Checks a data set against each rule of the model."""
     data = _Data(columns, rows)
     return {name: _judge(rule, data, supported) for name, rule in MODEL["ModelRules"].items()}
 
 
 def summary(verdicts: dict[str, Verdict]) -> str:
-    """How many rules ended how, and of which kinds those are that are not mechanical."""
+    """Counts the rules by verdict, and by kind for those that are not machine-checkable."""
     lines = [f"{count:>4} {verdict}" for verdict, count in Counter(verdicts.values()).most_common()]
     kinds = Counter(
         MODEL["ModelRules"][name]["Function"]
@@ -135,7 +135,7 @@ def _holds(check_: dict[str, Any], row: Row) -> bool:
         if a is None or b is None or result is None:
             return True
         return Decimal(a) * Decimal(b) == Decimal(result)
-    value = row.get(check_["ColumnName"])  # a column that is not there is null everywhere
+    value = row.get(check_["ColumnName"])  # a missing column is null in every row
     if name in ("CheckValue", "CheckNotValue"):
         return _equals(value, check_["Value"]) is (name == "CheckValue")
     return value is None or _OF_VALUE[name](value, check_)
@@ -152,12 +152,12 @@ def _is_number(value: str, _: object) -> bool:
 
 
 def _is_decimal(value: str, _: object) -> bool:
-    """A whole number would be read as an integer."""
+    """A value without a fraction would be parsed as an integer."""
     return _NUMBER.fullmatch(value) is not None and "." in value
 
 
 def _is_string(value: str, _: object) -> bool:
-    """One of digits only would be read as a number."""
+    """A value with only digits would be parsed as a number."""
     return bool(value.strip()) and not _NUMBER.fullmatch(value)
 
 

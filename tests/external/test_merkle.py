@@ -51,7 +51,7 @@ def test_public_inclusion_vectors(case: dict[str, Any]) -> None:
         check()
 
 
-# The two roots are a text of 12 bytes; a root has 32 here.
+# The two roots in this case are 12-byte strings, but our roots must have 32 bytes.
 STRICTER_CASE: Final = "don't care 2"
 
 
@@ -76,11 +76,11 @@ def test_native_inclusion(case: dict[str, Any]) -> None:
     leaf_hash, root = base64.b64decode(case["leafHash"]), base64.b64decode(case["root"])
     steps = [base64.b64decode(step) for step in case["proof"] or []]
     if any(len(step) != 32 for step in steps):
-        assert case["wantErr"]  # our paths are packed: a step of another length cannot be said
+        assert case["wantErr"]  # our packed paths cannot encode a hash of another length
         return
     path = b"".join(steps)
     try:
         holds = tree_verify_inclusion(leaf_hash, case["leafIdx"], case["treeSize"], path, root)
     except ValueError:
-        holds = False  # not even hashes
+        holds = False  # not valid hashes
     assert holds is not case["wantErr"]

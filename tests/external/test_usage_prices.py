@@ -1,16 +1,16 @@
-"""Real usage bodies against the prices that the data set gives for them, before rounding.
+"""Prices real usage bodies and compares with the data set's prices, before rounding.
 
-The data set `usages.json` of the project genai-prices lists 798 bodies, and for each the providers
-whose readers found something in it, with the exact price where its own code could tell one. The
-test reads each body with our adapters and prices it from the book at an instant after the last
-start date on which the data set relies (July 2026, noon UTC, the usual hours of DeepSeek).
+`usages.json` from genai-prices lists 798 bodies. For each, it names the providers whose parsers
+extracted usage, with the exact price where available. The test parses each body with our adapters
+and prices it from the catalog at a time after the data set's last start date (July 2026, noon UTC,
+within DeepSeek's standard hours).
 
-The data set lets every reader try every body. Where a reader of another API found something, it
-found half: those pairs are counted, and our adapter refuses them or is not asked.
+The data set runs every parser on every body, so another API's parser may extract partial usage.
+Those pairs are counted, and our adapter rejects or skips them.
 
-The data set's own code takes the totals of an Anthropic answer for all of it. Tokens that compacted
-the conversation, and those of an advisor, stand beside the totals: for the first the test computes
-the price out of the data set's own, the second are refused.
+The data set treats the totals of an Anthropic response as complete, but compaction and advisor
+tokens are reported separately. The test derives the price of compaction from the data set's price.
+Advisor tokens are rejected.
 """
 
 import random
@@ -53,23 +53,23 @@ DEFAULTS = {
     "groq": Dialect.OPENAI_CHAT,
     "mistral": Dialect.OPENAI_CHAT,
 }
-# Every outcome, by name. Refusals have the reason that the text beside them gives.
+# The count of each outcome. The comments give the reason for each rejection.
 EXPECTED = {
     "exact": 1280,
     "exact, with the compaction": 4,
     "read by another API's reader": 230,  # detect() tells Anthropic's and OpenAI's bodies apart
     "FOREIGN_COUNTS": 196,  # a chat completion read as an embedding: its output would be lost
     "OTHER_MODEL": 4,  # tokens of an advisor, which is another model
-    "NULL_DETAILS": 4,  # a null detail object: how the tokens split is unknown
+    "NULL_DETAILS": 4,  # a null details object: the token split is unknown
     "NO_LINE": 2,  # ten web searches, for which that provider's price is missing
-    "UNKNOWN_MODEL": 1,  # its price object is empty: free or unknown alike
+    "UNKNOWN_MODEL": 1,  # empty price object: could be free or unknown
 }
-# With a book that was imported without any policy.
+# With a catalog that was imported without any policy.
 BY_DEFAULT = EXPECTED | {
     "exact": 1262,
-    "NO_LINE": 20,  # cached tokens (16) and audio (2) that the book has no price for, searches (2)
+    "NO_LINE": 20,  # no catalog price for cached tokens (16), audio (2), searches (2)
 }
-# All bodies, priced or not: which API's they are, or why none can read them.
+# All bodies, priced or not, by API or by the reason that they cannot be parsed.
 READ = {
     "gemini": 232,
     "openai-chat": 207,
@@ -120,7 +120,7 @@ def _outcome(book: PriceCatalog, each: Json, reader: Json) -> str:
 
 
 def _with_compaction(usage: Json, given: Fraction, made: Fraction) -> tuple[Fraction, Fraction]:
-    """The price of all iterations, from that of the totals; written tokens cost 5/4 of others."""
+    """Derives the price of all iterations from the totals. Cache writes cost 5/4 of the base."""
     iterations = usage.get("iterations", ())
     plain = sum(each["input_tokens"] for each in iterations)
     written = sum(each["cache_creation_input_tokens"] for each in iterations)

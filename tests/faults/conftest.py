@@ -1,4 +1,4 @@
-"""Fixtures of the tests that break disks. They need libfiu: `pytest tests/faults -m faults`."""
+"""Fixtures for disk fault tests. They need libfiu: `pytest tests/faults -m faults`."""
 
 from collections.abc import Iterator
 from pathlib import Path

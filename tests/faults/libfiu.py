@@ -1,9 +1,9 @@
-"""Failing system calls, on demand, in a process that runs: libfiu's preload library.
+"""Makes system calls fail on demand in a running process, using libfiu's preload library.
 
-A node that is started with `environment` behaves as always until `enable` is called; from then on
-every call of the named kind fails with the given error, before it reaches the system. What libfiu
-calls `posix/io/sync/fdatasync` is the very function through which RocksDB syncs its write-ahead
-log. See fiu-run(1) and fiu-ctrl(1).
+A node started with `environment` behaves normally until `enable` is called. After that, every call
+of the named kind fails with the given error before it reaches the OS. libfiu's
+`posix/io/sync/fdatasync` is the function that RocksDB uses to sync its write-ahead log. See
+fiu-run(1) and fiu-ctrl(1).
 """
 
 import re
@@ -31,7 +31,7 @@ def _library_directory() -> Path:
 
 
 def _control(nodes: Nodes, raft_id: int) -> Path:
-    """Base name of the named pipes by which a node's process is told."""
+    """Returns the base name of the named pipes that control a node's process."""
     return nodes.layout.directory / f"fiu-{raft_id}"
 
 
@@ -49,7 +49,7 @@ def start(nodes: Nodes, *raft_ids: int) -> None:
 
 
 def enable(nodes: Nodes, raft_id: int, call: str, error: int) -> None:
-    """From now on, every such call of the node's process fails with this errno."""
+    """Makes every later call of this kind in the node's process fail with this errno."""
     subprocess.run(
         [
             "fiu-ctrl",

@@ -1,7 +1,7 @@
-"""Syncs and writes fail under a node: it ends with a clear message and acknowledges nothing after.
+"""A node whose syncs or writes fail exits with a clear message and acknowledges nothing more.
 
-SIGKILL leaves the page cache as it is, so kills prove nothing about syncs. These tests do: an
-acknowledgement that did not wait for its sync would be given here, and is not.
+SIGKILL leaves the page cache intact, so kill tests prove nothing about syncs. These tests would
+catch an acknowledgement that did not wait for its sync.
 """
 
 import errno
@@ -25,7 +25,7 @@ def _failing(call: str, error: int, *says: str) -> Break:
 # The sync of the write-ahead log.
 SYNC_EIO = _failing(libfiu.FDATASYNC, errno.EIO, "persist: sync: ", "While fdatasync")
 SYNC_ENOSPC = _failing(libfiu.FDATASYNC, errno.ENOSPC, "persist: sync: ", "While fdatasync")
-# The mark of what was synced, beside RocksDB.
+# The marker of the last sync, stored outside RocksDB.
 MARK_EIO = _failing(libfiu.PWRITE, errno.EIO, "persist: sync: ")
 
 BREAKS = pytest.mark.parametrize(

@@ -1,6 +1,6 @@
-"""Syncs and writes fail under a store, and under two followers: nothing is acknowledged after.
+"""Nothing is acknowledged after syncs or writes fail in a store or on two followers.
 
-Nearer to the store than test_failing_calls.py: no client, no service, one process or three.
+Lower level than test_failing_calls.py: one or three processes, without client or service.
 """
 
 import asyncio
@@ -60,7 +60,7 @@ def test_a_store_on_a_failing_disk_ends_the_process(tmp_path: Path, fault: str) 
 
 @pytest_asyncio.fixture
 async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
-    # Followers that never stand vote for nobody who lost leadership: the leader must not lose it.
+    # Followers that never campaign would not re-elect the leader, so it must not lose leadership.
     made = Cluster(tmp_path, RaftSettings(tick_ms=25, heartbeat_ticks=2, election_ticks=120))
     yield made
     await made.stop()
@@ -82,7 +82,7 @@ class FaultyNode:
         )
 
     async def inject(self, fault: str) -> None:
-        # fiu-ctrl only grumbles about a process that listens to no pipe: gone, or not yet so far.
+        # fiu-ctrl only warns if the process has exited or has not opened its pipe yet.
         pipe = self.node.cluster.directory / f"fiu-ctrl-{self.process.pid}.in"
         deadline = time.monotonic() + START_S
         while not pipe.exists():
@@ -111,13 +111,13 @@ def _all_match(leading: Node) -> bool:
 
 
 async def test_followers_whose_syncs_fail_acknowledge_nothing(cluster: Cluster) -> None:
-    """Two of three: had one of them acknowledged, the block would be committed."""
+    """With three nodes, an acknowledgement from either follower would commit the block."""
     faulty = [FaultyNode(cluster.nodes[raft_id]) for raft_id in (2, 3)]
     try:
         leading = cluster.nodes[1]
         await leading.start()
         blocks = await cluster.commit(3)
-        # Two nodes commit: the third may still be opening its store, which would fail otherwise.
+        # Two nodes suffice to commit. The third may still be opening its store, which would fail.
         await cluster.until(lambda: _all_match(leading), "both followers have it all")
         for one in faulty:
             await one.inject(SYNC_FAILS)

@@ -1,13 +1,12 @@
-"""Lets the specification judge what the fuzzer found for the kernel.
+"""Checks the fuzzer's kernel inputs against the specification.
 
-A fuzzer that follows the coverage of the kernel finds inputs for its rarest branches. Here both
-implementations of the rules apply the same blocks, and have to agree on results, effects, leaf
-hashes and state digest: what one of them overlooked in such a corner would part a ledger.
+A coverage-guided fuzzer finds inputs for the kernel's rarest branches. Both implementations apply
+the same blocks and must agree on results, effects, leaf hashes and state digest, because any
+difference would fork a ledger.
 
-The native target `kernel` writes the blocks of each input down: how many blocks of the story in
-`tests/vectors/execution.json` come before them, then the blocks. The story is told once, and each
-input is judged in a child process, which has the state so far as its own. There are as many of them
-at a time as processors.
+For each input, the native target `kernel` writes how many blocks of `tests/vectors/execution.json`
+come first, then the input's blocks. The vector blocks are applied once, and each input is checked
+in a forked child process, one per processor at a time.
 """
 
 import json
@@ -27,18 +26,18 @@ from tests.differential.invariants import Invariants
 
 STORY: Final = Path(__file__).parents[1] / "vectors" / "execution.json"
 TARGET: Final = "kernel"
-# What tells the target where to write.
+# The environment variable with the target's output path.
 VARIABLE: Final = "TALLYSTICK_BLOCKS"
 
 Blocks = tuple[bytes, ...]
 
 
 def blocks_of(command: Sequence[str], inputs: Iterable[Path]) -> dict[int, list[Blocks]]:
-    """Returns the blocks that the target makes of inputs, as `read` does.
+    """Returns the blocks that the target generates from inputs, in the format of `read`.
 
     Args:
-        command: Starts the target.
-        inputs: Files, or directories of them.
+        command: The command that starts the target.
+        inputs: Input files, or directories of them.
     """
     with tempfile.TemporaryDirectory() as directory:
         written = Path(directory) / "blocks"
@@ -52,7 +51,7 @@ def blocks_of(command: Sequence[str], inputs: Iterable[Path]) -> dict[int, list[
 
 
 def read(path: Path) -> dict[int, list[Blocks]]:
-    """Returns the blocks that were written down, by how much of the story comes before them."""
+    """Returns the recorded blocks, grouped by the number of vector blocks before them."""
     found = defaultdict(list)
     for line in path.read_text(encoding="ascii").splitlines():
         place, *blocks = line.split()
@@ -61,7 +60,7 @@ def read(path: Path) -> dict[int, list[Blocks]]:
 
 
 def some(found: dict[int, list[Blocks]], at_most: int) -> dict[int, list[Blocks]]:
-    """Returns at most so many of them, always the same, from everywhere."""
+    """Returns a deterministic, evenly spread sample of limited size."""
     everything = [(place, blocks) for place, several in found.items() for blocks in several]
     step = -(-len(everything) // at_most) or 1
     chosen = defaultdict(list)
@@ -71,7 +70,7 @@ def some(found: dict[int, list[Blocks]], at_most: int) -> dict[int, list[Blocks]
 
 
 def disagreements(found: dict[int, list[Blocks]]) -> list[str]:
-    """Returns what the two implementations disagree about, a text an input."""
+    """Returns one message for each input on which the two implementations disagree."""
     story = json.loads(STORY.read_text(encoding="utf-8"))
     genesis = bytes.fromhex(story["genesis"])
     spec, kernel = SpecEngine(genesis), KernelEngine(genesis)
@@ -90,7 +89,7 @@ def disagreements(found: dict[int, list[Blocks]]) -> list[str]:
 
 
 def _begin(spec: SpecEngine, kernel: KernelEngine, blocks: Blocks) -> int:
-    """Lets a child judge; returns where it answers. The engines stay as they are."""
+    """Forks a child to check an input and returns where to read its result."""
     reader, writer = os.pipe()
     if not os.fork():
         text = "the child did not end well"
@@ -104,7 +103,7 @@ def _begin(spec: SpecEngine, kernel: KernelEngine, blocks: Blocks) -> int:
 
 
 def _answer(reader: int) -> str:
-    """What the engines disagree about."""
+    """Returns a description of the engines' disagreement."""
     with os.fdopen(reader, "rb") as answer:
         text = answer.read().decode(errors="replace")
     os.wait()
@@ -133,7 +132,7 @@ def _is_refused(kernel: KernelEngine, block: bytes) -> bool:
 
 
 def main() -> int:
-    """Judges the blocks in the file that is named on the command line."""
+    """Checks the blocks in the file named on the command line."""
     found = read(Path(sys.argv[1]))
     texts = disagreements(found)
     print(*texts, sep="\n", end="\n" if texts else "")

@@ -1,8 +1,8 @@
-"""How long each target was run: the record of all campaigns.
+"""Tracks how long each fuzz target has run across all campaigns.
 
-`.build/fuzz/runs.jsonl` has a line for each run on this machine. `--keep` adds them up in
-`record.jsonl`, which is committed beside the corpus that they left: the next campaign goes on where
-this one ended, on any machine. `--report` prints `table`.
+`.build/fuzz/runs.jsonl` has a line for each run on this machine. `--keep` adds them to
+`record.jsonl`, which is committed with the corpus, so the next campaign can continue on any
+machine. `--report` prints `table`.
 """
 
 import json
@@ -16,17 +16,17 @@ RECORD: Final = Path(__file__).parent / "record.jsonl"
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """What one run of one target did, or all of them.
+    """Statistics for one run of a target, or for the sum of its runs.
 
     Attributes:
-        target: its name.
+        target: The target's name.
         engine: `rust` or `python`.
-        cpu_seconds: processor time: wall time says little where targets run side by side.
-        executions: inputs that were run.
-        edges: control-flow edges reached.
-        found: inputs that broke the target.
-        quiet_seconds: of the processor time, what came after the last new edge. A target that is
-            quiet for long has little left to find by itself: it needs other seeds, not more time.
+        cpu_seconds: CPU time. Wall time is misleading when targets run in parallel.
+        executions: Number of inputs run.
+        edges: Control-flow edges reached.
+        found: Number of inputs that crashed the target.
+        quiet_seconds: CPU time since the last new edge. If this is high, the target needs new
+            seeds, not more time.
     """
 
     target: str
@@ -38,7 +38,7 @@ class Run:
     quiet_seconds: int = 0
 
     def and_then(self, later: Self) -> Self:
-        """Both together, of one target."""
+        """Combines two runs of the same target."""
         is_new = later.edges > self.edges
         return type(self)(
             self.target,
@@ -52,20 +52,19 @@ class Run:
 
 
 def read(path: Path = RECORD) -> list[Run]:
-    """The runs in a file, a line each; none if there is no file."""
+    """Returns the runs in a file, or none if the file does not exist."""
     if not path.exists():
         return []
     return [Run(**json.loads(line)) for line in path.read_text(encoding="utf-8").splitlines()]
 
 
 def append(path: Path, run: Run) -> None:
-    """Adds a line to a file."""
     with path.open("a", encoding="utf-8") as file:
         file.write(json.dumps(asdict(run)) + "\n")
 
 
 def total(runs: Iterable[Run]) -> dict[str, Run]:
-    """One run for each target, which stands for all of it, by name."""
+    """Returns the sum of each target's runs, by target name."""
     totals: dict[str, Run] = {}
     for run in runs:
         before = totals.get(run.target)
@@ -83,7 +82,7 @@ def absorb(path: Path) -> None:
 
 
 def table(runs: Iterable[Run]) -> str:
-    """What runs add up to, in Markdown."""
+    """Returns the totals as a Markdown table."""
     lines = [
         "| target | engine | hours of a processor | since a new edge | inputs | edges | found |",
         "|---|---|---|---|---|---|---|",

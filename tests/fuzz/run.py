@@ -1,23 +1,19 @@
-"""Runs the fuzzers: `python -m tests.fuzz.run --seconds 15`; `make fuzz` does the same.
+"""Runs the fuzzers: `python -m tests.fuzz.run --seconds 15`, or `make fuzz`.
 
-Theory of operation
--------------------
-A target is a function from bytes to nothing that raises (Rust: panics) when something is wrong.
-Those of `core/fuzz` are built with the coverage instrumentation that stable rustc has, and linked
-to libFuzzer; those of `tests/fuzz/targets` run under atheris, which is libFuzzer for Python. Both
-take the same arguments, so one loop serves them:
+A target is a function that takes bytes and raises (in Rust, panics) on a bug. The targets in
+`core/fuzz` use stable rustc's coverage instrumentation and link to libFuzzer. The targets in
+`tests/fuzz/targets` run under atheris, libFuzzer for Python. Both accept the same arguments, so one
+loop runs them:
 
-1. build and check that every target can be run: one that cannot is a failure, never a skip;
-2. run the *planted* target of each engine, which breaks on one rare input. If its fault is not
-   found, this machinery is blind, and that is a failure too;
-3. run each target for its time, from seeds (`seeds.py`), the kept corpus
-   (`tests/fuzz/corpus`) and what earlier runs left in `.build/fuzz/corpus`;
-4. write what was done to `.build/fuzz/runs.jsonl`, a line a run (`record.py`);
-5. have the specification judge what was found for the kernel (`compare.py`).
+1. Build the targets and check that each can run. One that cannot is a failure, never a skip.
+2. Run each engine's *planted* target, which crashes on one rare input. Missing it is a failure.
+3. Run each target on the seeds (`seeds.py`), `tests/fuzz/corpus` and `.build/fuzz/corpus`.
+4. Append one line per run to `.build/fuzz/runs.jsonl` (`record.py`).
+5. Check the kernel's inputs against the specification (`compare.py`).
 
-An input that breaks a target is kept in `.build/fuzz/found`, and the exit status is 1. `--keep`
-makes the kept corpus anew, the smallest set of inputs that reaches all that was reached, and adds
-the runs to the record.
+A crashing input is saved in `.build/fuzz/found`, and the exit status is 1. `--keep` rebuilds the
+committed corpus as the smallest set of inputs with the same coverage, and adds the runs to the
+record.
 """
 
 import argparse
@@ -45,7 +41,7 @@ KEPT: Final = ROOT / "tests" / "fuzz" / "corpus"
 WORK: Final = ROOT / ".build" / "fuzz"
 RUNS: Final = WORK / "runs.jsonl"
 
-# Edge counters, their places, and the operands of comparisons: what libFuzzer wants to see.
+# The instrumentation that libFuzzer needs: edge counters, PC tables and comparison operands.
 INSTRUMENTATION: Final = (
     "-Cpasses=sancov-module",
     "-Cllvm-args=-sanitizer-coverage-level=4",
@@ -53,22 +49,22 @@ INSTRUMENTATION: Final = (
     "-Cllvm-args=-sanitizer-coverage-pc-table",
     "-Cllvm-args=-sanitizer-coverage-trace-compares",
 )
-# `fuzzing` as cargo-fuzz does.
+# Sets `fuzzing`, as cargo-fuzz does.
 FLAGS: Final = ("--cfg=fuzzing",)
-# Targets that follow the operands of comparisons, too, which leads through the fixed bytes of a
-# format. The others begin with what is nearly right, and run twice as many inputs without.
+# Targets that also trace comparison operands, to get past a format's fixed bytes. The others start
+# from nearly valid inputs and run twice as fast without tracing.
 FORMATS: Final = frozenset({"frame", "genesis", "formats", "settings", "wire", "planted"})
 PLANTED: Final = "planted"
 PLANTED_SECONDS: Final = 60
-# One input may take this long and this much; both are far above what any takes.
+# Time and memory limits per input, both far above normal use.
 INPUT_TIMEOUT_S: Final = 20
 MEMORY_MIB: Final = 2_048
 MAX_INPUT_BYTES: Final = 8_192
-# A fuzzer that does not end by itself is ended.
+# A fuzzer that overruns by this long is killed.
 GRACE_S: Final = 120
-# Inputs that the specification judges: some thirty a second.
+# Maximum inputs checked against the specification, at about 30 per second.
 MAX_JUDGED: Final = 2_000
-# Of the kept inputs of one target together: they are in the repository for good.
+# Size limit for one target's committed corpus, which stays in the repository's history.
 KEPT_BYTES: Final = 40_000
 
 _PROGRESS: Final = re.compile(r"^#(\d+)\s.*cov: (\d+) ft:", re.MULTILINE)
@@ -80,16 +76,16 @@ class FuzzError(Exception):
 
 
 def rust_targets() -> list[str]:
-    """Names of the native targets, as files."""
+    """Returns the names of the native targets, taken from their files."""
     names = (path.stem for path in (CRATE / "fuzz_targets").glob("*.rs"))
     return sorted(name for name in names if name != PLANTED)
 
 
 def build() -> Path:
-    """Builds the native targets; returns where they are.
+    """Builds the native targets and returns their directory.
 
     Raises:
-        FuzzError: they cannot be built.
+        FuzzError: The build failed.
     """
     version = subprocess.run(["rustc", "-vV"], capture_output=True, text=True, check=True).stdout
     host = next(line.split()[1] for line in version.splitlines() if line.startswith("host:"))
@@ -107,15 +103,15 @@ def build() -> Path:
 
 
 def _built(engines: Iterable[str]) -> Path:
-    """Where the native targets are; builds them only for who runs one."""
+    """Returns the native targets' directory, building them only if one will run."""
     return build() if "rust" in engines else TARGET_DIRECTORY
 
 
 def engine_of(target: str) -> str:
-    """`rust` or `python`.
+    """Returns the target's engine, `rust` or `python`.
 
     Raises:
-        FuzzError: there is no such target.
+        FuzzError: The target does not exist.
     """
     if target in rust_targets():
         return "rust"
@@ -125,24 +121,24 @@ def engine_of(target: str) -> str:
 
 
 def command_of(target: str, engine: str, binaries: Path) -> list[str]:
-    """How a target is started; libFuzzer's arguments follow."""
+    """Returns the command that starts a target, without libFuzzer's arguments."""
     if engine == "rust":
         return [str(binaries / target)]
     return [sys.executable, "-m", "tests.fuzz.under_atheris", target]
 
 
 def fuzz(target: str, engine: str, binaries: Path, seconds: int, bounds: Sequence[str] = ()) -> Run:
-    """Runs one target for so many seconds.
+    """Runs one target for a limited time.
 
     Args:
-        target: Its name.
+        target: The target's name.
         engine: `rust` or `python`.
-        binaries: Where the native targets are.
-        seconds: How long at most.
-        bounds: More of libFuzzer's arguments: its random seed, a number of inputs.
+        binaries: The directory of the native targets.
+        seconds: The time limit.
+        bounds: Extra libFuzzer arguments, such as a random seed or a number of inputs.
 
     Raises:
-        FuzzError: it did not run at all.
+        FuzzError: The target failed to start.
     """
     corpus, found = WORK / "corpus" / target, WORK / "found"
     corpus.mkdir(parents=True, exist_ok=True)
@@ -186,17 +182,17 @@ def fuzz(target: str, engine: str, binaries: Path, seconds: int, bounds: Sequenc
 
 
 def progress_of(log: str) -> tuple[int, int]:
-    """The edges that a run reached, and the number of the input that reached the last new one."""
+    """Returns the edges that a run reached, and the index of the last input that added one."""
     steps = [(int(edges), -int(number)) for number, edges in _PROGRESS.findall(log)]
     edges, number = max(steps, default=(0, 0))
     return edges, -number
 
 
 def _run(command: Sequence[str], log: Path, limit_s: int) -> tuple[int, int]:
-    """Runs a fuzzer to its end; returns exit status and the processor time in seconds.
+    """Runs a fuzzer to completion and returns its exit status and CPU seconds.
 
     Raises:
-        FuzzError: it did not end within `limit_s`.
+        FuzzError: The fuzzer did not exit within `limit_s`.
     """
     with log.open("w", encoding="utf-8") as output:
         process = subprocess.Popen(command, stdout=output, stderr=subprocess.STDOUT, cwd=ROOT)
@@ -211,10 +207,10 @@ def _run(command: Sequence[str], log: Path, limit_s: int) -> tuple[int, int]:
 
 
 def check_machinery(engines: Iterable[str], binaries: Path) -> None:
-    """Lets each engine look for a planted fault.
+    """Checks that each engine finds a planted fault.
 
     Raises:
-        FuzzError: it was not found.
+        FuzzError: The fault was not found.
     """
     for engine in sorted(set(engines)):
         shutil.rmtree(WORK / "corpus" / PLANTED, ignore_errors=True)
@@ -227,13 +223,13 @@ def check_machinery(engines: Iterable[str], binaries: Path) -> None:
 
 
 def prepare(targets: Sequence[str]) -> Path:
-    """Builds the targets, writes their seeds, and checks that all this can find something.
+    """Builds the targets, writes their seeds, and checks that planted faults are found.
 
     Returns:
-        Where the native targets are.
+        The directory of the native targets.
 
     Raises:
-        FuzzError: A target cannot be run, or the machinery finds nothing.
+        FuzzError: A target cannot be run, or a planted fault was not found.
     """
     engines = {engine_of(target) for target in targets}
     if "python" in engines and importlib.util.find_spec("atheris") is None:
@@ -271,7 +267,7 @@ def campaign(
 
 
 def judge(binaries: Path) -> bool:
-    """Whether the specification agrees with the kernel on what is kept and was found for it."""
+    """Whether the specification agrees with the kernel on its committed and new inputs."""
     places = [place / compare.TARGET for place in (KEPT, WORK / "corpus")]
     command = command_of(compare.TARGET, "rust", binaries)
     found = compare.blocks_of(command, [place for place in places if place.is_dir()])
@@ -282,12 +278,12 @@ def judge(binaries: Path) -> bool:
 
 
 def keep(targets: Sequence[str]) -> None:
-    """Makes the kept corpus of these targets anew, of what reaches more than the seeds do.
+    """Rebuilds the targets' committed corpus from inputs that add coverage beyond the seeds.
 
-    Inputs called `found-…` stay.
+    Inputs named `found-…` are kept.
 
     Raises:
-        FuzzError: a target cannot be run.
+        FuzzError: A target cannot be run.
     """
     binaries = _built(map(engine_of, targets))
     seeds.write(WORK / "seeds")
@@ -318,7 +314,7 @@ def keep(targets: Sequence[str]) -> None:
 
 
 def main() -> int:
-    """Reads the command line; returns the exit status."""
+    """Parses the command line, runs the fuzzers and returns the exit status."""
     parser = argparse.ArgumentParser(description="Runs the fuzzers.")
     parser.add_argument("--native", action="store_true", help="leave out the targets in Python")
     parser.add_argument("--seconds", type=int, default=15, help="of each target")

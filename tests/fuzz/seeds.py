@@ -1,8 +1,8 @@
-"""First inputs, made from the conformance vectors: a fuzzer starts from what is almost right.
+"""Seed inputs built from the conformance vectors, so fuzzers start from nearly valid data.
 
-The kept corpus grew out of these; they are made anew for each run, so that a new vector becomes a
-new place to start from. What stands in front of the bytes of a format is described in the target
-that reads it (`core/fuzz/src/targets`, `tests/fuzz/targets`).
+The committed corpus grew from these. They are regenerated for each run, so a new vector becomes a
+new seed. Each target (`core/fuzz/src/targets`, `tests/fuzz/targets`) documents the prefix bytes
+that it expects.
 """
 
 import json
@@ -23,7 +23,7 @@ from tallystick_ledger.proofs.checkpoints import cosigner_key
 from tallystick_ledger.state_rows import ROW_TYPES, Table, split_rows
 
 VECTORS: Final = Path(__file__).parents[1] / "vectors"
-# Larger ones are mutated less often, and say little more.
+# Larger seeds are mutated less often and add little coverage.
 MAX_SEED_BYTES: Final = 6_000
 RECORD_BYTES: Final = 128
 BLOCK_HEADER_BYTES: Final = 64
@@ -32,7 +32,7 @@ CONT: Final = b"\xff\xff"
 # Steps of a program for `kernel`: core/fuzz/src/targets/kernel/retell.rs.
 _TELL_ON: Final = bytes(8)
 _OTHERWISE_ATOMIC: Final = 2
-_TAKEN_BACK: Final = 64 | 128  # only what was done, and a failing record behind it
+_TAKEN_BACK: Final = 64 | 128  # only successful records, then a failing one
 
 # Repair everything; nothing; ledger id, signer, times, root and signature.
 _REPAIRS: Final = (b"\xff", b"\x00", b"\x37")
@@ -49,7 +49,7 @@ def write(directory: Path) -> None:
 
 
 def all_seeds() -> dict[str, list[bytes]]:
-    """The seeds of each target."""
+    """Returns the seeds of each target."""
     envelopes = [*_cases("envelope")]
     blocks = [*_cases("block"), *_story()]
     genesis = [*_cases("genesis")]
@@ -114,14 +114,14 @@ def _story() -> Iterator[bytes]:
 
 
 def story_records() -> Iterator[bytes]:
-    """All records of the executed story, envelope by envelope."""
+    """Yields the records of each envelope in `execution.json`."""
     for block in _story():
         for envelope in split_envelopes(block[BLOCK_HEADER_BYTES:]):
             yield bytes(envelope.records)
 
 
 def _kernel(block_count: int) -> Kernel:
-    """The story up to there."""
+    """Returns a kernel after the first `block_count` blocks of `execution.json`."""
     engine = KernelEngine(bytes.fromhex(_load("execution")["genesis"]))
     for block in [*_story()][:block_count]:
         engine.apply(block)
@@ -136,14 +136,14 @@ def frame(
     context: bytes = b"",
     entries: tuple[tuple[int, bytes], ...] = (),
 ) -> bytes:
-    """A peer frame (core/src/raft/frame.rs).
+    """Builds a peer frame (core/src/raft/frame.rs).
 
     Args:
-        kind: number of the message type.
-        reject: its flag.
-        words: from, to, term, log term, index, commit, commit term, reject hint.
-        context: of reads and votes.
-        entries: (term, payload).
+        kind: The message type number.
+        reject: The reject flag.
+        words: From, to, term, log term, index, commit, commit term, reject hint.
+        context: The context of reads and votes.
+        entries: (term, payload) pairs.
     """
     head = struct.pack("<4sBBHI4x8Q", b"TSR1", kind, reject, len(context), len(entries), *words)
     table = b"".join(struct.pack("<QIB3x", term, len(data), 0) for term, data in entries)
@@ -151,7 +151,7 @@ def frame(
 
 
 def _frames() -> Iterator[bytes]:
-    # Numbers of raft's eraftpb.MessageType that travel.
+    # The raft eraftpb.MessageType values that are sent between peers.
     for kind in (3, 4, 5, 6, 8, 9, 14, 15, 16, 17, 18):
         yield frame(kind)
         yield frame(kind, reject=True, context=b"x" * 24)
@@ -160,7 +160,7 @@ def _frames() -> Iterator[bytes]:
 
 
 def _programs() -> Iterator[bytes]:
-    """Parts of the story as it was, and again at its end; see core/fuzz/src/targets/kernel.rs."""
+    """Replays vector blocks in place and at the end (core/fuzz/src/targets/kernel.rs)."""
     count = len([*_story()])
     for number in range(0, count, 3):
         yield number.to_bytes(2, "little") + 12 * _TELL_ON
@@ -172,7 +172,7 @@ def _tell_again(number: int) -> bytes:
 
 
 def _taken_back() -> Iterator[bytes]:
-    """All that each envelope of the story did, taken back, and then done after all."""
+    """Yields programs that roll back each vector envelope and then apply it again."""
     number = 0
     for place, block in enumerate(_story()):
         for before, envelope in enumerate(split_envelopes(block[BLOCK_HEADER_BYTES:])):
@@ -183,7 +183,7 @@ def _taken_back() -> Iterator[bytes]:
 
 
 def _papers() -> Iterator[bytes]:
-    """Seeds of `targets/papers.py`: papers, as text, records, rows of state."""
+    """Seeds for `targets/papers.py`: vouchers and quotes as bytes and hex, records and rows."""
     half = b"\x01" * 32
     for paper in (
         b"TSV1\1\0\0\0" + half * 4 + half[:24],
@@ -213,7 +213,7 @@ def _proofs() -> Iterator[bytes]:
 
 def _scripts() -> Iterator[bytes]:
     elected = b"\x00\x00\x17\x01\x08\x00\x01"
-    # An op below 16, then its choices: see node.rs.
+    # An op below 16, then its arguments: see node.rs.
     for kind in range(12):
         message = bytes((10, kind, 0, 0, 0, 0, 0, 0, 0, 2, 200, 0, 0))
         yield elected + message * 3 + b"\x01\x06" + message
@@ -236,7 +236,7 @@ class _Schedule:
         return self(0, who, times - 1)
 
     def deliver(self, count: int) -> "_Schedule":
-        """The oldest frames, without finishing the writes of slow disks."""
+        """Delivers the oldest frames without completing writes on slow disks."""
         self.program += b"\x01\x00" * count
         return self
 
@@ -247,7 +247,7 @@ class _Schedule:
         return self(7, who)
 
     def cut(self, one: int, *others: int) -> "_Schedule":
-        """Cuts or mends the ways to others."""
+        """Toggles the connections between `one` and `others`."""
         for other in others:
             self(9, one, other)
         return self
@@ -272,9 +272,9 @@ def _schedules() -> Iterator[bytes]:
 
 
 def _slow_disk_under_three_leaders() -> bytes:
-    """Node 4 gets an entry of one leader and another in its place, before the first is on disk.
+    """Node 4 gets an entry, then a new leader's replacement, before the first is on disk.
 
-    The first leader comes back, whose log has the first one, while both writes still wait.
+    The first leader then returns with the original entry while both writes are pending.
     """
     run = _Schedule().campaign(0).settle().slow(4)
     run.cut(0, 1, 2, 3, 5).propose(0).deliver(20)
@@ -291,7 +291,7 @@ def _tokens() -> Iterator[bytes]:
         yield bytes.fromhex(case["token"])
 
 
-# One good file of each kind, in the order of `targets/settings.py`.
+# One valid file of each kind, in the order of `targets/settings.py`.
 _NODE_FILE: Final = """\
 raft_id = 1
 listen_client = "127.0.0.1:1"
@@ -324,4 +324,4 @@ def _files() -> Iterator[bytes]:
         yield bytes((number,)) + text.encode()
     yield b"\x03" + b"00" * 32
     for number, begin in enumerate((b"a = ", b"a = ", b"", b"a = ")):
-        yield bytes((number,)) + begin + b"[" * 5_000  # deeper than an interpreter's stack
+        yield bytes((number,)) + begin + b"[" * 5_000  # deeper than the interpreter's stack

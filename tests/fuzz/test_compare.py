@@ -1,4 +1,4 @@
-"""The specification judges what fuzzers find for the kernel: here it judges the story itself."""
+"""Tests the comparison of specification and kernel, using the execution vectors as input."""
 
 import json
 
@@ -15,7 +15,7 @@ PLACES = 24
 
 @pytest.fixture(scope="module")
 def found() -> dict[int, list[compare.Blocks]]:
-    """Parts of the story, as if a fuzzer had found them where they are."""
+    """Returns vector blocks in the format of fuzzer findings."""
     story = json.loads(compare.STORY.read_text(encoding="utf-8"))
     blocks = [bytes.fromhex(block["data"]) for block in story["blocks"]]
     return {place: [(blocks[place],), tuple(blocks[place:][:3])] for place in range(PLACES)}
@@ -38,7 +38,7 @@ def test_a_wrong_variant_of_a_rule_is_seen(
 
 def test_a_block_that_only_one_refuses_is_seen(monkeypatch: pytest.MonkeyPatch) -> None:
     story = json.loads(compare.STORY.read_text(encoding="utf-8"))
-    late = bytes.fromhex(story["blocks"][1]["data"])  # not the first one: both refuse it
+    late = bytes.fromhex(story["blocks"][1]["data"])  # out of order, so both reject it
     assert compare.disagreements({0: [(late,)]}) == []
     monkeypatch.setattr(compare, "_is_refused", lambda *_: False)
     assert "only the specification refuses it" in compare.disagreements({0: [(late,)]})[0]

@@ -1,4 +1,4 @@
-"""The record of campaigns, and that the documents list all targets."""
+"""Tests the campaign record, and that the docs list all targets."""
 
 import re
 from pathlib import Path

@@ -1,5 +1,4 @@
-"""The kept corpus of the Python targets, replayed without a fuzzer; the native one is replayed by
-`core/tests/replay`."""
+"""Replays the Python targets' corpus without a fuzzer. `core/tests/replay` does the native one."""
 
 import importlib
 from collections.abc import Callable
@@ -10,7 +9,7 @@ from tests.fuzz.targets import PYTHON_TARGETS
 from tests.fuzz.targets.planted import PlantedFaultError
 
 CORPUS = Path(__file__).parent / "corpus"
-# Fewer would say that the corpus was not found.
+# Fewer inputs would mean that the corpus was not found.
 MIN_INPUTS = 10
 MAX_CORPUS_BYTES = 1_000_000
 DEGENERATE = (b"", b"\x00", b"\xff" * 3, bytes(4096), b"\xff" * 4096)

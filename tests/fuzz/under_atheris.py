@@ -1,7 +1,7 @@
 """Runs one Python target under atheris: `python -m tests.fuzz.under_atheris TARGET ARGUMENTS…`.
 
-The arguments are libFuzzer's. What is imported inside the `with` is instrumented, the target
-itself included: its comparisons are part of what leads the fuzzer.
+The arguments are passed to libFuzzer. Imports inside the `with` block are instrumented, including
+the target, whose comparisons also guide the fuzzer.
 """
 
 import importlib
@@ -30,7 +30,7 @@ def main() -> None:
     with atheris.instrument_imports(include=[*PACKAGES]):
         module = importlib.import_module(f"tests.fuzz.targets.{name}")
     run: Callable[[bytes], None] = module.run
-    # To merge, libFuzzer starts its own argument 0 through a shell.
+    # To merge, libFuzzer runs its argv[0] through a shell.
     itself = f"{sys.executable} -m {__spec__.name} {name}"
     atheris.Setup([itself, *arguments], run)
     atheris.Fuzz()

@@ -1,4 +1,4 @@
-"""What an agent does that pays by x402, step by step."""
+"""The steps of an agent that pays by x402."""
 
 from collections.abc import Callable
 from typing import Any, TypeAlias
@@ -27,7 +27,7 @@ async def ask(url: str, payment: str = "", api_key: str = "x402", **more: Any) -
 async def payment_for(
     url: str, wallet: x402Client, change: Change = lambda offer: offer, **more: Any
 ) -> str:
-    """Asks what a call costs, and signs a payment for that, or for something else."""
+    """Requests a call's price and signs a payment for it, optionally with altered terms."""
     status, headers, _ = await ask(url, **more)
     assert status == 402
     required = decode_payment_required_header(headers["PAYMENT-REQUIRED"])

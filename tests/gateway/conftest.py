@@ -26,7 +26,7 @@ from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.records import Capture, Record, decode, head_fields
 
 _R = TypeVar("_R", bound=Record)
-# For a million tokens, in a unit with three decimals: 2 and 8 smallest steps for one token.
+# Per million tokens, in a unit with three decimals: 2 and 8 minor units per token.
 INPUT, OUTPUT = 2, 8
 NEXT_PRICES_S = 20
 PRICES = {"input": "2000", "output": "8000"}
@@ -65,9 +65,9 @@ class Place:
     directory: Path
     api_key: str
     shop: Shop
-    card: CardId | None = None  # what the shop has published for m-small, with the same prices
-    next_card: CardId | None = None  # what follows it after NEXT_PRICES_S, with 1 and 10
-    ahead_ns: int = 0  # of the ledger's time
+    card: CardId | None = None  # the shop's card for m-small, with the same prices
+    next_card: CardId | None = None  # its successor after NEXT_PRICES_S, at 1 and 10
+    ahead_ns: int = 0  # offset of the ledger's clock
 
     def settings(self, route: dict[str, Any] | None = None, **more: Any) -> Settings:
         priced = {"upstream": self.model.url, "max_output": 100, "running_usage": True}
@@ -88,7 +88,7 @@ class Place:
         )
 
     async def post(self, gateway: Gateway, path: str, body: Any, **headers: str) -> Reply:
-        """Sends a request for m-small as no SDK would; a body of None makes it a GET."""
+        """Sends a raw HTTP request for m-small. A body of None sends a GET."""
         data = body if body is None or isinstance(body, bytes) else json.dumps(MODEL | body)
         url = gateway.url.removesuffix("/v1") + path if path[0] == "/" else f"{gateway.url}/{path}"
         headers = {"Authorization": f"Bearer {self.api_key}"} | headers
@@ -107,7 +107,7 @@ class Place:
         return ApiKeys(self.directory).make(name, payer)
 
     def sent(self, kind: type[_R]) -> list[_R]:
-        """All records of a kind that the ledger got, refused or not."""
+        """Returns all records of a kind that the ledger received, including rejected ones."""
         found = []
         for entry in self.market.cluster.ledger.log:
             records = Envelope.parse(entry.envelope).records
@@ -117,7 +117,7 @@ class Place:
 
     @property
     def charged(self) -> list[tuple[int, int, CaptureSource]]:
-        """Tokens of prompt and answer of each charge, and who counted them."""
+        """Returns each charge's prompt and output tokens, and the source of the counts."""
         meters = [self.shop.name(NameKind.METER, text) for text in ("input", "output")]
         found = []
         for record in self.sent(Capture):
@@ -127,13 +127,13 @@ class Place:
 
     @property
     def earned(self) -> int:
-        """What the gateway's account was paid, in all."""
+        """Returns the total paid to the gateway's account."""
         row = self.market.cluster.ledger.state.accounts[self.market.payee_account]
         return int(row.credits_posted)
 
     @property
     def held(self) -> int:
-        """What is on hold of the customer's money."""
+        """Returns the customer's amount on hold."""
         row = self.market.cluster.ledger.state.accounts[self.market.payer_account]
         return int(row.debits_pending)
 

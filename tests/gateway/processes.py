@@ -1,4 +1,4 @@
-"""Gateways as processes of their own, on ledgers of real nodes."""
+"""Helpers that run gateways as separate processes against real nodes."""
 
 import subprocess
 import sys
@@ -45,7 +45,7 @@ def whose(home: Path, name: str) -> PrincipalId:
 
 
 def sell(home: Path, upstream: str, name: str = "gateway") -> str:
-    """Makes a gateway with an API key for acme, which it returns."""
+    """Creates a gateway and returns an API key for acme."""
     priced = {"upstream": upstream, "max_output": 200, "running_usage": True}
     route = Route.model_validate(priced | {"prices": {"input": "1", "output": "2"}})
     with Client.from_profile(home) as client:
@@ -66,7 +66,7 @@ def sell(home: Path, upstream: str, name: str = "gateway") -> str:
 
 @contextmanager
 def gateway(home: Path, name: str = "gateway") -> Iterator[tuple[subprocess.Popen[str], str]]:
-    """The process, and its URL."""
+    """Starts a gateway and yields its process and URL."""
     command = [TALLYSTICK, "gateway", "run", "--dir", name]
     process = subprocess.Popen(command, cwd=home, stdout=subprocess.PIPE, text=True)
     try:

@@ -1,4 +1,4 @@
-"""Calls with the real `openai` package: answered, and charged what the model server has sent."""
+"""Calls through the real `openai` package are charged for what the model server sent."""
 
 import pytest
 from tests.gateway.conftest import INPUT, OUTPUT, Place

@@ -1,9 +1,9 @@
-"""Two gateways on one budget: clients leave, prices change, nodes and a gateway are killed.
+"""Two gateways share a budget while clients disconnect, prices change and processes are killed.
 
-Afterwards every call has been charged for what its client has read, at least, and for what the
-model server says it has sent, at most, at the prices that it began with. The money adds up, and 10
-seconds after the ledger is back, no call that is over has any on hold. GATEWAY_STREAMS=128 makes it
-a larger one, and LEDGER_AWAY_S=60 keeps the nodes away for a minute.
+Each call must be charged, at its starting prices, for at least what its client read and at most
+what the model server sent. Balances must add up, and finished calls must release their holds within
+10 seconds of the ledger's return. GATEWAY_STREAMS=128 runs a larger test, and LEDGER_AWAY_S=60
+keeps the nodes down for a minute.
 """
 
 import asyncio
@@ -26,12 +26,12 @@ from tallystick_gateway.settings import FILE_NAME
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
-STREAMS = int(os.environ.get("GATEWAY_STREAMS", "24"))  # of both gateways together
-LATE = STREAMS // 4  # that come when the nodes die
+STREAMS = int(os.environ.get("GATEWAY_STREAMS", "24"))  # across both gateways
+LATE = STREAMS // 4  # streams that start as the nodes are killed
 AWAY_S = float(os.environ.get("LEDGER_AWAY_S", "0"))
 TOKENS, PAUSE_S = 60, 0.1
 RELEASED_S = 10
-# A machine on which so many reads take longer gets that long.
+# On a slow machine, the timeout is extended to allow this many reads.
 RELEASED_READS = 50
 HELLO = [{"role": "user", "content": "Hello!"}]
 
@@ -46,7 +46,7 @@ class Call:
     is_whole: bool = False
 
     async def run(self, client: openai.AsyncOpenAI) -> None:
-        """Reads the answer; each third client leaves after some of it."""
+        """Reads the response. Every third client disconnects partway."""
         leaves_after = 10 + self.number if self.number % 3 == 0 else TOKENS + 1
         try:
             answer = await client.chat.completions.with_raw_response.create(
@@ -83,7 +83,7 @@ async def test_each_call_is_charged_for_what_was_sent(tmp_path: Path) -> None:
 
             running = begin(calls[:STREAMS])
             await until_sent(model, STREAMS * TOKENS // 4)
-            running += begin(calls[STREAMS:])  # their holds are on their way when the nodes die
+            running += begin(calls[STREAMS:])  # their holds are in flight when the nodes die
             for node in (1, 2):
                 await asyncio.to_thread(kill_node, layout, node)
             await until_sent(model, STREAMS * TOKENS // 2)
@@ -113,7 +113,7 @@ async def until_sent(model: FakeModel, tokens: int) -> None:
 
 
 async def answers(acme: AsyncClient) -> float:
-    """Returns when the ledger answered again."""
+    """Waits until the ledger responds again and returns that time."""
     async with asyncio.timeout(120):
         while True:
             with suppress(TallystickError):
@@ -124,7 +124,7 @@ async def answers(acme: AsyncClient) -> float:
 async def check_holds(
     acme: AsyncClient, calls: list[Call], running: list[asyncio.Task[None]], began: float
 ) -> None:
-    """Waits until only calls that run have money on hold, and fails if that takes too long."""
+    """Waits until only running calls have open holds, and fails on timeout."""
     reads = 0
     while True:
         going_on = {call.hold for call, task in zip(calls, running, strict=True) if not task.done()}
@@ -156,6 +156,6 @@ async def check(acme: AsyncClient, model: FakeModel, calls: list[Call]) -> None:
     assert any(not each.is_whole for each in calls)
     behind = [sent[number] - tokens for number, tokens in paid.items()]
     print(f"{STREAMS} calls, charged less than sent by: {sorted(behind, reverse=True)[:10]} tokens")
-    assert min(behind) >= 0  # nobody pays for what was not made
-    assert all(each.read <= paid[each.number] for each in made)  # and nobody gets more than that
+    assert min(behind) >= 0  # nobody pays for ungenerated tokens
+    assert all(each.read <= paid[each.number] for each in made)  # or reads unpaid ones
     assert all(paid[each.number] == TOKENS for each in made if each.is_whole)

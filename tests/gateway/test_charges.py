@@ -1,4 +1,4 @@
-"""What calls cost with each kind of server: whole, beyond their cap, cancelled, or failed."""
+"""Charges for complete, over-cap, cancelled and failed calls with each kind of server."""
 
 import asyncio
 import json
@@ -36,7 +36,7 @@ async def finer_prices(place, **more):
 
 
 async def cancel(place, gateway, path, body, tokens):
-    """Disconnects once the model has generated so many tokens, and waits for the charge."""
+    """Disconnects after the model has generated the given tokens, and waits for the charge."""
     place.model.stops_at, asked = tokens, len(place.model.asked)
     async with aiohttp.ClientSession(headers={"Authorization": f"Bearer {place.api_key}"}) as http:
 

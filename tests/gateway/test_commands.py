@@ -1,4 +1,4 @@
-"""`tallystick gateway`: what its commands make, and what API keys may spend afterwards."""
+"""Tests `tallystick gateway` commands and the spending limits of the API keys they create."""
 
 import json
 import logging
@@ -26,7 +26,7 @@ Run = Callable[..., Any]
 def run(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> Iterator[Run]:
-    """Runs a command with --json beside a ledger with a provider and a customer."""
+    """Runs a command with --json against a ledger with a provider and a customer."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.delenv("TALLYSTICK_PROFILE", raising=False)
 
@@ -75,7 +75,7 @@ def test_a_gateway_sells_all_models_of_a_price_list(run: Run, tmp_path: Path) ->
     assert {name: (route.max_output, route.prices) for name, route in routes.items()} == {
         "large": (4096, {"input": "1.50", "output": "6.00"}),
         "small": (4096, {"input": "0.15", "output": "free"}),
-        "vectors": (0, {"input": "0.02"}),  # which makes embeddings
+        "vectors": (0, {"input": "0.02"}),  # an embeddings model
     }
     run("gateway new-key acme --account acme.usd")
     assert run("gateway discount acme", "12,5 %")["discount"] == "1250"

@@ -48,7 +48,7 @@ async def test_anthropics_sdk_works_with_a_base_url_and_a_key(place, monkeypatch
 @pytest.mark.parametrize(("route", "price"), [({}, "4000.00"), ({"prices": None}, "8000.00")])
 async def test_models_have_the_callers_prices_and_their_context(place, route, price):
     place.model.mode, place.model.context = "llama.cpp", 2_048
-    ApiKeys(place.directory).set_discount("ann", 5_000)  # which no rate card has
+    ApiKeys(place.directory).set_discount("ann", 5_000)  # rate cards have no discounts
     async with Gateway(place.settings(route)) as gateway:
         (model,) = (await place.post(gateway, "models", None)).json["data"]
         assert (await place.post(gateway, "models/m-small", None)).json == model
@@ -88,7 +88,7 @@ async def test_edited_prices_apply_without_a_restart(place, monkeypatch, caplog)
         await place.chat(gateway)
         return place.earned - before
 
-    # As `tallystick dev` does, it runs with another upstream than the file has.
+    # Like `tallystick dev`, override the upstream in the settings file.
     settings = Settings.load(place.directory).model_copy(update={"routes": place.settings().routes})
     async with Gateway(settings) as gateway:
         place.model.stops_at = 2

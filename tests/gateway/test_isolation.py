@@ -93,7 +93,7 @@ async def test_one_principals_quota_is_its_own_429(place, monkeypatch, caplog):
     monkeypatch.setattr(limits, "RESERVE_DEADLINE_S", 1.5)
     market, eve = place.market, SigningKey(b"\x79" * 32)
     await market.client.keys.add(eve, Scope.SPEND)
-    # The fake ledger refuses this key's envelopes, as a node does for a principal over its quota.
+    # The fake ledger rejects this key's envelopes, as a node does for a principal over its quota.
     signer = Signer(eve, market.payer.principal)
     key = place.key_for(Payer(market.payer_account, market.payee.principal, signer), "eve")
     ledger, refusals = market.cluster.ledger, []
@@ -112,7 +112,7 @@ async def test_one_principals_quota_is_its_own_429(place, monkeypatch, caplog):
     monkeypatch.setattr(ledger, "admit", refuse_eve)
     async with Gateway(place.settings()) as gateway:
         calls = []
-        for _ in range(5):  # each in a message of its own, and more than may be in flight
+        for _ in range(5):  # one message each, above the in-flight limit
             calls.append(asyncio.create_task(as_eve()))
             await asyncio.sleep(0.02)
         assert (await place.chat(gateway)).status == 200

@@ -1,4 +1,4 @@
-"""Clients that leave, and model servers that break off: charged is what was made until then."""
+"""When a client or model server disconnects, only the tokens generated so far are charged."""
 
 import asyncio
 import time
@@ -18,7 +18,7 @@ HELLO = [{"role": "user", "content": "Hello!"}]
 
 
 async def until(is_so: Callable[[], bool]) -> None:
-    """Waits for a condition, with a generous limit."""
+    """Waits for a condition, with a generous timeout."""
     async with asyncio.timeout(60):
         while not is_so():  # noqa: ASYNC110 - the ledger's state has no event
             await asyncio.sleep(0.01)
@@ -61,7 +61,7 @@ async def test_a_non_streaming_call_that_times_out_pays_only_its_prompt(
 async def test_who_leaves_before_a_server_has_counted_pays_for_what_it_got(
     place: Place, goes_on: bool
 ) -> None:
-    """If the server goes on, its count still comes, within the time that it is waited for."""
+    """If the server keeps generating, its token count still arrives before the timeout."""
     place.model.tokens, place.model.counts, place.model.stops_at = 100, "end", 95
     settings = place.settings({"running_usage": False})
     async with Gateway(settings) as gateway, place.client(gateway) as client:

@@ -1,4 +1,4 @@
-"""The hook for LiteLLM, called as LiteLLM calls it, with plain objects in the place of its own."""
+"""Tests the LiteLLM hook, called as LiteLLM calls it but with plain stand-in objects."""
 
 import asyncio
 import hashlib
@@ -25,7 +25,7 @@ USAGE = {"prompt_tokens": 7, "completion_tokens": 5}
 
 @pytest.fixture(scope="module")
 def hook() -> Iterator[ModuleType]:
-    """The module, without LiteLLM."""
+    """The hook module, imported without LiteLLM."""
     with pytest.MonkeyPatch.context() as patch:
         for name in ("litellm", "litellm.integrations", "litellm.integrations.custom_logger"):
             patch.setitem(sys.modules, name, ModuleType(name))
@@ -38,7 +38,7 @@ def hook() -> Iterator[ModuleType]:
 
 @dataclass
 class Part:
-    """An answer, or a part of one."""
+    """A response or a streamed chunk."""
 
     choices: list[dict[str, Any]]
     usage: dict[str, Any] | None = None
@@ -96,7 +96,7 @@ async def running(hook: ModuleType, place: Place) -> AsyncIterator[Proxy]:
 async def test_a_plain_answer_is_held_charged_and_explained(hook: ModuleType, place: Place) -> None:
     async with running(hook, place) as proxy:
         data = await proxy.ask(max_tokens=1_000, timeout=5, **{"no-log": True})
-        assert data["max_tokens"] == 100  # the route's bound
+        assert data["max_tokens"] == 100  # the route's limit
         assert place.held >= 100 * OUTPUT
         said = await proxy.answer(data, answer(usage=USAGE))
         assert place.held == 0
@@ -122,7 +122,7 @@ async def test_a_stream_is_charged_for_what_went_out(hook: ModuleType, place: Pl
         left = proxy.stream(await proxy.ask(), 8)
         for _ in range(3):
             await anext(left)
-        await left.aclose()  # the client has left
+        await left.aclose()  # the client disconnects
         with pytest.raises(ConnectionError):
             _ = [part async for part in proxy.stream(await proxy.ask(), 4, breaks=True)]
         assert place.held == 0
@@ -167,7 +167,7 @@ async def test_a_failed_call_is_free_and_its_money_is_back(hook: ModuleType, pla
 
 
 async def test_a_request_that_begins_anew_has_one_hold(hook: ModuleType, place: Place) -> None:
-    """LiteLLM does so to try another model, and forgets what the hook has noted."""
+    """LiteLLM restarts a request to try another model, and drops the hook's saved state."""
     async with running(hook, place) as proxy:
         await proxy.ask()
         first = place.held
@@ -194,7 +194,7 @@ async def test_what_a_client_says_of_a_call_finds_none(hook: ModuleType, place: 
         data = await proxy.ask(metadata={"tallystick": {"cost": "0"}, "mine": 1}, user="ann")
         assert data["metadata"]["mine"] == 1
         held = place.held
-        for guess in ("same", "", None, {"cost": "0"}):  # the call id among them
+        for guess in ("same", "", None, {"cost": "0"}):  # including the call id
             forged = {"metadata": {"tallystick": guess}}
             await proxy.fail(forged)
             headers = proxy.budgets.async_post_call_response_headers_hook
@@ -250,7 +250,7 @@ async def test_who_cannot_pay_is_told_why_as_by_a_gateway(
     async with running(hook, place) as proxy:
         first = await proxy.ask()
         await leave_only(place, 10)
-        assert await refusal(proxy) == (429, "requests", "1")  # the first call has the money
+        assert await refusal(proxy) == (429, "requests", "1")  # the first call holds the funds
         await proxy.answer(first, answer(usage=USAGE | {"completion_tokens": 10}))
         await leave_only(place, 10)
         assert await refusal(proxy) == (402, "insufficient_quota", None)
@@ -273,7 +273,7 @@ async def test_only_the_gateways_keys_can_pay(
             for path in ("/v1/chat/completions", "/health", "/queue/chat/completions")
         )
         assert (await hook.user_of(chat, place.api_key))["key_alias"] == "ann"
-        for other in (health, queue):  # which ask models without the hook
+        for other in (health, queue):  # these call models without the hook
             with pytest.raises(hook.HTTPException, match="403"):
                 await hook.user_of(other, place.api_key)
         with pytest.raises(hook.HTTPException, match="401"):

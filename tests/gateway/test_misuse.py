@@ -1,4 +1,4 @@
-"""What the owner of an API key, an odd client or a lying model server could try."""
+"""Misuse by an API key's owner, a malformed client or a dishonest model server."""
 
 import asyncio
 import json
@@ -30,7 +30,7 @@ IMAGE = {"type": "image_url", "image_url": {"url": "http://127.0.0.1:1/secret"}}
 async def post(
     place: Place, gateway: Gateway, body: bytes | dict[str, Any], **headers: str
 ) -> tuple[int, dict[str, Any]]:
-    """Sends a request as no SDK would."""
+    """Sends a raw HTTP request, bypassing the SDK."""
     data = body if isinstance(body, bytes) else json.dumps(body).encode()
     said = {"Authorization": f"Bearer {place.api_key}"} | headers
     url = f"{gateway.url}/chat/completions"
@@ -54,7 +54,7 @@ async def test_only_a_valid_api_key_gets_anything(place: Place) -> None:
         for said in ("", "Bearer", "Bearer ", "Basic abc", f"bearer {place.api_key}x", "Bearer é"):
             status, _ = await post(place, gateway, ASKED, Authorization=said)
             assert status == 401, said
-        (place.directory / "spend-keys" / "bob.key").unlink()  # which keeps no other key valid
+        (place.directory / "spend-keys" / "bob.key").unlink()  # must not block the revocation
         ApiKeys(place.directory).revoke("ann")
 
         async def is_over() -> bool:
@@ -92,7 +92,7 @@ async def test_no_answer_is_longer_than_the_route_allows(place: Place) -> None:
 
 
 async def test_usage_that_nobody_can_read_makes_no_call_free(place: Place) -> None:
-    """Its plain counts are good; what stands beside them is not known."""
+    """The basic token counts are charged, even next to unknown fields."""
     place.model.usage = {"prompt_tokens_details": {"gold_tokens": 3}, "surprise": [1]}
     async with Gateway(place.settings()) as gateway, place.client(gateway) as client:
         await client.chat.completions.create(model="m-small", messages=HELLO)
@@ -100,7 +100,7 @@ async def test_usage_that_nobody_can_read_makes_no_call_free(place: Place) -> No
 
 
 async def test_an_answer_in_small_pieces_comes_to_its_end(place: Place) -> None:
-    """The cap that was sent upstream bounds it, and not the number of its pieces."""
+    """The token cap sent upstream limits the response, not the number of chunks."""
     place.model.tokens, place.model.pieces, place.model.counts = 1_000, 4, "end"
     async with Gateway(place.settings()) as gateway, place.client(gateway) as client:
         for _ in range(2):
@@ -167,7 +167,7 @@ async def test_nothing_is_served_after_a_hold_that_its_customer_does_not_extend(
 
 
 def test_as_many_files_can_be_open_as_calls_need() -> None:
-    """Most systems begin with 1,024, which is half of what 1,000 calls take."""
+    """Most systems default to 1,024 open files, half of what 1,000 calls need."""
     before = resource.getrlimit(resource.RLIMIT_NOFILE)
     try:
         resource.setrlimit(resource.RLIMIT_NOFILE, (1_024, before[1]))
@@ -215,7 +215,7 @@ async def test_an_error_within_a_stream_is_no_end_of_an_answer(place: Place) -> 
     async with Gateway(place.settings()) as gateway, place.client(gateway) as client:
         stream = await client.chat.completions.create(model="m-small", messages=HELLO, stream=True)
         first = await anext(stream)
-        assert "tallystick" not in first.model_dump()  # only the gateway speaks of charges
+        assert "tallystick" not in first.model_dump()  # only the gateway reports charges
         with pytest.raises(openai.APIError, match="out of memory"):
             await anext(stream)
     assert place.charged[0][1] == 1

@@ -1,4 +1,4 @@
-"""docs/guides/gateway.md names all settings, metrics and codes, and its program works."""
+"""docs/guides/gateway.md lists all settings, metrics and codes, and its example runs."""
 
 import asyncio
 import importlib.util
@@ -77,7 +77,7 @@ async def test_each_metric_is_on_the_page_and_counts(
         for family in families
         for sample in family.samples
     }
-    assert found["answers_total", "200"] == 3  # with /health
+    assert found["answers_total", "200"] == 3  # including /health
     assert found["tokens_total", "m-small", "output"] == 10
     assert found["hold_seconds_count",] == 2
     assert (found["unknown_usage_fields_total", "m-small"], caplog.text.count("surprise")) == (2, 1)

@@ -1,4 +1,4 @@
-"""Price lists for routes, and the small model that `tallystick dev` sells by them."""
+"""Price lists for routes, and the small model that `tallystick dev` serves with them."""
 
 import json
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""Calls by the provider's card, by quotes, and under a mandate."""
+"""Calls priced by the provider's rate card, by quotes, and under a mandate."""
 
 import asyncio
 
@@ -57,7 +57,7 @@ async def test_a_discount_applies_from_the_next_call_on(place: Place) -> None:
         assert place.earned == COST
         ApiKeys(place.directory).set_discount("ann", 5_000)
         async with asyncio.timeout(60):
-            while True:  # the gateway looks at the file twice a second
+            while True:  # the gateway polls the file twice a second
                 before = place.earned
                 await call(client)
                 if place.earned - before != COST:
@@ -74,7 +74,7 @@ async def test_a_model_without_a_price_is_not_sold(place: Place) -> None:
 
 
 async def test_restarts_sign_no_further_quotes(place: Place) -> None:
-    """The ledger remembers 64 for each customer."""
+    """The ledger stores only 64 quotes per customer."""
     for _ in range(2):
         async with Gateway(place.settings()) as gateway, place.client(gateway) as client:
             await call(client)
@@ -84,7 +84,7 @@ async def test_restarts_sign_no_further_quotes(place: Place) -> None:
 
 
 async def test_models_share_quotes_and_keep_their_prices(place: Place) -> None:
-    """Else a customer could use no more than 64 models of a price list."""
+    """Otherwise a customer could use at most 64 models from a price list."""
     market = place.market
     models = [f"m-{number}" for number in range(9)]
     await market.client.names.ensure(

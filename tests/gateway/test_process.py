@@ -1,4 +1,4 @@
-"""A gateway as a process of its own, on a ledger of one real node."""
+"""Runs a gateway as a separate process against one real node."""
 
 import asyncio
 import os

@@ -1,4 +1,4 @@
-"""What a gateway finds at its start: a journal, open holds, and none of them."""
+"""Gateway startup with a journal, with open holds, and with neither."""
 
 import asyncio
 import os
@@ -111,7 +111,7 @@ def test_a_journal_without_room_to_be_written_anew_goes_on(
 
 
 async def hold(place: Place) -> HoldId:
-    """Makes a hold for the gateway's account, as a process that was killed has left it."""
+    """Creates a hold for the gateway's account, as if left by a killed process."""
     market = place.market
     assert place.card is not None
     card = await market.client.cards.read(place.card)
@@ -161,7 +161,7 @@ async def test_a_directory_is_for_one_gateway(place: Place) -> None:
 
 
 async def test_a_copied_directory_is_no_second_gateway(place: Place, tmp_path: Path) -> None:
-    """Both would be paid on one account, and end each other's holds."""
+    """Both gateways would share one account and end each other's holds."""
     place.model.stops_at = 2
     copy = tmp_path / "copy"
     async with Gateway(place.settings()) as gateway, place.client(gateway) as client:
@@ -177,7 +177,7 @@ async def test_a_copied_directory_is_no_second_gateway(place: Place, tmp_path: P
         place.model.goes_on.set()
         await asking
     assert place.charged[0][1] == 5
-    for releases in (True, False):  # it was moved, and nobody else has the account
+    for releases in (True, False):  # moved, so no other gateway uses the account
         async with Gateway(place.settings(directory=copy), releases_strangers=releases):
             pass
 

@@ -1,4 +1,4 @@
-"""Money that is short, held or out of reach: what clients get, and what the ledger is asked."""
+"""Responses and ledger requests when funds are insufficient, on hold or unreachable."""
 
 import asyncio
 import json
@@ -20,7 +20,7 @@ COST = PROMPT_TOKENS * INPUT + 5 * OUTPUT
 
 
 async def leave_only(place: Place, amount: int) -> None:
-    """Takes the customer's other money away."""
+    """Removes all of the customer's money except the given amount."""
     market = place.market
     rest = await market.client.accounts.balance(market.payer_account) - amount
     await market.client.units.burn(market.unit, market.payer_account, rest)
@@ -31,7 +31,7 @@ async def call(client: openai.AsyncOpenAI) -> object:
 
 
 async def most(place: Place, gateway: Gateway) -> int:
-    """What such a call holds."""
+    """Returns the amount that such a call puts on hold."""
     async with place.client(gateway) as client:
         await call(client)
     return int(place.sent(Reserve)[-1].maximum)
@@ -50,7 +50,7 @@ async def test_eight_calls_on_money_for_three_at_a_time_all_get_an_answer(place:
         await asyncio.gather(*calls)
     assert place.earned == 9 * COST
     asked = len(place.sent(Reserve)) - before
-    assert asked <= 3 * 8  # a refusal is a record in the log: nobody asks again and again
+    assert asked <= 3 * 8  # each rejection is a log record, so retries are bounded
 
 
 async def test_who_waits_too_long_is_told_to_come_back(

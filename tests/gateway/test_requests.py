@@ -1,4 +1,4 @@
-"""What of a client's request reaches the model server, and what is dropped or refused."""
+"""Which parts of a client's request are forwarded to the model server, dropped or rejected."""
 
 import json
 

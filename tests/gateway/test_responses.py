@@ -1,4 +1,4 @@
-"""Paid answers of the Responses API, with the real `openai` package."""
+"""Paid calls to the Responses API, with the real `openai` package."""
 
 from typing import Any
 
@@ -63,7 +63,7 @@ async def test_a_conversation_goes_on_with_the_objects_of_the_sdk(place: Place) 
 async def test_who_leaves_pays_for_what_was_made(
     place: Place, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "DRAIN_S", 0.1)  # the server would say nothing more
+    monkeypatch.setattr(limits, "DRAIN_S", 0.1)  # the server sends nothing more
     place.model.tokens, place.model.stops_at = 100, 20
     async with Gateway(place.settings()) as gateway, place.client(gateway) as client:
         stream = await client.responses.create(model="m-small", input="Hello!", stream=True)

@@ -1,4 +1,4 @@
-"""Prompts that are counted by the model's own tokenizer: never too little, and seldom too much."""
+"""Prompt counts from the model's own tokenizer are never too low and rarely too high."""
 
 import json
 import sys
@@ -43,7 +43,7 @@ CHATS: list[dict[str, Any]] = [
 
 @pytest.fixture
 def folder(tmp_path: Path) -> Path:
-    """A tokenizer of 256 bytes and `hello`, which would cut prompts if one let it."""
+    """A tokenizer with 256 byte tokens and `hello`, configured to truncate prompts."""
     letters = [chr(code) for code in (*range(33, 127), *range(161, 173), *range(174, 324))]
     merges = [("h", "e"), ("he", "l"), ("hel", "l"), ("hell", "o")]
     texts = [*letters, *("".join(pair) for pair in merges)]
@@ -57,7 +57,7 @@ def folder(tmp_path: Path) -> Path:
 
 
 def rendered(chat: dict[str, Any]) -> str:
-    """The prompt as a usual chat template writes it."""
+    """Renders the prompt as a typical chat template would."""
     said = [{"role": "system", "content": "You are a model. You help."}, *chat["messages"]]
     if "tools" in chat:
         tools = "\n".join(json.dumps(each, indent=4) for each in chat["tools"])
@@ -72,7 +72,7 @@ def rendered(chat: dict[str, Any]) -> str:
 
 
 async def check(tokenizer: RouteTokenizer, encoder: Any, chat: dict[str, Any]) -> float:
-    """Returns how many times the tokens of a prompt are held; at least once."""
+    """Returns the ratio of held tokens to actual prompt tokens, which must be at least 1."""
     size, _ = await size_prompt(CHAT.parse({"model": "m"} | chat, {"m": ROUTE}), tokenizer)
     tokens = len(encoder.encode(rendered(chat), truncation=None))
     assert tokens <= size
@@ -107,7 +107,7 @@ async def test_requests_without_messages_are_counted_too(folder: Path) -> None:
 
 @pytest.mark.thorough
 async def test_a_tokenizer_can_be_named(tmp_path: Path) -> None:
-    """On huggingface.co; its special tokens are those of most chat templates."""
+    """The tokenizer comes from huggingface.co and has the usual chat template tokens."""
     name = "HuggingFaceTB/SmolLM2-135M-Instruct"
     encoder = Tokenizer.from_pretrained(name).compile()
     tokenizer = RouteTokenizer.load(name, tmp_path)

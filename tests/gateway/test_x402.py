@@ -1,4 +1,4 @@
-"""Agents without an API key, with the real packages `x402` and `openai`; what some of them try."""
+"""Agents without an API key, using the real `x402` and `openai` packages, including misuse."""
 
 import asyncio
 import json
@@ -46,7 +46,7 @@ COST = PROMPT_TOKENS * INPUT + 5 * OUTPUT
 
 @dataclass
 class Agent:
-    """Somebody with money, whom the gateway does not know."""
+    """A funded payer that is unknown to the gateway."""
 
     place: Place
     signer: Signer
@@ -66,7 +66,7 @@ class Agent:
         )
 
     async def pay(self, gateway: Gateway, change: Change = lambda offer: offer) -> str:
-        """Returns a payment for the call that is not sent yet."""
+        """Returns a payment for the call without sending it."""
         return await payment_for(gateway.url, self.wallet(), change)
 
     async def balance(self) -> int:
@@ -129,7 +129,7 @@ async def test_the_program_on_the_page_works(
 async def test_an_agent_that_names_itself_pays_the_prices_of_the_route(
     place: Place, agent: Agent
 ) -> None:
-    """Also for a model that is on no card, and not with the quote of somebody else."""
+    """This includes a model that is on no card. Another customer's quote is never used."""
     dear = {"prices": {"input": "4000", "output": "16000"}}
     key = agent.scheme().api_key
     async with Gateway(place.settings(dear, x402=True)) as gateway:
@@ -178,7 +178,7 @@ async def test_a_restart_serves_no_payment_again(place: Place, agent: Agent) -> 
 async def test_a_payment_that_its_agent_submitted_before_is_good(
     agent: Agent, gateway: Gateway
 ) -> None:
-    """So an attempt of the gateway whose answer got lost is, too."""
+    """This also covers a gateway's own submission whose response was lost."""
     payment = await agent.pay(gateway)
     async with AsyncClient.from_profile(agent.place.directory.parent, key=agent.signer) as client:
         await client.submit(b64decode(json.loads(b64decode(payment))["payload"]["envelope"]))
@@ -230,7 +230,7 @@ async def test_only_what_was_offered_pays(
     assert said in answer["error"]["message"]
     assert decode_payment_required_header(headers["PAYMENT-REQUIRED"]).accepts
     assert not place.model.asked
-    assert await agent.balance() == 100_000  # nobody has submitted it
+    assert await agent.balance() == 100_000  # the payment was never submitted
 
 
 async def test_a_payment_ends(
@@ -247,7 +247,7 @@ async def test_a_payment_ends(
 async def test_nobody_pays_with_the_hold_of_somebody_else(
     place: Place, agent: Agent, gateway: Gateway, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A hold's id comes from its envelope's id, which anybody can use, and from who signed."""
+    """A hold's id derives from both the envelope id, which anyone can reuse, and the signer."""
     market = place.market
     other = (await market.client.accounts.open(market.unit, signer=market.payee)).id
     draft = market.client.draft()
@@ -302,7 +302,7 @@ async def test_nonsense_is_no_payment(gateway: Gateway, payment: str) -> None:
 
 
 async def test_a_client_signs_no_offer_in_another_unit(agent: Agent, gateway: Gateway) -> None:
-    """Its limit of a dollar would mean something else there."""
+    """The client's one-dollar limit would mean something else in another unit."""
     for change in ({"asset": "07" * 16}, {"network": "tally:" + "07" * 16}, {"amount": "1001"}):
         with pytest.raises(Exception, match="rejected by spend_controls"):
             await agent.pay(gateway, lambda offer, new=change: offer.model_copy(update=new))

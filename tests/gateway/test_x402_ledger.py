@@ -1,4 +1,4 @@
-"""Agents that pay by x402 at two gateways, processes of their own, on a ledger of one real node."""
+"""Agents pay by x402 at two gateway processes that share one real node."""
 
 import asyncio
 from contextlib import ExitStack

@@ -1,8 +1,8 @@
-"""A real cluster under attack: who pays on it, what its processes weigh, whether all is still well.
+"""A real cluster under attack, with honest payers, memory readings and health checks.
 
-Attacks go to the leader, which does the most for strangers. Honest payers are `Payer`s: they send
-until each envelope is decided and time every answer. A witness hears of all acknowledgements; what
-it heard is compared with the stores of all nodes at the very end.
+Attacks target the leader, which does the most work for unauthenticated peers. An honest `Payer`
+resends each envelope until it has an outcome and times every response. A witness records all
+acknowledgements, which are compared with every node's store at the end.
 """
 
 import asyncio
@@ -31,7 +31,7 @@ from tallystick_proto.transport import wire
 MIB: Final = 1 << 20
 ANSWER_TIMEOUT_S: Final = 30.0
 OPTIONS: Final = (
-    # Each channel is a connection of its own.
+    # Each channel gets its own connection.
     ("grpc.use_local_subchannel_pool", 1),
     ("grpc.max_send_message_length", 64 * MIB),
     ("grpc.max_receive_message_length", 64 * MIB),
@@ -40,7 +40,7 @@ OPTIONS: Final = (
 
 @dataclass(frozen=True, slots=True)
 class Arena:
-    """A running cluster, its parties, and what its clients were told."""
+    """A running cluster, its parties, and the acknowledgements that its clients received."""
 
     nodes: Nodes
     traffic: Traffic
@@ -48,16 +48,16 @@ class Arena:
 
     @property
     def leader(self) -> int:
-        """The leader's Raft id; no attack may make it another."""
+        """The leader's Raft id, which no attack may change."""
         return self.nodes.leader()
 
     def address(self, raft_id: int) -> str:
-        """Where a node answers clients."""
+        """Returns a node's client address."""
         return next(each.client for each in self.nodes.layout.nodes if each.raft_id == raft_id)
 
     @property
     def target(self) -> str:
-        """Where attacks go: the leader's client port."""
+        """The leader's client address, which the attacks target."""
         return self.address(self.leader)
 
     @property
@@ -65,7 +65,7 @@ class Arena:
         return self.nodes.layout.ca_pem
 
     def rss_mib(self) -> dict[int, float]:
-        """Resident memory of each node's process, MiB."""
+        """Returns the resident memory of each node's process in MiB."""
         return {
             raft_id: psutil.Process(self.nodes.pid(raft_id)).memory_info().rss / MIB
             for raft_id in self.nodes.raft_ids
@@ -81,14 +81,14 @@ class Arena:
         return sealed(self.traffic.ledger_id, payer.key, made, record)
 
     def submit(self, message: bytes) -> wire.SubmitResponse:
-        """Submits to the leader on a connection of its own."""
+        """Submits to the leader on a new connection."""
         return self.nodes.submit(self.leader, message, ANSWER_TIMEOUT_S)
 
     def must_be_well(self) -> None:
-        """All processes run, the same node leads, and it orders.
+        """Checks that all nodes run, and that the same leader still commits blocks.
 
         Raises:
-            AssertionError: Something is wrong.
+            AssertionError: A check failed.
         """
         for raft_id in self.nodes.raft_ids:
             assert self.nodes.is_running(raft_id), self.nodes.log(raft_id)[-2_000:]
@@ -99,7 +99,7 @@ class Arena:
         self.tell(envelope, answer, sent_after)
 
     def tell(self, envelope: bytes, answer: wire.SubmitResponse, sent_after: int) -> None:
-        """The witness hears of an acknowledged envelope."""
+        """Reports an acknowledged envelope to the witness."""
         code, _, _, first_sequence, timestamp_ns = OUTCOME.unpack_from(answer.outcomes)
         assert code in (Code.OK, Code.DUPLICATE)
         results = answer.results if any(answer.results) else b""
@@ -109,19 +109,19 @@ class Arena:
 
 
 def codes(answer: wire.SubmitResponse) -> list[int]:
-    """Code of each envelope of an answer."""
+    """Returns the result code of each envelope in a response."""
     return [row[0] for row in OUTCOME.iter_unpack(answer.outcomes)]
 
 
 def status_of(error: BaseException) -> grpc.StatusCode:
-    """The status that a call ended with."""
+    """Returns a failed call's gRPC status."""
     assert isinstance(error, grpc.Call)
     return error.code()
 
 
 @contextmanager
 def same_leader(arena: Arena) -> Iterator[None]:
-    """No election happens meanwhile, and all is well afterwards."""
+    """Checks that no election happens in the block and that the cluster is healthy after it."""
     before = arena.nodes.must_say(arena.leader)
     yield
     arena.must_be_well()
@@ -130,14 +130,14 @@ def same_leader(arena: Arena) -> Iterator[None]:
 
 
 def channel(address: str, ca_pem: bytes) -> aio.Channel:
-    """A connection of its own."""
+    """Opens a channel with its own connection."""
     return aio.secure_channel(address, grpc.ssl_channel_credentials(ca_pem), options=OPTIONS)
 
 
 def submitter(
     through: aio.Channel,
 ) -> "aio.UnaryUnaryMultiCallable[bytes, wire.SubmitResponse]":
-    """Submit on a channel."""
+    """Returns the Submit callable for a channel."""
     return through.unary_unary(
         wire.SUBMIT_METHOD,
         request_serializer=wire.encode_submit_request,
@@ -147,12 +147,12 @@ def submitter(
 
 @dataclass(slots=True)
 class Served:
-    """How an honest payer was served.
+    """The service that an honest payer received.
 
     Attributes:
-        seconds: How long it paid.
-        latencies_s: From the first sending of an envelope until it was decided.
-        come_back: Answers that told it to come back.
+        seconds: The duration of the run.
+        latencies_s: Time from each envelope's first send to its outcome.
+        come_back: Number of responses that asked for a retry.
     """
 
     seconds: float = 0.0
@@ -177,13 +177,13 @@ class Served:
 async def pay(
     arena: Arena, until: Callable[[], bool] | float, *, workers: int = 4, payer: Party | None = None
 ) -> Served:
-    """Pays by single transfers on one connection, as fast as answers come.
+    """Sends single transfers on one connection as fast as responses arrive.
 
     Args:
-        arena: Where.
-        until: For so many seconds, or until it says so.
-        workers: So many calls at once.
-        payer: Who pays; the first party if nobody is named.
+        arena: The cluster.
+        until: A duration in seconds, or a callback that says when to stop.
+        workers: The number of concurrent calls.
+        payer: The paying party. Defaults to the first one.
     """
     served = Served()
     started_s = time.monotonic()

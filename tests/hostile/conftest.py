@@ -1,4 +1,4 @@
-"""One cluster for all attacks of a run: whatever they did to it, in the end nothing is lost."""
+"""One cluster shared by all attack tests, checked for data loss at the end."""
 
 from collections.abc import Iterator
 
@@ -12,7 +12,7 @@ from tallystick_demo.acknowledgements import AcknowledgementLog
 
 @pytest.fixture(scope="session")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Arena]:
-    """Three nodes that run; at the end their stores are read and compared with all answers."""
+    """Three running nodes, whose stores are compared with all responses at the end."""
     with nodes_in(tmp_path_factory.mktemp("hostile")) as nodes:
         nodes.start()
         nodes.ready()
@@ -24,6 +24,6 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Arena]:
 
 @pytest.fixture
 def arena(cluster: Arena) -> Iterator[Arena]:
-    """The cluster, which must lead and order as before when the attack is over."""
+    """The cluster, which must have the same leader and still commit after the attack."""
     with same_leader(cluster):
         yield cluster

@@ -1,4 +1,4 @@
-"""Envelopes that nobody signed."""
+"""Builds envelopes with forged or corrupted signatures."""
 
 import os
 import time
@@ -13,7 +13,7 @@ _LIFE_NS: Final = 60_000_000_000
 
 
 def spoilt(envelope: bytes, at: int, to: bytes) -> bytes:
-    """The envelope with other bytes from `at` on."""
+    """Returns the envelope with its bytes overwritten at offset `at`."""
     assert envelope[at : at + len(to)] != to
     return envelope[:at] + to + envelope[at + len(to) :]
 
@@ -24,14 +24,14 @@ def flipped(envelope: bytes, at: int) -> bytes:
 
 
 def forged_message(template: bytes, count: int, *, age_s: int = 0) -> bytes:
-    """Envelopes that quote a key, with signatures that cost as much to refuse as any can.
+    """Builds envelopes that name a victim's key, with signatures that are costly to reject.
 
-    R is a point and S below the group order, so that nothing but the equation tells.
+    R is a valid point and S is below the group order, so only the full verification fails.
 
     Args:
-        template: An envelope of the victim.
-        count: How many.
-        age_s: How long ago their ids were made; valid for a minute from then.
+        template: One of the victim's envelopes.
+        count: The number of envelopes.
+        age_s: The age of their ids. They are valid for a minute from that time.
     """
     made_ns = time.time_ns() - age_s * 1_000_000_000
     forged = bytearray(template)

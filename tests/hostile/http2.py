@@ -1,6 +1,7 @@
-"""As much of HTTP/2 (RFC 9113) as an attacker needs: no flow control, no manners.
+"""A minimal HTTP/2 (RFC 9113) client for simulating misbehaving peers.
 
-gRPC's own clients cannot be slow or deaf; this one says exactly what it is told, when it is told.
+gRPC's own clients cannot send slowly or stop reading. This one sends exactly the given bytes at the
+given time.
 """
 
 import socket
@@ -20,7 +21,7 @@ _HEAD: Final = struct.Struct(">BHBBI")
 
 
 def frame(kind: int, flags: int, stream: int, payload: bytes = b"") -> bytes:
-    """One frame."""
+    """Encodes one HTTP/2 frame."""
     size = len(payload)
     return _HEAD.pack(size >> 16, size & 0xFFFF, kind, flags, stream) + payload
 
@@ -31,18 +32,18 @@ def literal(name: str, value: str) -> bytes:
 
 
 def grpc_message(content: bytes) -> bytes:
-    """gRPC's frame around a message: not compressed, length, content."""
+    """Adds gRPC's message framing: the uncompressed flag and the length."""
     return b"\x00" + struct.pack(">I", len(content)) + content
 
 
 class RawConnection:
-    """A connection to a client port.
+    """A raw connection to a client port.
 
-    It keeps to the windows that the node gives it, since breaking them only ends the connection,
-    and gives the node none beyond `window_bytes` a stream: with 0 no answer can ever be sent to it.
+    It respects the node's flow-control windows, since violating them only closes the connection. It
+    grants the node `window_bytes` per stream, so with 0 it can never receive a response.
 
     Attributes:
-        seen: (kind, flags, stream, payload) of the frames that have come.
+        seen: (kind, flags, stream, payload) of each received frame.
     """
 
     def __init__(
@@ -54,14 +55,14 @@ class RawConnection:
         timeout_s: float = 10.0,
         source: str = "",
     ) -> None:
-        """Connect.
+        """Connects to the port.
 
         Args:
             address: host:port.
-            ca_pem: The authority of its certificate; None for a port without TLS.
-            window_bytes: What the node may send on each stream.
-            timeout_s: For connecting and for each sending.
-            source: The own address; the system chooses if it is empty.
+            ca_pem: The CA certificate, or None for a port without TLS.
+            window_bytes: The number of bytes that the node may send on each stream.
+            timeout_s: The timeout for connecting and for each send.
+            source: The local address. If empty, the OS chooses.
         """
         host, _, port = address.rpartition(":")
         self.socket: socket.socket = socket.create_connection(
@@ -92,11 +93,11 @@ class RawConnection:
         self.socket.close()
 
     def send(self, content: bytes) -> None:
-        """Sends bytes as they are."""
+        """Sends raw bytes."""
         self.socket.sendall(content)
 
     def call(self, stream: int, path: str) -> None:
-        """Opens a call: its headers, and nothing of its request."""
+        """Opens a call by sending its headers, without a request body."""
         fields = (
             (":method", "POST"),
             (":scheme", "https"),
@@ -109,7 +110,7 @@ class RawConnection:
         self.send(frame(HEADERS, END_HEADERS, stream, block))
 
     def data(self, stream: int, content: bytes, *, patience_s: float) -> int:
-        """Sends as much as the node's windows allow, waiting so long for more; returns how much."""
+        """Sends what the node's windows allow within the timeout, and returns the byte count."""
         at = 0
         until_s = time.monotonic() + patience_s
         while at < len(content) and time.monotonic() < until_s and not self.has_ended(stream):
@@ -125,7 +126,7 @@ class RawConnection:
         return at
 
     def open_window(self, stream: int, size: int) -> None:
-        """Lets the node send so many bytes more on a stream."""
+        """Increases a stream's flow-control window."""
         self.send(frame(WINDOW_UPDATE, 0, stream, struct.pack(">I", size)))
 
     def _room(self, stream: int) -> int:
@@ -133,7 +134,7 @@ class RawConnection:
         return granted - self._sent.get(stream, 0)
 
     def has_ended(self, stream: int) -> bool:
-        """Whether the node has ended this call, by trailers, reset or farewell."""
+        """Whether the node has ended this call with trailers, RST_STREAM or GOAWAY."""
         return any(
             kind == GOAWAY
             or (on == stream and (kind == RST_STREAM or (kind == HEADERS and flags & END_STREAM)))
@@ -141,7 +142,7 @@ class RawConnection:
         )
 
     def pump(self, wait_s: float) -> bool:
-        """Takes in what has come or comes within so long; False once the node has closed."""
+        """Reads incoming frames until the timeout. Returns False once the node has closed."""
         self.socket.settimeout(wait_s)
         is_open = False
         try:
@@ -175,6 +176,6 @@ class RawConnection:
             for name, value in struct.iter_unpack(">HI", payload):
                 if name == INITIAL_WINDOW_SIZE:
                     self._stream_window = value
-            # Only then does the node hold to what it has granted; it may have closed meanwhile.
+            # The node applies its settings only after this. It may have closed in the meantime.
             with suppress(OSError):
                 self.send(frame(SETTINGS, ACK, 0))

@@ -1,4 +1,4 @@
-"""The peer port as somebody sees it who is not a peer, or not the one it says."""
+"""Helpers for connecting to the peer port as a non-peer or an impostor."""
 
 import grpc
 from grpc import aio
@@ -11,18 +11,18 @@ from tallystick_node.peers.wire import Hello
 
 
 def credentials_of(arena: Arena, raft_id: int) -> pki.NodeCredentials:
-    """What lies in a node's directory: whoever has it is that node."""
+    """Loads a node's credentials from its directory, which is enough to impersonate it."""
     return read_node_credentials(arena.nodes.directory(raft_id) / "identity")
 
 
 def hello_of(arena: Arena, raft_id: int) -> Hello:
-    """What a node truly says of itself."""
+    """Returns a node's genuine hello message."""
     identity = NodeIdentity.load(arena.nodes.directory(raft_id), raft_id)
     return Hello(identity.ledger_id, raft_id, identity.incarnation)
 
 
 def peer_channel(arena: Arena, raft_id: int, *, as_node: pki.NodeCredentials | None) -> aio.Channel:
-    """A connection to a node's peer port with somebody's credentials, or none."""
+    """Connects to a node's peer port with the given credentials, or none."""
     address = next(each.peer for each in arena.nodes.layout.nodes if each.raft_id == raft_id)
     return aio.secure_channel(
         address,

@@ -1,4 +1,4 @@
-"""What is wrong with a message is told for each envelope, and costs nobody else anything."""
+"""Errors in a message are reported per envelope and do not affect other envelopes."""
 
 import os
 import time
@@ -20,7 +20,7 @@ from tallystick_ledger.signing.keys import SigningKey
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
 FULL = 2_730
-# In the half of a signature that the equation is about.
+# An offset in the S half of the signature.
 S_BYTE = 225
 
 
@@ -98,7 +98,7 @@ def test_every_second_signature_bad(arena: Arena) -> None:
     bad = [flipped(each, S_BYTE) if n % 2 else each for n, each in enumerate(envelopes)]
     with arena.nodes.channel(arena.leader) as own:
         submit = submitter(own)
-        # Of strangers only a sample is verified first, in which all may be bad.
+        # On a new connection only a sample is verified first, and all of it could be invalid.
         assert codes(submit(arena.payment())) == [Code.OK]
         assert codes(submit(b"".join(bad))) == [Code.OK, Code.BAD_SIGNATURE] * 200
 
@@ -118,7 +118,7 @@ def test_a_used_id_with_other_bytes(arena: Arena) -> None:
     again = arena.submit(first)
     assert codes(again) == [Code.DUPLICATE]
     arena.tell(first, again, sent_after)
-    # Both at once: the second is ordered, too, and told what it is.
+    # In one message, the second is also sequenced and gets ID_CONFLICT.
     envelope_id = fresh_id()
     both = b"".join(arena.payment(envelope_id=envelope_id) for _ in range(2))
     assert codes(arena.submit(both)) == [Code.OK, Code.ID_CONFLICT]
@@ -174,7 +174,7 @@ def test_an_unknown_key(arena: Arena) -> None:
 
 
 def test_thousands_of_expired_envelopes_are_looked_up_within_bounds(arena: Arena) -> None:
-    """Nobody but the key's holder can have the index searched, and that not for long."""
+    """Only the key's holder can trigger index lookups, and their time is bounded."""
     forged = forged_message(arena.payment(), FULL, age_s=120)
     started_s = time.monotonic()
     told = Counter(codes(arena.submit(forged)))
@@ -184,7 +184,7 @@ def test_thousands_of_expired_envelopes_are_looked_up_within_bounds(arena: Arena
 
 
 def test_a_victims_key_quoted_without_its_signature(arena: Arena) -> None:
-    """Nothing of it is ordered, a few signatures are looked at, and its connection is barred."""
+    """Nothing is sequenced, few signatures are verified, and the connection is blocked."""
     victim = arena.payment()
     forged = forged_message(victim, FULL)
     before = arena.nodes.must_say(arena.leader)

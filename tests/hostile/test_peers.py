@@ -1,4 +1,4 @@
-"""Votes, heartbeats and blocks from somebody who is not that peer: no term moves, nobody votes."""
+"""Votes, heartbeats and blocks from an impostor change no term and win no vote."""
 
 import asyncio
 import os
@@ -20,7 +20,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
 # Raft's message types in a frame (core/src/raft/frame.rs).
 PROPOSE, APPEND, VOTE, HEARTBEAT, TRANSFER, TIMEOUT_NOW = 2, 3, 5, 8, 13, 14
-# More often than that in a row the true peer does not win the race.
+# The real peer never wins the race this many times in a row.
 _PUSHED_ASIDE_TIMES = 20
 
 
@@ -39,11 +39,11 @@ async def send(
     hello: Hello | None,
     lane: str = CONTROL,
 ) -> tuple[grpc.StatusCode, str]:
-    """Opens a stream to a peer port; how it ended: status and, if there is one, refusal.
+    """Opens a stream to a peer port and returns its final status and refusal, if any.
 
-    The true peer dials again as soon as it is pushed aside, and may push this stream aside before
-    its frames are read: that says nothing of the frames, so they are sent again. So are they if
-    gRPC's client lost the answer, because a write failed as it came (grpc/grpc#36066).
+    The real peer reconnects as soon as it is displaced, and may displace this stream before its
+    frames are read. The frames are then resent. They are also resent if gRPC's client lost the
+    response to a concurrent write failure (grpc/grpc#36066).
     """
     for _ in range(_PUSHED_ASIDE_TIMES):
         told = await _send_once(arena, target, frames, credentials, hello, lane)
@@ -76,9 +76,9 @@ async def _send_once(
 
 @pytest.fixture
 def places(arena: Arena) -> Iterator[tuple[int, int, int]]:
-    """Leader, a follower that is attacked, and the one that is impersonated.
+    """The leader, the attacked follower, and the impersonated follower.
 
-    In the end the true ones talk to each other as before: what is ordered then reaches all.
+    Afterwards the real nodes must still replicate new blocks to each other.
     """
     leader = arena.leader
     first, second = (each for each in arena.nodes.raft_ids if each != leader)
@@ -147,7 +147,7 @@ async def test_another_incarnation_and_another_ledger(
 async def test_frames_in_the_leaders_name_from_a_real_peer(
     arena: Arena, places: tuple[int, int, int], kind: int
 ) -> None:
-    """The worst case: node 3 itself has turned, and says it is the leader of a later term."""
+    """Worst case: node 3 is compromised and claims to be the leader of a later term."""
     leader, target, other = places
     term = arena.nodes.must_say(target).term
     for lane in (BULK, CONTROL):
@@ -166,7 +166,7 @@ async def test_frames_in_the_leaders_name_from_a_real_peer(
 async def test_what_no_peer_may_send_in_its_own_name(
     arena: Arena, places: tuple[int, int, int]
 ) -> None:
-    """A proposal from a peer would be appended without a look at its signatures."""
+    """A proposal from a peer would be appended without verifying its signatures."""
     leader, _, other = places
     term = arena.nodes.must_say(leader).term
     for kind in (0, 1, PROPOSE, TRANSFER, 99):

@@ -1,6 +1,6 @@
-"""Random bytes to every RPC there is, on both ports: a status, and nothing else happens.
+"""Random bytes sent to every RPC on both ports get a status and have no other effect.
 
-The RPCs are walked from the descriptors of the .proto files and of the health service.
+The RPCs are listed from the descriptors of the .proto files and the health service.
 """
 
 import asyncio
@@ -25,7 +25,7 @@ from tallystick_proto.v1 import ledger_pb2, peer_pb2
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
 PEER_SERVICE = "tallystick.v1.Peer"
-# What a node may say to noise; an empty request is a good one for some.
+# The statuses allowed for random input. An empty request is valid for some RPCs.
 EXPECTED = {
     grpc.StatusCode.OK,
     grpc.StatusCode.INVALID_ARGUMENT,
@@ -51,19 +51,19 @@ def path(method: MethodDescriptor) -> str:
 
 
 def noise(seed: int) -> list[bytes]:
-    """Bytes that are no protobuf, that nearly are, and that are large."""
+    """Payloads that are invalid protobuf, nearly valid, or large."""
     generator = random.Random(seed)
     sizes = (0, 1, 2, 3, 7, 16, 31, 64, 127, 200, 500, 4_000, 70_000, MIB - 10)
     fields = [
         b"\x0a\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01",  # a length of 2^64 - 1
         b"\x0a\x05ab",  # longer than the message
-        b"\x08" + b"\xff" * 20,  # a varint without end
+        b"\x08" + b"\xff" * 20,  # an unterminated varint
         b"\x08\x01" * 100_000,  # a number, a hundred thousand times
         b"\x0a\x00" * 30,  # a repeated field
         b"\xfa\xff\xff\xff\x0f\x03abc",  # an unknown field
-        b"\x0b" * 200,  # groups in groups
+        b"\x0b" * 200,  # nested groups
         b"\x12\x02\x12\x00" * 50,
-        b"\x0a\x04\xff\xfe\xfd\xfc",  # no UTF-8
+        b"\x0a\x04\xff\xfe\xfd\xfc",  # invalid UTF-8
     ]
     return [generator.randbytes(size) for size in sizes] + fields
 
@@ -74,12 +74,12 @@ async def _end(call: aio.Call) -> grpc.StatusCode:
 
 
 def unary(through: aio.Channel, name: str) -> "aio.UnaryUnaryMultiCallable[bytes, bytes]":
-    """An RPC by its path; bytes as they are."""
+    """Calls an RPC by its path with raw bytes."""
     return through.unary_unary(name)
 
 
 async def _send_all(through: aio.Channel, method: MethodDescriptor, seed: int) -> Counter[str]:
-    """Every piece of noise, each as a call of its own and all on one stream."""
+    """Sends every payload, both as a separate call and together on one stream."""
     told: Counter[str] = Counter()
     for content in noise(seed):
         if method.client_streaming or method.server_streaming:
@@ -89,7 +89,7 @@ async def _send_all(through: aio.Channel, method: MethodDescriptor, seed: int) -
             try:
                 await call.write(content)
                 await call.done_writing()
-                # A stream that answers is left after one answer: watching never ends.
+                # Stop after one response, because a watch stream never ends.
                 await call.read()
                 call.cancel()
             except (aio.AioRpcError, asyncio.InvalidStateError):
@@ -110,7 +110,7 @@ async def test_random_bytes_to_every_rpc_of_every_node(arena: Arena) -> None:
         for raft_id in arena.nodes.raft_ids:
             if method.containing_service.full_name == PEER_SERVICE:
                 through = peer_channel(arena, raft_id, as_node=None)
-                # Without a peer's certificate nothing of it is read.
+                # Without a peer certificate, the node reads none of it.
                 async with through:
                     told[(await _end(unary(through, path(method))(b"x", timeout=10))).name] += 1
                 assert set(told) == {"UNAVAILABLE"}
@@ -129,7 +129,7 @@ async def test_the_client_port_does_not_answer_peers(arena: Arena) -> None:
 
 
 async def test_noise_leaves_no_log_that_grows_with_it(arena: Arena) -> None:
-    """Who sends rubbish must not be able to fill the disk with complaints about it."""
+    """A sender of garbage must not be able to fill the disk with log messages."""
     leader = arena.leader
     size_before = len(arena.nodes.log(leader))
     async with channel(arena.target, arena.ca_pem) as through:
@@ -155,7 +155,7 @@ async def test_a_megabyte_of_tiny_fields_is_refused_at_once(arena: Arena) -> Non
 
 
 async def test_a_bomb_of_zeros_is_not_unpacked(arena: Arena) -> None:
-    """A quarter of a GiB in a quarter of a MiB."""
+    """256 MiB compressed into 256 KiB."""
     leader = arena.leader
     before = arena.rss_mib()[leader]
     async with channel(arena.target, arena.ca_pem) as through:

@@ -1,7 +1,7 @@
-"""Clients that take their time: idle, half a request, deaf. They are cut off; the node serves on.
+"""Idle, stalled and non-reading clients are disconnected while the node keeps serving.
 
-Real nodes with their real limits, so the tests last a little longer than these; they wait for all
-kinds of slowness at once.
+These tests use real nodes with their real timeouts, so they run slightly longer than those
+timeouts. All kinds of slow client run concurrently.
 """
 
 import asyncio
@@ -36,7 +36,7 @@ CONNECTIONS = 1_000
 FULL = 2_730
 PAY_S = 2.5
 LEAST_RATIO = 0.4
-TRIES = 3  # others on this machine may need the processor just while one of the two is measured
+TRIES = 3  # other processes may take the CPU during one of the two measurements
 
 
 @contextmanager
@@ -49,7 +49,7 @@ def held(sockets: list[socket.socket]) -> Iterator[None]:
 
 
 def _connect(arena: Arena, count: int) -> list[socket.socket]:
-    """Finished TLS and HTTP/2 handshakes, and nothing more."""
+    """Completes the TLS and HTTP/2 handshakes and sends nothing more."""
     host, _, port = arena.target.rpartition(":")
     context = ssl.create_default_context(cadata=arena.ca_pem.decode())
     context.set_alpn_protocols(["h2"])
@@ -83,7 +83,7 @@ async def test_a_thousand_idle_connections(arena: Arena) -> None:
 
 
 async def _pay_among_idle_connections(arena: Arena) -> float:
-    """How fast a payer is served among them: 1 is as fast as alone."""
+    """Returns a payer's speed among idle connections, where 1 is its speed alone."""
     leader = arena.leader
     alone = await pay(arena, PAY_S)
     before = arena.rss_mib()[leader]
@@ -126,7 +126,7 @@ async def _byte_a_second(connection: RawConnection, content: bytes, until_s: flo
 
 
 def _ended(connections: list[RawConnection], calls: int) -> int:
-    """How many of their calls the node has ended."""
+    """Returns how many of the connections' calls the node has ended."""
     for each in connections:
         each.pump(0.02)
     return sum(each.has_ended(2 * number + 1) for each in connections for number in range(calls))
@@ -134,12 +134,12 @@ def _ended(connections: list[RawConnection], calls: int) -> int:
 
 @dataclass(slots=True)
 class Deaf:
-    """What became of a client that streams messages and lets the node send no answer.
+    """The outcome for a client that streams messages but accepts no responses.
 
     Attributes:
-        sent: Bytes that the node took.
-        ended_early: Whether it ended the call before that could be told.
-        told: The call's end, once the client listens: status text of the trailers.
+        sent: Bytes that the node accepted.
+        ended_early: Whether the call ended before the client opened its window.
+        told: The status text in the trailers, once the client reads them.
     """
 
     sent: int = 0
@@ -148,7 +148,7 @@ class Deaf:
 
 
 def _flood_unread(arena: Arena, message: bytes, until_s: float) -> Deaf:
-    """Streams with a window of zero for answers; in the end opens it and listens."""
+    """Streams with a zero response window, then opens the window and reads."""
     deaf = Deaf()
     with RawConnection(arena.target, arena.ca_pem, window_bytes=0) as connection:
         connection.call(1, wire.SUBMIT_STREAM_METHOD)
@@ -168,7 +168,7 @@ def _flood_unread(arena: Arena, message: bytes, until_s: float) -> Deaf:
 
 
 def _never_hello(arena: Arena) -> float:
-    """After how many seconds the node closes a connection that says nothing."""
+    """Returns the seconds until the node closes a silent connection."""
     host, _, port = arena.target.rpartition(":")
     started_s = time.monotonic()
     with socket.create_connection((host, int(port))) as connection:
@@ -178,7 +178,7 @@ def _never_hello(arena: Arena) -> float:
 
 
 async def test_slow_and_deaf_clients_are_cut_off(arena: Arena) -> None:
-    """Headers only; a byte a second; half a MiB and then nothing; deaf. All, beside a payer."""
+    """Headers only, one byte a second, a stall after 512 KiB, and no reading, beside a payer."""
     leader = arena.leader
     before = arena.rss_mib()[leader]
     request = grpc_message(wire.encode_submit_request(forged_message(arena.payment(), FULL)))
@@ -186,7 +186,7 @@ async def test_slow_and_deaf_clients_are_cut_off(arena: Arena) -> None:
     foreign = spoilt(arena.payment(), 16, bytes(32)) * 2_000
     unread = grpc_message(wire.encode_submit_request(foreign))
     with ExitStack() as stack:
-        target, ca_pem = arena.target, arena.ca_pem  # found by asking all nodes
+        target, ca_pem = arena.target, arena.ca_pem  # found by querying all nodes
 
         def connect(count: int) -> list[RawConnection]:
             return [stack.enter_context(RawConnection(target, ca_pem)) for _ in range(count)]
@@ -206,7 +206,8 @@ async def test_slow_and_deaf_clients_are_cut_off(arena: Arena) -> None:
             for connection in dribbling:
                 group.create_task(_byte_a_second(connection, request, over_s))
             served = group.create_task(pay(arena, lambda: time.monotonic() > over_s))
-            await asyncio.sleep(limits.REQUEST_TIMEOUT_S / 2)  # not to synchronise: half-way
+            # not for synchronisation: half the timeout
+            await asyncio.sleep(limits.REQUEST_TIMEOUT_S / 2)
             held_mib = arena.rss_mib()[leader]
         ended = [
             await asyncio.to_thread(_ended, *kind)
@@ -226,7 +227,7 @@ async def test_slow_and_deaf_clients_are_cut_off(arena: Arena) -> None:
     )
     assert ended == [20 * 40, 10, 10 * 8]
     assert heard.sent < 40 * MIB
-    # To a client without a window nothing can be sent, not even the end; then it hears of it.
+    # With a zero window the client cannot receive even the trailers until it opens the window.
     assert not heard.ended_early
     assert b"an answer was not taken" in heard.told
     assert hello.result() < 2 * limits.HANDSHAKE_TIMEOUT_MS / 1_000
@@ -235,20 +236,20 @@ async def test_slow_and_deaf_clients_are_cut_off(arena: Arena) -> None:
 
 
 async def test_one_host_does_not_fill_the_calls_of_a_node(arena: Arena) -> None:
-    """A thousand connections of a neighbour open three calls each, more than there are in all."""
+    """One host opens 1,000 connections with three calls each, above the node's total limit."""
     calls = 3
     assert CONNECTIONS * calls > limits.MAX_OPEN_CALLS
     alone = await pay(arena, PAY_S)
     with ExitStack() as stack:
 
         def attack() -> None:
-            target, ca_pem = arena.target, arena.ca_pem  # found by asking all nodes
+            target, ca_pem = arena.target, arena.ca_pem  # found by querying all nodes
             neighbours = [
                 stack.enter_context(RawConnection(target, ca_pem, source="127.0.0.2"))
                 for _ in range(CONNECTIONS)
             ]
-            for connection in neighbours:  # all at once: a call without a request soon ends
-                with suppress(OSError):  # the node has ended it: it answered no ping
+            for connection in neighbours:  # all at once: a call without a request times out
+                with suppress(OSError):  # the node closed it after an unanswered ping
                     _headers_only(connection, calls)
 
         await asyncio.to_thread(attack)

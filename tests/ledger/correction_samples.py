@@ -1,4 +1,4 @@
-"""Samples of corrections, and ways to spoil them: for test_records."""
+"""Valid and corrupted sample corrections for test_records."""
 
 from typing import Final
 
@@ -23,7 +23,7 @@ FREE: Final = records.Reprice(
 
 ALL: Final = (REFUND, DISPUTE, ANSWER, REPRICE, FREE)
 WITH_CONTS: Final = (REPRICE, FREE)
-# record; where; what instead; the answer
+# record, offset, replacement, expected code
 SPOILED: Final = (
     *((REFUND, at, b"\1", Code.RESERVED_NONZERO) for at in (16, 23, 40, 55, 80, 111)),
     (REFUND, 6, b"\7", Code.BAD_FIELD),

@@ -1,4 +1,4 @@
-"""Samples of PAY_CLAIM and of a hold on debt, and ways to spoil them: for test_records."""
+"""Valid and corrupted samples of PAY_CLAIM and a hold on debt, for test_records."""
 
 from typing import Final
 
@@ -35,7 +35,7 @@ any_record: Final = st.builds(
     st.binary(min_size=16, max_size=16),
 )
 
-# A record, an offset in its bytes, what is written there, and the code that it must get.
+# Record, byte offset, replacement bytes, expected code.
 SPOILED: Final[tuple[tuple[records.Record, int, bytes, Code], ...]] = (
     *((PAY_CLAIM, at, b"\1", Code.RESERVED_NONZERO) for at in (56, 79, 80, 111)),
     *((WAIVE, at, b"\1", Code.RESERVED_NONZERO) for at in (24, 40, 55)),

@@ -1,4 +1,4 @@
-"""A sample of a TRANSFER that takes an exchange quote, and ways to spoil it: for test_records."""
+"""Valid and corrupted samples of a TRANSFER with an exchange quote, for test_records."""
 
 from typing import Final
 
@@ -58,12 +58,12 @@ any_record: Final = st.builds(
 
 
 def _at(offset: int) -> int:
-    """Where a byte of the content stands in the record."""
+    """Converts a content offset to an offset in the record."""
     cont, rest = divmod(offset, limits.CONT_PAYLOAD_BYTES)
     return 128 * (1 + cont) + 8 + rest
 
 
-# A record, an offset in its bytes, what is written there, and the code that it must get.
+# Record, byte offset, replacement bytes, expected code.
 SPOILED: Final[tuple[tuple[records.Record, int, bytes, Code], ...]] = (
     *((TAKEN, at, b"\1", Code.RESERVED_NONZERO) for at in (6, 7, 72, 79)),
     *((TAKEN, _at(at), b"\1", Code.RESERVED_NONZERO) for at in (248, 311)),

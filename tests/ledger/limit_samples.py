@@ -1,6 +1,4 @@
-"""Samples of LIMIT, ZONE, DELEGATE, KILL, RECOVER and VETO, and ways to spoil them: for
-test_records.
-"""
+"""Valid and corrupted LIMIT, ZONE, DELEGATE, KILL, RECOVER and VETO samples for test_records."""
 
 from typing import Final
 
@@ -103,7 +101,7 @@ any_record: Final = st.one_of(
     st.builds(records.Veto, _keys),
 )
 
-# A record, an offset in its bytes, what is written there, and the code that it must get.
+# Record, byte offset, replacement bytes, expected code.
 SPOILED: Final[tuple[tuple[records.Record, int, bytes, Code], ...]] = (
     *((LIMIT, at, b"\1", Code.RESERVED_NONZERO) for at in (56, 71, 73, 79)),
     *((DELEGATE, at, b"\1", Code.RESERVED_NONZERO) for at in (6, 7, 72, 111)),
@@ -121,7 +119,7 @@ SPOILED: Final[tuple[tuple[records.Record, int, bytes, Code], ...]] = (
     (ZONE, 6, b"\0", Code.CONT_NOT_ALLOWED),
     (ZONE, 8, b"\0", Code.BAD_FIELD),
     (ZONE, 12, b" ", Code.BAD_FIELD),
-    (ZONE, 39, b"a", Code.BAD_FIELD),  # behind a gap
+    (ZONE, 39, b"a", Code.BAD_FIELD),  # after a gap
     (ZONE, 40, b"\xff" * 8, Code.BAD_FIELD),
     (ZONE, 56, bytes(4), Code.BAD_FIELD),
     (ZONE, 62, b"\xff", Code.BAD_FIELD),

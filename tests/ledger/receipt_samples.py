@@ -1,4 +1,4 @@
-"""A small ledger of two envelopes, and a receipt of one of its records, made by definition."""
+"""A small two-envelope ledger and sample receipts, built directly from the definitions."""
 
 from typing import Final
 
@@ -82,7 +82,7 @@ def path(leaves: list[bytes], index: int) -> tuple[bytes, ...]:
 
 
 def receipt(index: int = 1, *, leaf_index: int = 1) -> SignedReceipt:
-    """Of a record of an envelope of three, among three envelopes."""
+    """Returns a receipt for one of three records in one of three envelopes."""
     records = [record(amount) for amount in (5, 6, 7)]
     effects = [effect(0, 5), effect(1, 4), effect(1, 2)]
     leaves = [
@@ -108,7 +108,7 @@ def receipt(index: int = 1, *, leaf_index: int = 1) -> SignedReceipt:
 
 
 def receipt_with_conts() -> SignedReceipt:
-    """Of a record with one CONT, which is all that its ledger has."""
+    """Returns a receipt for a ledger's only record, which has one CONT."""
     conts = cont.encode(b"usage", b"\x05" * 16)
     head = bytearray(record(3))
     head[4:6] = (1).to_bytes(2, "little")

@@ -1,4 +1,4 @@
-"""Records in bulk are byte for byte what the records one by one are, and fail as they do."""
+"""Bulk encoding produces the same bytes and errors as encoding records one by one."""
 
 from array import array
 from typing import Final

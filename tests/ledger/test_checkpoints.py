@@ -1,4 +1,4 @@
-"""Signed checkpoints: whose word they are, and what passes for none."""
+"""Signed checkpoints: identifying their signers and rejecting invalid ones."""
 
 from dataclasses import replace
 from typing import Final
@@ -79,7 +79,7 @@ TEXT: Final = Checkpoint("example.org/a", *TREE).encode()
 )
 def test_no_checkpoints(text: str) -> None:
     if text == TEXT.replace("Bw", "Bx", 1):
-        assert Checkpoint.parse(text).root != ROOT  # another root, written as it must be
+        assert Checkpoint.parse(text).root != ROOT  # a different but canonically encoded root
         return
     with pytest.raises(ProofError):
         Checkpoint.parse(text)

@@ -1,4 +1,4 @@
-"""Two receipts are one payment only if each part fits; tests/cluster has them from real nodes."""
+"""Two receipts prove a cross-ledger payment only if they match. See also tests/cluster."""
 
 from dataclasses import replace
 from types import SimpleNamespace
@@ -17,7 +17,7 @@ from tallystick_ledger.proofs.cross_ledger import (
 from tallystick_ledger.records import Capture, CaptureSource, Destination, Release, Transfer
 from tallystick_ledger.results import Result
 
-HOLD = b"\x0d" * 16  # that of the samples' effects
+HOLD = b"\x0d" * 16  # the hold in the samples' effects
 AGENT, PAYEE = b"\x01" * 16, b"\x02" * 16
 WANTED = Destination.of(GENESIS.ledger_id, PAYEE, 4)
 CAPTURE = Capture(HOLD, 5, CaptureSource.PROVIDER_REPORTED, True, destination=WANTED, delivered=4)

@@ -1,4 +1,4 @@
-"""Envelopes and blocks: sealing, views, boundaries. What breaks them is in the vectors."""
+"""Envelopes and blocks: sealing, views and boundaries. The vectors cover invalid ones."""
 
 from dataclasses import FrozenInstanceError
 from typing import Final
@@ -90,7 +90,7 @@ def test_a_torn_message_is_refused(length: int) -> None:
 
 @given(st.binary(max_size=600))
 def test_noise_is_refused(data: bytes) -> None:
-    """Whatever comes in, what comes out is a refusal."""
+    """Arbitrary input is always rejected cleanly."""
     with pytest.raises(RefusedError):
         validation.check_envelope(data, ledger_id=LEDGER, max_lifetime_ns=LIFETIME_NS)
     with pytest.raises(RefusedError):
@@ -105,7 +105,7 @@ def test_noise_is_refused(data: bytes) -> None:
 
 @given(st.integers(0, 384 + 3 * 128 - 1), st.integers(1, 255))
 def test_every_byte_is_covered(place: int, difference: int) -> None:
-    """No byte of an envelope can change without a refusal."""
+    """Changing any byte of an envelope causes a rejection."""
     data = bytearray(sealed(TRANSFER + NAME))
     data[place] ^= difference
     with pytest.raises(RefusedError):

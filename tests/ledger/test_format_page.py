@@ -1,4 +1,4 @@
-"""What is written by hand in format.md, against the code: sizes, offsets, the example."""
+"""Checks the hand-written sizes, offsets and example in format.md against the code."""
 
 import re
 from pathlib import Path
@@ -28,13 +28,13 @@ def section(number: int) -> str:
 
 
 def table_rows(text: str) -> list[list[str]]:
-    """All rows of all tables of a text, as cells."""
+    """Returns the cells of every table row in the text."""
     rows = [line.strip("|").split("|") for line in text.split("\n") if line.startswith("|")]
     return [[cell.strip() for cell in row] for row in rows if not row[0].startswith("---")]
 
 
 def layout(number: int) -> list[tuple[int, int, str]]:
-    """The table of a section: offset, size and text of each field of fixed size."""
+    """Returns the offset, size and text of each fixed-size field in a section's table."""
     return [
         (int(row[0]), int(row[1]), row[2])
         for row in table_rows(section(number))
@@ -43,7 +43,7 @@ def layout(number: int) -> list[tuple[int, int, str]]:
 
 
 def offset_of(number: int, start: str) -> tuple[int, int]:
-    """Offset and size of the one field whose text starts so."""
+    """Returns the offset and size of the only field whose text has this prefix."""
     found = [field for field in layout(number) if field[2].startswith(start)]
     assert len(found) == 1, start
     return found[0][:2]
@@ -71,7 +71,7 @@ def test_codes_have_texts() -> None:
     ],
 )
 def test_layouts_have_no_gaps(number: int, total: int) -> None:
-    """Each table's fields lie end to end and fill what the code says that they fill."""
+    """Each table's fields are contiguous and add up to the size in the code."""
     at = 0
     for offset, size, _ in layout(number):
         assert offset == at
@@ -123,7 +123,7 @@ def test_numbers_that_are_written_by_hand() -> None:
 
 
 def test_header_offsets() -> None:
-    """Header, block header and leaf, field by field, by what their encodings hold."""
+    """Compares each field of the header, block header and leaf with its encoding."""
     header = envelope.Header(
         ids.LedgerId(b"\x01" * 32),
         ids.PublicKey(b"\x02" * 32),

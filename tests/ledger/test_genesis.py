@@ -1,4 +1,4 @@
-"""Making a genesis: what is sorted, what is refused. The bytes that are refused are vectors."""
+"""Sorting and validation when creating a genesis. The vectors cover invalid encodings."""
 
 from dataclasses import replace
 from typing import Any, Final
@@ -112,7 +112,7 @@ def test_parts_that_do_not_fit() -> None:
 
 
 def test_the_state_that_a_genesis_makes() -> None:
-    """The rows of sections 3, 4 and 10 digest to what the core says, without the specification."""
+    """Rows built from sections 3, 4 and 10, without the specification, give the core's digest."""
     ledger_id = GENESIS.ledger_id
     members = [
         (operator_principal(ledger_id, place), key, PrincipalType.OPERATOR, Scope.OPERATE)

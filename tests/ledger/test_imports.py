@@ -1,4 +1,4 @@
-"""Each module of the package can be the first that somebody imports, and needs no core."""
+"""Each module of the package can be imported first, without the native core."""
 
 import json
 import pkgutil
@@ -14,7 +14,7 @@ MODULES = sorted(
     for module in pkgutil.walk_packages(tallystick_ledger.__path__, "tallystick_ledger.")
     if not module.name.startswith("tallystick_ledger.spec")
 )
-# Each import has a process of its own, forked from one that has imported nothing of ours yet.
+# Each import runs in its own process, forked before any of our modules is imported.
 IMPORT_EACH = """
 import importlib, json, os, sys
 failed = []
@@ -29,7 +29,7 @@ sys.exit(", ".join(failed))
 
 
 def _run(program: str, given: str = "") -> str:
-    """Returns what the program complains about."""
+    """Runs the program and returns its error output."""
     command = [sys.executable, "-c", program]
     ran = subprocess.run(
         command, input=given, capture_output=True, text=True, check=False, timeout=120

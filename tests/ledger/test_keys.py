@@ -1,4 +1,4 @@
-"""Keys, the Ed25519 reference, and the two against libsodium."""
+"""Tests keys and the Ed25519 reference implementation against libsodium."""
 
 import copy
 import json
@@ -85,7 +85,7 @@ def test_other_lengths_verify_nothing(key_bytes: int, signature_bytes: int) -> N
 
 
 def test_libsodium_agrees_on_keys() -> None:
-    """`is_valid_point` asks for what section 2 asks of a registered key."""
+    """`is_valid_point` checks what section 2 requires of a registered key."""
     for case in json.loads((VECTORS / "key.json").read_text(encoding="utf-8"))["cases"]:
         key = bytes.fromhex(case["key"])
         assert bindings.crypto_core_ed25519_is_valid_point(key) == case["acceptable"], case["name"]

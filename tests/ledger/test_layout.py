@@ -1,4 +1,4 @@
-"""Layouts: what their fields are written as, and which declarations are refused."""
+"""Tests how layouts encode their fields and which declarations they reject."""
 
 from types import SimpleNamespace
 from typing import Final

@@ -1,4 +1,4 @@
-"""The members file: whoever trusts the genesis learns the nodes of every size, and nobody lies."""
+"""The members file proves the membership at every log size, starting from the genesis."""
 
 import hashlib
 import json
@@ -55,7 +55,7 @@ def genesis_of(quorum: int = 1) -> Genesis:
 
 
 class Ledger:
-    """A log with real signatures, and the nodes that have ever been in it."""
+    """A log with real signatures, and all nodes that were ever members."""
 
     def __init__(self, quorum: int = 1) -> None:
         self.genesis = genesis_of(quorum)
@@ -66,7 +66,7 @@ class Ledger:
     def send(
         self, signer: SigningKey, record: bytes, by: Iterable[int] = (1, 2, 3)
     ) -> SignedReceipt:
-        """Orders a record, and returns its receipt with the cosignatures of these nodes."""
+        """Appends a record and returns its receipt, cosigned by the given nodes."""
         made_ms = START_MS + len(self.leaves)
         envelope_id = new_envelope_id(made_ms, len(self.leaves).to_bytes(10, "big"))
         until_ns = TimestampNs((made_ms + 1_000) * 1_000_000)
@@ -92,7 +92,7 @@ class Ledger:
         )
 
     def checkpoint(self, by: Iterable[int]) -> checkpoints.Note:
-        """What these nodes sign of the whole log."""
+        """Returns a checkpoint of the whole log, signed by the given nodes."""
         tree = len(self.leaves), merkle.root_of_hashes([leaf.leaf_hash() for leaf in self.leaves])
         signed = []
         for raft_id in by:
@@ -103,7 +103,7 @@ class Ledger:
         return checkpoints.merged(signed)
 
     def step(self, role: int, raft_id: int, leader: int, by: Iterable[int]) -> SignedReceipt:
-        """The leader makes the next configuration."""
+        """Has the leader write the next configuration."""
         number = 1 + max((row.number for row in self.state.nodes), default=0)
         keys = self.state.nodes[raft_id].next_keys.encode()
         record = members(role, raft_id, number, keys)
@@ -116,7 +116,7 @@ class Ledger:
 
 @pytest.fixture(scope="module")
 def story() -> tuple[Ledger, MembersFile, SignedReceipt, SignedReceipt]:
-    """Nodes 4 and 5 take the places of 1 and 2, which sign nothing after they have gone."""
+    """Nodes 4 and 5 replace nodes 1 and 2, which sign nothing after their removal."""
     ledger = Ledger()
     first = ledger.send(OPERATORS[0], authority(1, hashlib.sha256(CERTIFICATE).digest()))
     steps = [first]
@@ -181,7 +181,7 @@ def test_a_newer_file_continues_the_older_one(story: Story) -> None:
 
 
 def test_the_new_nodes_do_not_vouch_for_themselves() -> None:
-    """Else whoever is invited could make everybody else leave, for who asks it."""
+    """Otherwise an invited node could convince clients that all other nodes had left."""
     ledger = Ledger()
     ledger.invite(4)
     for by in ((4,), (1, 4)):
@@ -197,7 +197,7 @@ def test_the_new_nodes_do_not_vouch_for_themselves() -> None:
 
 
 def test_nodes_that_have_gone_sign_nothing_new(story: Story) -> None:
-    """Nor do those count for an old size that came later."""
+    """Nor do nodes that joined later count for an earlier log size."""
     ledger, file, *_ = story
     history = file.verify(ledger.genesis)
     with pytest.raises(ProofError, match="no node of the ledger has signed"):
@@ -251,7 +251,7 @@ def test_what_is_no_members_file(story: Story) -> None:
 
 
 def test_who_lacks_a_newer_file_hears_that(story: Story) -> None:
-    """And nobody else: a line in the ledger's name by an unknown key proves nothing either way."""
+    """Only an outdated file gives UnknownNodesError: an unknown key's signature proves nothing."""
     ledger, file, first, last = story
     history = file.verify(ledger.genesis)
     for receipt in (first, last):

@@ -1,4 +1,4 @@
-"""Who the nodes of a ledger are, and how many of them decide."""
+"""Tests a ledger's membership and quorum size."""
 
 from dataclasses import astuple, replace
 
@@ -44,7 +44,7 @@ def test_strangers_are_no_loss() -> None:
 
 
 def test_nobody_names_more_nodes_than_a_ledger_can_have() -> None:
-    """One hostile node says who has joined, and the others dial all of them."""
+    """A hostile node could report many new members, which the others would all dial."""
     genesis, key = genesis_with([1]), SigningKey(bytes(32)).public_key
     keys = NodeKeys(bytes(32), key, key)
     rows = [NodeRow.new(each, NodeRole.VOTER, keys).encode() for each in range(1, 34)]

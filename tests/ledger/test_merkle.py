@@ -1,4 +1,4 @@
-"""Trees by their definition, frontiers, and proofs: of what is true, and of nothing else."""
+"""Merkle trees, frontiers and proofs match the definition, and false proofs fail."""
 
 import hashlib
 from typing import Final

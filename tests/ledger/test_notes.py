@@ -30,7 +30,7 @@ def test_a_signature_is_of_its_key_text_and_type(kind: KeyType) -> None:
     note = Note.parse(signed(kind).encode())
     assert note.signers([key(kind), key(kind, OTHER_KEY)]) == {key(kind)}
     other_kind = next(other for other in KeyType if other is not kind)
-    assert not note.signers([key(other_kind)])  # another key id: a stranger
+    assert not note.signers([key(other_kind)])  # a different key id: an unknown signer
     line = note.signatures[0]
     for blob in (line.blob[1:], line.blob + b"\0", bytes([line.blob[0] ^ 1]) + line.blob[1:]):
         with pytest.raises(ProofError):

@@ -1,4 +1,4 @@
-"""The read token: vectors, layout, and what `sign` makes."""
+"""Tests the read token's vectors, layout and `sign`."""
 
 import json
 from pathlib import Path
@@ -42,7 +42,7 @@ def test_vector(case: Json) -> None:
 
 @pytest.mark.parametrize("case", cases())
 def test_vector_with_the_core(case: Json) -> None:
-    """As a node checks it: layout and time here, the equation in the core."""
+    """Checks the token as a node does: layout and time in Python, the signature in the core."""
 
     def good() -> bool:
         try:

@@ -1,4 +1,4 @@
-"""Receipts: what is true verifies, and nothing else does."""
+"""Valid receipts verify, and invalid ones do not."""
 
 import base64
 import json
@@ -72,7 +72,7 @@ def test_a_receipt_is_of_one_ledger() -> None:
 
 @given(st.data())
 def test_no_byte_can_be_changed(data: st.DataObject) -> None:
-    """Whatever is changed in the file, it is no receipt, is refused, or has lost a cosigner."""
+    """Any changed byte makes the receipt unparsable or invalid, or removes a cosigner."""
     text = RECEIPT.encode()
     at = data.draw(st.integers(0, len(text) - 1))
     instead = data.draw(st.sampled_from("\nAz09+/= —"))

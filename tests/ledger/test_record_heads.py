@@ -1,4 +1,4 @@
-"""What a head says where its CONTs are not at hand."""
+"""Decoding a record's head without its CONTs."""
 
 from dataclasses import replace
 
@@ -11,7 +11,7 @@ from tallystick_ledger.errors import FieldError
 
 
 def test_a_head_alone_says_what_stands_in_it() -> None:
-    """Histories give heads; what is agreed in CONTs is not there."""
+    """Histories return only heads, so the terms in CONTs are missing."""
     heads: list[tuple[records.Record, records.Record]] = [
         (PRICED, replace(PRICED, terms=None)),
         (USED, replace(USED, usage=None)),

@@ -1,4 +1,4 @@
-"""Records: what is written is read again, and a wrong shape gets the code of semantics.md."""
+"""Records round-trip, and malformed ones get the code that semantics.md specifies."""
 
 from dataclasses import dataclass
 from typing import Final
@@ -200,7 +200,7 @@ def test_what_is_written_is_read_again(record: records.Record, some: list[bytes]
 
 @dataclass(frozen=True)
 class Spoiled:
-    """A record, one change in its bytes, and the code that it must get."""
+    """A record, one change to its bytes, and the expected code."""
 
     record: records.Record
     offset: int
@@ -383,7 +383,7 @@ SPOILED: Final = (
     *(Spoiled(PRICE, at, b"\1", Code.RESERVED_NONZERO) for at in (6, 7, 128 + 61, 128 + 111)),
     Spoiled(PRICE, 2, b"\4", Code.BAD_FIELD),  # FREE with a price
     Spoiled(PRICE, 2, b"\x08", Code.BAD_FIELD),  # SAME_AS nothing
-    Spoiled(PRICE, 128 + 8 + 32, b"x", Code.BAD_FIELD),  # a meter to follow without SAME_AS
+    Spoiled(PRICE, 128 + 8 + 32, b"x", Code.BAD_FIELD),  # a referenced meter without SAME_AS
     Spoiled(PRICE, 56, bytes(16), Code.ZERO_AMOUNT),
     Spoiled(PRICE, 128 + 8 + 48, b"\xa0\x05", Code.BAD_FIELD),  # minute 1,440
     Spoiled(PRICE, 128 + 8 + 50, b"\0\0", Code.BAD_FIELD),
@@ -417,7 +417,7 @@ SPOILED: Final = (
     ),
     Spoiled(PRINCIPAL_RECORD, 6, b"\0\0", Code.BAD_FIELD),
     Spoiled(PRINCIPAL_RECORD, 6, b"\4\0", Code.BAD_FIELD),
-    Spoiled(PRINCIPAL_RECORD, 6, b"\x66\0", Code.BAD_FIELD),  # 102: a node's
+    Spoiled(PRINCIPAL_RECORD, 6, b"\x66\0", Code.BAD_FIELD),  # 102: the node type
     Spoiled(ADD, 6, b"\0", Code.BAD_FIELD),
     Spoiled(ADD, 6, b"\4", Code.BAD_FIELD),
     Spoiled(ADD, 7, b"\0", Code.BAD_FIELD),

@@ -1,4 +1,4 @@
-"""What operators sign for a node that starts anew: its bytes, its file, who has signed."""
+"""The operator-signed node recovery: its encoding, its file and its signers."""
 
 from dataclasses import replace
 
@@ -68,7 +68,7 @@ def test_a_part_is_refused(size: int) -> None:
 
 
 def test_nodes_that_are_not_in_order_are_refused() -> None:
-    """So that there is one way to write each recovery."""
+    """Sorting gives each recovery a single encoding."""
     data = RECOVERY.encode()
     with pytest.raises(SavedTextError):
         Recovery.decode(data[:-36] + data[-18:] + data[-36:-18])

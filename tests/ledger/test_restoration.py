@@ -1,4 +1,4 @@
-"""Restorations: who can decide that a ledger goes on from a back-up, and what that explains."""
+"""Restore decisions: who may authorise restoring a ledger from backup, and what that implies."""
 
 from dataclasses import replace
 from typing import Final
@@ -89,7 +89,8 @@ def test_each_restoration_begins_another_lineage() -> None:
     found = {restore.lineage(GENESIS.ledger_id, each) for each in ([], notes[:1], notes[1:])}
     assert len(found) == 3
     assert restore.lineage(GENESIS.ledger_id, []) == GENESIS.ledger_id
-    # Who signed is no part of it: nodes may have different signatures of one decision.
+    # The signers are not part of its identity: nodes may hold different signatures for one
+    # decision.
     fewer = signed(notes[0].text, *OPERATORS[1:])
     assert restore.lineage(b"", [fewer]) == restore.lineage(b"", notes[:1])
 

@@ -1,4 +1,4 @@
-"""State rows, results, effects and leaves: read as written, and nothing else is read."""
+"""State rows, results, effects and leaves round-trip, and invalid encodings are rejected."""
 
 import hashlib
 from dataclasses import replace
@@ -248,7 +248,7 @@ ZONE: Final = state_rows.ZoneRow(
         ((TimestampNs(2), 86_400), (TimestampNs(3), -86_400)),
     ),
 )
-# Each row with the length of its content by format.md section 10, and offsets that must be zero.
+# Each row, its content length from format.md section 10, and the offsets that must be zero.
 NODE: Final = state_rows.NodeRow(
     raft_id=65_535,
     ordered_at=SequenceNumber(2**64 - 1),
@@ -427,10 +427,10 @@ def test_rows(row: Row, length: int, zeros: list[int]) -> None:
         (CARD, 134, b"\1"),  # fewer meters than there are
         (TERMS, 192, b"\4"),  # an overrun policy
         (CLAIM, 112, b"\4"),  # a status of a claim
-        (TERMS, 48, bytes(16)),  # a tier behind a gap
+        (TERMS, 48, bytes(16)),  # a tier after a gap
         (GRANT, 198, b"\4"),  # a status of a grant
         (SHARES, 32, b"\0"),  # no shares
-        (SHARES, 32, b"\5"),  # more than there may be
+        (SHARES, 32, b"\5"),  # above the maximum
         (LIST, 32, b"\3"),  # more ids than there are
         (LIST, 40, b"c" * 16),  # not ascending
         (LIMIT, 0, b"\5"),  # a target
@@ -471,7 +471,7 @@ def test_what_an_account_can_spend() -> None:
         credits_posted=Amount(100),
     )
     assert row.balance == 80
-    assert row.available == 60  # what is promised does not count as received
+    assert row.available == 60  # pending credits do not count
 
 
 def test_what_a_hold_can_still_pay() -> None:
@@ -495,7 +495,7 @@ def test_rows_back_to_back_are_split_again() -> None:
 
 
 def test_the_digest_is_over_ordered_rows() -> None:
-    """By table, then by key; sequence numbers as numbers, though their bytes would sort else."""
+    """Rows sort by table, then key. Sequence numbers sort numerically, not by their bytes."""
     ledger = LedgerId(b"l" * 32)
     low = replace(ROWS[8][0], sequence_number=SequenceNumber(255))  # type: ignore[type-var]
     high = replace(ROWS[8][0], sequence_number=SequenceNumber(256))  # type: ignore[type-var]
@@ -525,7 +525,7 @@ def test_results(code: Code, detail: int) -> None:
         b"",
         bytes(15),
         bytes(17),
-        b"\x4d" + bytes(15),  # 77 is no code
+        b"\x4d" + bytes(15),  # 77 is not a valid code
         b"\0\0\1" + bytes(13),
         bytes(15) + b"\1",
     ],

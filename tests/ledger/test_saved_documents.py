@@ -1,4 +1,4 @@
-"""TOML and JSON of people: each ordinary mistake is named, with its line and column."""
+"""Common mistakes in hand-written TOML and JSON are reported with their line and column."""
 
 import json
 

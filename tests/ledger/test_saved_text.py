@@ -1,4 +1,4 @@
-"""A text is the same text however it was saved; what is none is refused with cause and place."""
+"""Text decodes the same however it was saved. Invalid text is rejected with cause and position."""
 
 import codecs
 

@@ -1,4 +1,4 @@
-"""Variables of the environment: a misspelt one is noticed, one of somebody else is left alone."""
+"""Misspelt environment variables are reported, and unrelated ones are ignored."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""LIST, GRANT, CLAW_BACK and RELATION: read as written, and a wrong shape gets its code."""
+"""LIST, GRANT, CLAW_BACK and RELATION round-trip, and malformed ones get the right code."""
 
 from typing import Final
 

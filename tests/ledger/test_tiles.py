@@ -1,4 +1,4 @@
-"""Proofs out of stored levels, against those made of all leaves at once."""
+"""Proofs built from stored tree levels match proofs built from all leaves."""
 
 import hashlib
 from typing import Final
@@ -15,7 +15,7 @@ HASHES: Final = [hashlib.sha256(b"%d" % index).digest() for index in range(COUNT
 
 
 def levels() -> list[list[bytes]]:
-    """Roots of all full subtrees of 256^L leaves, by their definition."""
+    """Computes the roots of all full subtrees of 256^L leaves from the definition."""
     found = [HASHES]
     while len(found[-1]) >= tiles.LEVEL_WIDTH:
         below = found[-1]

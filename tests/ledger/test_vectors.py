@@ -37,7 +37,7 @@ def cases_of(name: str) -> list[Any]:
 
 
 def data_of(case: Json) -> bytes:
-    """The case's bytes: `data`, then `record` as often as `repeat` says."""
+    """Returns the case's bytes: `data`, then `record` repeated `repeat` times."""
     data = bytes.fromhex(case["data"])
     return data + bytes.fromhex(case.get("record", "")) * int(case.get("repeat", 0))
 
@@ -194,7 +194,7 @@ def test_no_leaf(case: Json) -> None:
 
 
 def core_block_code(data: bytes, next_sequence: int, min_timestamp_ns: int) -> str:
-    """What the core answers to a block."""
+    """Returns the core's result code for a block."""
     checked = tallystick_core.check_block(
         data,
         ledger_id=bytes.fromhex(BLOCKS["ledger_id"]),
@@ -215,10 +215,10 @@ def test_block_in_core(case: Json) -> None:
 
 @pytest.mark.parametrize("case", cases_of("envelope.json"))
 def test_envelope_in_core(case: Json) -> None:
-    """The envelope as the only one of a block that is right but for it."""
+    """Tests the envelope as the only one in an otherwise valid block."""
     data = data_of(case)
     claimed = int.from_bytes(data[12:16], "little") if len(data) >= 256 else 0
-    timestamp = TimestampNs(2**62)  # far behind every id that is in time at all
+    timestamp = TimestampNs(2**62)  # far later than any valid id
     header = block.BlockHeader(
         timestamp,
         SequenceNumber(1),
@@ -256,7 +256,7 @@ def test_signature_in_core(case: Json) -> None:
 
 
 def test_sealed_as_the_vectors() -> None:
-    """`seal` makes the bytes of the first case, from its parts."""
+    """`seal` reproduces the first case's bytes from its parts."""
     data = data_of(ENVELOPES["cases"][0])
     parsed = envelope.Envelope.parse(data)
     sealed = envelope.seal(
@@ -270,7 +270,7 @@ def test_sealed_as_the_vectors() -> None:
 
 
 def _kernel_that_knows_the_payer() -> tallystick_core.Kernel:
-    """A kernel in whose first block the operator registered the key that most cases sign with."""
+    """Returns a kernel that has registered the key that signs most cases."""
     kernel = tallystick_core.Kernel(bytes.fromhex(ENVELOPES["genesis"]))
     ledger_id = fixed.LEDGER_ID
     envelope_id = ids.new_envelope_id(fixed.ID_TIME_MS, fixed.digest("registration")[:10])
@@ -290,7 +290,7 @@ def _kernel_that_knows_the_payer() -> tallystick_core.Kernel:
 
 @pytest.mark.parametrize("case", cases_of("envelope.json"))
 def test_envelope_at_admission(case: Json) -> None:
-    """The envelope as a client's message; a foreign signer is unknown before anything costly."""
+    """Submits the envelope as a client message. Unknown signers fail before costly checks."""
     data = data_of(case)
     admission = _kernel_that_knows_the_payer().admit([data], fixed.ID_TIME_NS)
     admission.verify(bytes(range(32)), threads=1)
@@ -299,9 +299,9 @@ def test_envelope_at_admission(case: Json) -> None:
     if data[48:80] != fixed.PAYER.public_key:
         expected |= {Code.UNKNOWN_SIGNER.name}
     if len(data) > limits.MAX_ENVELOPE_BYTES:
-        expected |= {Code.TOO_LARGE.name}  # a message has a bound of its own
+        expected |= {Code.TOO_LARGE.name}  # messages have their own size limit
     if "id-time" in case["name"]:
-        expected |= {Code.TOO_LATE.name}  # what has no lifetime may be over as well
+        expected |= {Code.TOO_LATE.name}  # a zero lifetime may also have expired
     assert Code(last).name in expected
     if expected == {Code.OK.name}:
         assert admission.body(0) == data

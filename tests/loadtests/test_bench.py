@@ -1,4 +1,4 @@
-"""The benchmark against a real node: what it tells, and that it sees what is lost."""
+"""Runs the benchmark against a real node: its report, and its detection of lost payments."""
 
 import gzip
 import json
@@ -50,14 +50,14 @@ Run = Callable[..., Result]
 
 @pytest.fixture
 def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Run:
-    """The command, in an empty directory."""
+    """Runs the command in an empty directory."""
     monkeypatch.chdir(tmp_path)
     return lambda *arguments: CliRunner().invoke(app, arguments)
 
 
 @pytest.fixture
 def lone(tmp_path: Path) -> Iterator[Session]:
-    """A stopped node that settled transfers one at a time: one envelope an entry."""
+    """A stopped node that settled transfers one at a time, with one envelope per entry."""
     screen = Screen(Console(quiet=True))
     with Session.open(tmp_path, nodes=1, profile=Profile.LONE, screen=screen) as session:
         session.step(2.0)  # more than ten of each kind on a slow disk, too
@@ -77,7 +77,7 @@ def _value(family: Rdict, key: bytes) -> bytes:
 
 
 def _entry_of(database: Database, digest: bytes) -> bytes:
-    """Key of the entry that holds this envelope, and no other."""
+    """Returns the key of the entry that contains only this envelope."""
     last = StateRow.decode(_value(database.rows, STATE_KEY)).last_index
     for index in range(last, 0, -1):
         digests = header_digests(_value(database.log, index_key(index))[BLOCK_HEADER_BYTES:])
@@ -88,8 +88,8 @@ def _entry_of(database: Database, digest: bytes) -> bytes:
 
 
 def test_what_was_acknowledged_is_found(lone: Session) -> None:
-    assert len(lone.acknowledged.ids) > 10  # of the SDK
-    assert len(lone.acknowledged.digests) > 10  # without it
+    assert len(lone.acknowledged.ids) > 10  # sent with the SDK
+    assert len(lone.acknowledged.digests) > 10  # sent without it
     assert lone.lost() == 0
 
 
@@ -104,7 +104,7 @@ def test_an_entry_that_is_damaged_is_told_as_lost(lone: Session) -> None:
     database = _database(lone)
     key = _entry_of(database, lone.acknowledged.digests[-1])
     payload = bytearray(_value(database.log, key))
-    payload[-1] ^= 1  # far from the header by which it is looked for
+    payload[-1] ^= 1  # far from the header that the lookup uses
     database.log[key] = bytes(payload)
     database.close()
     assert lone.lost() == 1
@@ -126,7 +126,7 @@ def test_json_is_one_object_with_the_figures_of_the_run(run: Run) -> None:
     assert figures["signatures_verified"] == {"node1": figures["acknowledged"]}
     assert figures["fsyncs"]["node1"] > 0
     assert set(figures["cpu_s"]) == set(figures["rss_mib"]) == {"client", "node1"}
-    # As the fields are rounded.
+    # Allow for the rounding of the fields.
     rate = figures["acknowledged"] / figures["seconds"]
     assert figures["transfers_per_s"] == pytest.approx(rate, rel=0.01)
     assert figures["envelopes_per_s"] == figures["transfers_per_s"]
@@ -219,7 +219,7 @@ def test_a_peer_runs_in_turn_with_the_ledger_or_says_what_to_install(
     monkeypatch: pytest.MonkeyPatch,
     request: pytest.FixtureRequest,
 ) -> None:
-    # Other users cannot reach a directory of pytest, and PostgreSQL does not run as root.
+    # Other users cannot access pytest's directories, and PostgreSQL does not run as root.
     reachable = Path(mkdtemp(prefix="tallystick-"))
     request.addfinalizer(lambda: rmtree(reachable))
     reachable.chmod(0o711)
@@ -255,7 +255,7 @@ def test_help_names_all_profiles(run: Run) -> None:
 
 
 def test_a_benchmark_that_is_ended_leaves_nothing_behind(tmp_path: Path) -> None:
-    """While its workers sign: the signal goes to them, too, as from a terminal or `timeout`."""
+    """Signals the benchmark and its workers as they sign, as a terminal or `timeout` would."""
     command = str(Path(sys.executable).with_name("tallystick"))
     with subprocess.Popen(
         [command, "bench", "--profile", "unary", "--nodes", "1", "--seconds", "20"],
@@ -272,7 +272,7 @@ def test_a_benchmark_that_is_ended_leaves_nothing_behind(tmp_path: Path) -> None
         try:
             bench.communicate(timeout=60)
         finally:
-            bench.kill()  # what hangs costs no more than this test
+            bench.kill()  # a hang fails only this test
         assert bench.returncode != 0
     assert not node.is_running()
     assert list(tmp_path.iterdir()) == []

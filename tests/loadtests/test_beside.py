@@ -1,4 +1,4 @@
-"""Beside other systems, without any: what their tools print, the table, and what is refused."""
+"""Tests the comparison with other systems, without running them: parsing, table and errors."""
 
 import json
 import signal
@@ -140,7 +140,7 @@ def test_what_cannot_be_compared_is_refused_before_anything_starts(
 
 
 def _pair(ledger: Figures, peer: Figures) -> Pair:
-    """Of a machine that verifies 1,000 signatures a second."""
+    """Returns a pair of results for a machine that verifies 1,000 signatures a second."""
     latency_ms = {"p50": ledger.p50_ms, "p99": ledger.p99_ms}
     counts: dict[str, int] = {}
     speeds: dict[str, float] = {}
@@ -153,7 +153,7 @@ def _pair(ledger: Figures, peer: Figures) -> Pair:
 
 @pytest.fixture
 def found() -> Comparisons:
-    """Three pairs of a machine that is twice as slow in the second."""
+    """Three pairs of results. The machine is half as fast in the second."""
     pairs = (
         _pair(Figures(4_000.0, 10.0, 20.0), Figures(1_000.0, 5.0, 40.0)),
         _pair(Figures(2_000.0, 20.0, 40.0), Figures(500.0, 10.0, 80.0)),

@@ -1,4 +1,4 @@
-"""Nodes are only read when all have what was acknowledged: a node that lags has lost nothing."""
+"""Stores are checked only after all nodes catch up, so lag is not reported as data loss."""
 
 import random
 import signal
@@ -38,7 +38,7 @@ def _silent(raft_id: int) -> NodeState:
 
 
 class Story:
-    """What nodes say, question after question; the last answer for ever. Time passes by sleep."""
+    """Scripted node responses, of which the last repeats. Sleeping advances the clock."""
 
     def __init__(self, *answers: Sequence[NodeState]) -> None:
         self._answers = answers
@@ -77,7 +77,7 @@ def test_what_the_leader_has_but_has_not_applied_counts() -> None:
 
 
 def test_a_silent_node_is_waited_for() -> None:
-    """The silent one may be the leader, which alone knows how long the log is."""
+    """The silent node may be the leader, which alone knows the log's length."""
     story = Story(
         [_silent(1), _node(2, 7), _node(3, 7)],
         [_node(1, 9, leads=True), _node(2, 7), _node(3, 7)],
@@ -145,7 +145,7 @@ def nodes(tmp_path: Path) -> Iterator[Nodes]:
 @pytest.mark.cluster
 @pytest.mark.thorough
 def test_a_node_that_slept_through_the_load_has_lost_nothing(nodes: Nodes) -> None:
-    """Read at once, its store would lack all of it."""
+    """If read immediately, its store would be missing the whole load."""
     traffic = setup_traffic(nodes.layout)
     nodes.settled()
     leader = nodes.leader()

@@ -1,4 +1,4 @@
-"""Streams that share a budget, small: extended holds on a cluster, and the model beside them."""
+"""A small run of streams that share a budget: extended holds on a cluster, and the model."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""What is counted and told: outcomes, quantiles, histograms, validity, pools, plots."""
+"""Tests the benchmark's statistics: outcomes, quantiles, histograms, validity, pools, plots."""
 
 import json
 import re
@@ -33,7 +33,7 @@ def _answer(*outcomes: tuple[Code, int], results: bytes = b"") -> wire.SubmitRes
 
 
 def _message(count: int) -> bytes:
-    """Envelopes of one record, distinct, with nothing in them but their count of records."""
+    """Returns distinct one-record envelopes that contain only their record count."""
     return b"".join(
         bytes([position]) + bytes(11) + struct.pack("<I", 1) + bytes(ENVELOPE_BYTES - 16)
         for position in range(count)

@@ -1,4 +1,4 @@
-"""The state under mixed records and moving log time, small."""
+"""A small run that measures state size under mixed records as log time advances."""
 
 import json
 from dataclasses import replace
@@ -29,7 +29,7 @@ def test_ten_thousand_a_block_of_every_kind_leave_what_the_rules_remember() -> N
     assert last.records >= RECORDS
     assert set(last.rows) >= {"hold", "reference", "channel", "correction", "dispute", "live_id"}
     assert is_flat(rows)
-    # Half of that, and it would still have been growing.
+    # With half the run, the state would still be growing.
     early = [replace(each, log_days=each.log_days + 90) for each in rows[:3]]
     assert not is_flat(early)
 

@@ -1,4 +1,4 @@
-"""The measurement of a ledger that grows: it sends what it says, and looks at the answers."""
+"""The ledger growth benchmark sends the load that it reports and checks the responses."""
 
 import json
 from pathlib import Path

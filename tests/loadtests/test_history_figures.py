@@ -1,4 +1,4 @@
-"""The measurement of a long history: what it tells, and that it looks at the answers."""
+"""The long-history benchmark reports its figures and checks the responses."""
 
 import json
 from collections.abc import Iterator

@@ -1,4 +1,4 @@
-"""Locust against real nodes: by our command, by locust's own, and by one that knows no ledger."""
+"""Runs Locust against real nodes with our command, its own, and one without a ledger."""
 
 import json
 import os
@@ -78,7 +78,7 @@ def test_what_users_were_promised_and_is_not_there_fails_the_run(tmp_path: Path)
 def test_a_worker_that_was_not_told_whom_to_load_ends(
     tmp_path: Path, repository_root: Path
 ) -> None:
-    """It is asked as soon as it has found its master; here, without one."""
+    """A worker needs its target as soon as it connects to its master. This test has no master."""
     code = f"""
 import sys
 from types import SimpleNamespace

@@ -1,4 +1,4 @@
-"""What settles metered requests: vouchers that grow by message, holds and captures, usage."""
+"""Load for metered requests: growing vouchers, holds and captures, and usage records."""
 
 from collections.abc import Iterator
 
@@ -47,7 +47,7 @@ def test_no_voucher_is_used_twice_and_each_is_for_more(population: Population) -
             assert voucher.cumulative > highest.get(voucher.channel, 0)
             highest[voucher.channel] = voucher.cumulative
     assert len(highest) == PAYERS * PAYEES
-    assert max(highest.values()) < 1 << 50  # what a channel pins
+    assert max(highest.values()) < 1 << 50  # a channel's deposit
 
 
 def test_each_voucher_is_signed_by_the_key_of_its_channel(population: Population) -> None:

@@ -1,4 +1,4 @@
-"""An open loop keeps its schedule whatever becomes of the answers, and says where it could not."""
+"""An open-loop load keeps its schedule regardless of responses, and reports any lag."""
 
 import asyncio
 
@@ -9,7 +9,7 @@ from tallystick_loadtests.pacing import Pacer
 
 
 class Clock:
-    """Stands in for time and sleep of the module."""
+    """Replaces the module's `time` and `sleep`."""
 
     def __init__(self) -> None:
         self.now_s = 100.0
@@ -61,7 +61,7 @@ def test_messages_of_an_open_loop_are_due_at_equal_distances() -> None:
 
 
 def test_latency_counts_from_when_a_message_was_due(clock: Clock) -> None:
-    """The ledger stalls for a second: those who would have come meanwhile wait, and it counts."""
+    """The ledger stalls for a second, and the wait counts for messages due in that time."""
     pacer = Pacer(seconds=2, interval_s=0.25)
     pacer.start()
     assert _turn(pacer) == (0, 100.0)

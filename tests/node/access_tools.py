@@ -1,4 +1,4 @@
-"""A whole node in this process, some parties on its ledger, and calls made by hand."""
+"""An in-process node, some parties on its ledger, and helpers for raw gRPC calls."""
 
 import time
 from collections.abc import AsyncIterator
@@ -29,7 +29,7 @@ NOBODY: Final = b"\xab" * 16
 
 
 class Refused(Exception):  # noqa: N818 - what happened
-    """A call ended with a status; `code` and `details` say which and why."""
+    """A call failed with the gRPC status in `code` and `details`."""
 
     def __init__(self, error: aio.AioRpcError) -> None:
         self.code = error.code()
@@ -39,7 +39,7 @@ class Refused(Exception):  # noqa: N818 - what happened
 
 @dataclass
 class Party:
-    """A principal: an account, and a key of each scope that it has."""
+    """A principal with an account and one key for each of its scopes."""
 
     owner: Signer
     account: AccountId
@@ -52,7 +52,7 @@ class Party:
 
 @dataclass
 class World:
-    """The node, what is on its ledger, and a channel to it."""
+    """The node, the objects on its ledger, and a channel to it."""
 
     node: Node
     layout: ClusterLayout
@@ -60,9 +60,9 @@ class World:
     channel: aio.Channel
     alice: Party
     bob: Party
-    stranger: Party  # has nothing to do with the two
-    auditor: SigningKey  # of the operator's principal
-    hold: HoldId  # alice's, for bob
+    stranger: Party  # unrelated to alice and bob
+    auditor: SigningKey  # a key of the operator's principal
+    hold: HoldId  # from alice to bob
     payment: bytes  # alice's envelope, which paid bob
     payment_sequence: int
 
@@ -83,15 +83,15 @@ class World:
         seconds: float = 30,
         ledger_id: LedgerId | None = None,
     ) -> bytes:
-        """A token over this call; with `seconds` from now to its expiry."""
+        """Returns a read token for this call that expires in `seconds`."""
         expiry = TimestampNs(time.time_ns() + int(seconds * SECOND_NS))
         return sign(key, ledger_id or self.ledger_id, PATH + method, request, expiry).encode()
 
     async def call(self, method: str, request: bytes, *tokens: bytes) -> bytes:
-        """Calls with these bytes and tokens; returns the answer's bytes.
+        """Makes a raw call with these tokens and returns the response bytes.
 
         Raises:
-            Refused: The call ended with a status.
+            Refused: The call failed with a gRPC status.
         """
         ask: aio.UnaryUnaryMultiCallable[bytes, bytes] = self.channel.unary_unary(PATH + method)
         metadata = tuple((METADATA_KEY, token) for token in tokens)
@@ -101,28 +101,28 @@ class World:
             raise Refused(error) from error
 
     async def read(self, method: str, request: bytes, key: SigningKey) -> bytes:
-        """Calls with a good token of `key`."""
+        """Makes a call with a valid token signed by `key`."""
         return await self.call(method, request, self.token(key, method, request))
 
     async def rows(self, key: SigningKey, **asked: Any) -> pb.GetRowsResponse:
-        """The answer of GetRows to such a request."""
+        """Returns the GetRows response for the request."""
         request = pb.GetRowsRequest(**asked).SerializeToString()
         return pb.GetRowsResponse.FromString(await self.read("GetRows", request, key))
 
     async def accounts(self, key: SigningKey, *ids: bytes) -> list[bytes]:
-        """Rows of accounts as `key` sees them; empty for all-zero ones."""
+        """Returns the account rows visible to `key`. All-zero rows become empty."""
         request = pb.GetAccountsRequest(ids=b"".join(ids)).SerializeToString()
         answer = pb.GetAccountsResponse.FromString(await self.read("GetAccounts", request, key))
         return _rows(answer.rows, len(ids))
 
     async def holds(self, key: SigningKey, *ids: bytes) -> list[bytes]:
-        """Rows of holds as `key` sees them; empty for all-zero ones."""
+        """Returns the hold rows visible to `key`. All-zero rows become empty."""
         request = pb.GetHoldsRequest(ids=b"".join(ids)).SerializeToString()
         answer = pb.GetHoldsResponse.FromString(await self.read("GetHolds", request, key))
         return _rows(answer.rows, len(ids))
 
     async def channels(self, key: SigningKey, *ids: bytes) -> list[bytes]:
-        """Rows of channels as `key` sees them; empty for all-zero ones."""
+        """Returns the channel rows visible to `key`. All-zero rows become empty."""
         request = pb.GetChannelsRequest(ids=b"".join(ids)).SerializeToString()
         answer = pb.GetChannelsResponse.FromString(await self.read("GetChannels", request, key))
         return _rows(answer.rows, len(ids))
@@ -152,7 +152,7 @@ def _rows(rows: bytes, count: int) -> list[bytes]:
 
 @asynccontextmanager
 async def running_node(directory: Path) -> AsyncIterator[tuple[Node, ClusterLayout]]:
-    """A cluster of one, whose only node runs in this process and leads."""
+    """Runs a single-node cluster in this process."""
     layout = create_cluster(directory, node_count=1, now_ns=time.time_ns())
     home = layout.node_directory(1)
     node = Node(NodeConfig.load(home), NodeIdentity.load(home, 1))
@@ -165,7 +165,7 @@ async def running_node(directory: Path) -> AsyncIterator[tuple[Node, ClusterLayo
 
 @asynccontextmanager
 async def world_in(directory: Path) -> AsyncIterator[World]:
-    """A node with alice, who has paid bob and reserves for him, and a stranger."""
+    """Runs a node on which alice has paid bob and has a hold for him, plus a third party."""
     async with running_node(directory) as (node, layout):
         client = AsyncClient(
             layout.endpoints, layout.genesis, tls=layout.ca_pem, signer=layout.operator_key

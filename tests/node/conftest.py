@@ -1,4 +1,4 @@
-"""Tests of nodes run on the event loop that nodes use: it differs from asyncio's own in places."""
+"""Node tests use the nodes' own event loop, which differs in places from asyncio's default."""
 
 import asyncio
 from collections.abc import Callable
@@ -10,6 +10,6 @@ import uvloop
 def pytest_asyncio_loop_factories(
     config: pytest.Config, item: pytest.Item
 ) -> dict[str, Callable[[], asyncio.AbstractEventLoop]]:
-    """What pytest-asyncio makes loops with."""
+    """Returns the event loop factories for pytest-asyncio."""
     del config, item
     return {"uvloop": uvloop.new_event_loop}

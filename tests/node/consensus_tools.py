@@ -1,6 +1,6 @@
-"""Three consensus shells in memory: no clock, disk, thread or network, and checks decided by tests.
+"""Three in-memory consensus shells without clock, disk, thread or network.
 
-Blocks here are a header and nothing else: what they hold is decided by whoever answers a `Check`.
+Blocks are only a header. The test decides whether they are valid by answering each `Check`.
 """
 
 import struct
@@ -36,19 +36,19 @@ _HEADER = struct.Struct("<4sHHQQIII28x")
 
 
 def block(tip: ChainTip, *, records: int = 1, timestamp_ns: int = 0, filler: int = 0) -> bytes:
-    """A block behind `tip`; different fillers make different blocks."""
+    """Builds a block after `tip`. Different fillers give different blocks."""
     timestamp_ns = max(timestamp_ns, tip.min_next_timestamp_ns)
     return _HEADER.pack(b"TSB1", 1, 1, timestamp_ns, tip.next_sequence, 1, records, filler)
 
 
 def after(payload: bytes) -> ChainTip:
-    """The tip behind a block."""
+    """Returns the chain tip after a block."""
     _, _, _, timestamp_ns, first, _, records, _ = _HEADER.unpack(payload)
     return ChainTip(first + records, timestamp_ns + records)
 
 
 def accept(check: Check) -> BadBlock | None:
-    """The honest check: does each block continue what stands before it?"""
+    """The honest check: whether each block continues the previous one."""
     for job in check.jobs:
         _, _, _, timestamp_ns, first, _, _, filler = _HEADER.unpack(job.block)
         if first != job.before.next_sequence or timestamp_ns < job.before.min_next_timestamp_ns:
@@ -62,7 +62,7 @@ BAD = 0xBAD
 
 
 class Shell:
-    """One node: its shell and what it asked for."""
+    """One node's consensus shell and its pending actions."""
 
     def __init__(self, net: "Net", raft_id: int) -> None:
         self.net = net
@@ -107,7 +107,7 @@ class Shell:
         )
 
     def carry_out(self) -> bool:
-        """Do what was asked for; True if there was anything."""
+        """Runs the pending actions and returns whether there were any."""
         actions = self.shell.take_actions()
         for action in actions:
             self._do(action)
@@ -146,7 +146,7 @@ class Shell:
                 self.changes.append(action)
 
     def sync(self) -> None:
-        """Write and sync all that waits."""
+        """Writes and syncs all pending entries."""
         while self.unsynced:
             work = self.unsynced.popleft()
             for entry in work.entries:
@@ -166,13 +166,13 @@ class Shell:
         return [entry.payload for entry in self.committed if entry.payload]
 
     def propose(self, **options: int) -> bytes:
-        """Propose a block behind the own tip."""
+        """Proposes a block after this node's tip."""
         made = block(self.shell.tip, **options)
         self.shell.propose(made, after(made))
         return made
 
     def force(self, payload: bytes) -> None:
-        """Past the shell's own checks, as a lying leader would."""
+        """Proposes a block without the shell's checks, as a dishonest leader would."""
         self.shell._core.propose(payload)
         self.shell._pump()
 
@@ -185,7 +185,7 @@ class Net:
         self.cut_off: set[int] = set()
         self.rejections = 0
         self.now_ns = START_NS
-        self.taken_until_ns = 0  # by the word of the others
+        self.taken_until_ns = 0  # according to the peers
         self.shells = {raft_id: Shell(self, raft_id) for raft_id in NODES}
 
     def __getitem__(self, raft_id: int) -> Shell:

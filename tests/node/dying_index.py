@@ -1,7 +1,7 @@
-"""A process that builds a history index, and kills itself at a write that it was told.
+"""A process that builds a history index and kills itself at a chosen write.
 
-SIGKILL comes right behind the COUNT-th batch that the history thread writes, while the apply thread
-goes on with whatever it does; with fewer batches than that the process ends well, exit code 0.
+It sends SIGKILL right after the history thread's COUNT-th batch, while the apply thread keeps
+running. With fewer batches, it exits with code 0.
 """
 
 import asyncio
@@ -24,7 +24,7 @@ BLOCKS_A_CHECKPOINT = 21
 
 
 def build(store: Store, genesis: bytes) -> History:
-    """Applies the whole log, as with a checkpoint now and then; the index gets what it has not."""
+    """Applies the whole log with periodic index flushes, indexing only what is missing."""
     kernel = Kernel(genesis)
     history = History(kernel, store, chunk_records=CHUNK_RECORDS)
     for index, block in store.payloads(1, store.last_index + 1):
@@ -38,7 +38,7 @@ def build(store: Store, genesis: bytes) -> History:
 
 
 def die_at(count: int, *, keeps: bool) -> None:
-    """Ends this process behind the `count`-th batch of the history thread."""
+    """Kills this process after the history thread's `count`-th batch."""
     write = Database.write
     left = count
 
@@ -56,12 +56,12 @@ def die_at(count: int, *, keeps: bool) -> None:
 
 
 def main(directory: Path, count: int, keeps: bool) -> None:
-    """Builds the index of a store whose log is whole, and dies at it.
+    """Builds the index of a store with a complete log, and dies partway.
 
     Args:
-        directory: Of the store; the file `genesis` is there, too.
-        count: At which batch.
-        keeps: Whether what was written until then is on the disk; else some of it, or nothing.
+        directory: The store's directory, which also contains the `genesis` file.
+        count: The batch after which to die.
+        keeps: Whether to sync before dying. Otherwise some or all writes may be lost.
     """
     die_at(count, keeps=keeps)
     store = Store.open(directory, OWNER)

@@ -1,4 +1,4 @@
-"""A ledger with some history on a node with tiny chunks, and the index searched by hand."""
+"""A ledger with some history on a node with tiny chunks, and helpers to search its index."""
 
 import asyncio
 import functools
@@ -27,7 +27,7 @@ EVERY_TAG: Final = b"\xff" * 32
 
 @dataclass
 class Market:
-    """Who is on the ledger, and what should be in whose history, ascending."""
+    """The ledger's parties and the expected history of each, in ascending order."""
 
     alice: Signer
     bob: Signer
@@ -42,11 +42,11 @@ class Market:
 
 @asynccontextmanager
 async def node_at(home: Path) -> AsyncIterator[Node]:
-    """The node of a cluster of one, in this process, with chunks of `CHUNK_RECORDS` records."""
+    """Runs a single in-process node with chunks of `CHUNK_RECORDS` records."""
     with pytest.MonkeyPatch.context() as patch:
         recover = functools.partial(app.recover, chunk_records=CHUNK_RECORDS)
         patch.setattr(app, "recover", recover)
-        # A scrape port would outlive the node and keep the next one from starting.
+        # A metrics port would outlive the node and keep the next one from starting.
         config = NodeConfig.load(home).model_copy(update={"listen_metrics": None})
         node = Node(config, NodeIdentity.load(home, 1))
         await node.start()
@@ -57,7 +57,7 @@ async def node_at(home: Path) -> AsyncIterator[Node]:
 
 
 def client_of(layout: ClusterLayout) -> AsyncClient:
-    """Signs as the operator."""
+    """Returns a client that signs as the operator."""
     return AsyncClient(
         layout.endpoints, layout.genesis, tls=layout.ca_pem, signer=layout.operator_key
     )
@@ -83,7 +83,7 @@ async def new_market(client: AsyncClient) -> Market:
 
 
 async def pay(client: AsyncClient, market: Market, count: int) -> None:
-    """Payments of one step from alice to bob, each its own envelope, most their own block."""
+    """Pays one minor unit from alice to bob repeatedly, one envelope per payment."""
     alice, bob = market.accounts["alice"], market.accounts["bob"]
     for _ in range(count):
         receipt = await client.transfer(alice, bob, 1, signer=market.alice)
@@ -91,7 +91,7 @@ async def pay(client: AsyncClient, market: Market, count: int) -> None:
 
 
 async def pay_oneself(client: AsyncClient, market: Market) -> int:
-    """The stranger and bob exchange a step, which is none of alice's business."""
+    """Moves one minor unit between the stranger and bob, outside alice's history."""
     accounts = market.accounts
     receipt = await client.transfer(
         accounts["stranger"], accounts["bob"], 1, signer=market.stranger
@@ -101,7 +101,7 @@ async def pay_oneself(client: AsyncClient, market: Market) -> int:
 
 
 async def until_ended(client: AsyncClient, hold: bytes, signer: Signer) -> None:
-    """Returns once the node has swept a hold whose time is over."""
+    """Waits until the node has swept an expired hold."""
     async with asyncio.timeout(30):
         while True:
             (row,) = await client.get_holds([hold], signer=signer)  # type: ignore[list-item]
@@ -119,7 +119,7 @@ def searched(
     newest_first: bool,
     limit: int = 1_000_000,
 ) -> list[int]:
-    """Sequence numbers that the index has for an account."""
+    """Returns the indexed sequence numbers for an account."""
     search = HistorySearch(
         account,
         low,
@@ -136,7 +136,7 @@ def searched(
 
 
 def finish_merges(history: History) -> None:
-    """Does what a closed index has left for the next start."""
+    """Completes the merges that a closed index left for the next start."""
     while (merge := history._next_merge()) is not None:
         for _ in merge:
             pass

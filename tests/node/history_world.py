@@ -1,4 +1,4 @@
-"""The ledger that the tests of whole histories ask: it grew over two restarts of its node."""
+"""The ledger for full-history tests, built across two restarts of its node."""
 
 import time
 from collections.abc import AsyncIterator
@@ -52,7 +52,7 @@ class World:
         return self.market.accounts["bob"]
 
     async def listed(self, **question: object) -> list[HistoryRecord]:
-        """All of alice's records that are asked for, over as many pages as it takes."""
+        """Returns alice's matching records from all pages."""
         options = {"signer": self.market.alice} | question
         return [
             record
@@ -62,7 +62,7 @@ class World:
     async def call(
         self, method: str, request: bytes, key: SigningKey | None, channel: aio.Channel
     ) -> bytes:
-        """A call by hand; with a token of `key`."""
+        """Makes a raw call with a token signed by `key`."""
         expiry = TimestampNs(time.time_ns() + 30_000_000_000)
         metadata = ()
         if key is not None:
@@ -72,7 +72,7 @@ class World:
         return await ask(request, timeout=20, metadata=metadata)
 
     async def asked(self, request: pb.ListRecordsRequest, key: SigningKey) -> bytes:
-        """The bytes of an answer."""
+        """Returns the response bytes."""
         credentials = grpc.ssl_channel_credentials(self.layout.ca_pem)
         async with aio.secure_channel(self.layout.endpoints[0], credentials) as channel:
             return await self.call("ListRecords", request.SerializeToString(), key, channel)
@@ -86,7 +86,7 @@ class World:
 
 
 async def _grow(client: AsyncClient, market: Market, world: dict[str, object]) -> None:
-    """Refusals, a hold that is captured and released, one that expires."""
+    """Adds rejected records, a hold that is captured and released, and one that expires."""
     alice, bob = market.accounts["alice"], market.accounts["bob"]
     refused = world.setdefault("refused", [])
     assert isinstance(refused, list)
@@ -107,7 +107,7 @@ async def _grow(client: AsyncClient, market: Market, world: dict[str, object]) -
 
 @asynccontextmanager
 async def grown_world(directory: Path) -> AsyncIterator[World]:
-    """Such a world, whose cluster lies in `directory`."""
+    """Builds the world, with its cluster in `directory`."""
     layout = create_cluster(directory, node_count=1, now_ns=time.time_ns())
     home = layout.node_directory(1)
     grown: dict[str, object] = {}

@@ -1,4 +1,4 @@
-"""A link to a peer port, opened by whoever a test wants to be."""
+"""Opens direct TLS connections to a peer port under any identity."""
 
 import asyncio
 import ssl
@@ -14,7 +14,7 @@ from tallystick_node.peers.wire import Hello, PeerRefusalError
 
 @dataclass
 class Caller:
-    """Shows any certificate, or none."""
+    """A caller that presents any certificate, or none."""
 
     ca_pem: bytes
     credentials: pki.NodeCredentials | None
@@ -31,14 +31,14 @@ class Caller:
             self.context.load_cert_chain(both)
 
     async def open(self, peer: int, address: str) -> OutboundConnection:
-        """Dials the port of a node, and does not say hello yet."""
+        """Connects to a node's peer port without sending a hello."""
         certificates = SimpleNamespace(dialling=lambda: self.context)
         return await dial(certificates, peer, address, self.proofs.make(peer))
 
     async def refusal(
         self, peer: int, address: str, lane: bytes, hello: Hello | None, frames: list[bytes]
     ) -> str:
-        """How a link ends on which this is sent: the refusal, or the error's name."""
+        """Sends data on a new connection and returns the refusal or the error's name."""
         try:
             async with asyncio.timeout(10):
                 link = await self.open(peer, address)

@@ -1,12 +1,12 @@
-"""A node whose log has as many entries as wanted, and what its start reads.
+"""Builds a node with a log of any length and measures what it reads at startup.
 
     python -m tests.node.long_log DIRECTORY 100000 1000000 10000000
 
-Theory of operation. A real node makes a ledger with one payment. The payment is then repeated, each
-time as a block of its own with another id: the kernel applies what a majority has accepted, and
-does not look at signatures again. To save time, only each tenth entry behind the first million is a
-block, and the others are empty. Everything is written and sealed as a node does it, so the start
-finds what it would find after years. Each start is a process of its own.
+A real node creates a ledger with one payment, which is then repeated in separate blocks with new
+ids. This works because the kernel does not verify the signatures of committed blocks again. To save
+time, only every tenth entry after the first million is a block, and the rest are empty. The log is
+written and sealed as a node would do it, so startup sees the same data as after years of use. Each
+start runs in its own process.
 """
 
 import asyncio
@@ -40,7 +40,7 @@ _TIMESTAMP, _SEQUENCE, _ID, _VALID_UNTIL = (slice(at, at + 8) for at in (8, 16, 
 
 
 async def found(directory: Path) -> Path:
-    """Makes a ledger of one node whose last entry is a payment; returns the node's directory."""
+    """Creates a single-node ledger that ends with a payment and returns the node's directory."""
     layout = create_cluster(directory, node_count=1, now_ns=time.time_ns())
     home = layout.node_directory(1)
     async with node_at(home), client_of(layout) as client:
@@ -54,7 +54,7 @@ async def found(directory: Path) -> Path:
 
 
 async def grow(home: Path, end: int, *, segment_entries: int = SEGMENT_ENTRIES) -> None:
-    """Repeats the last block until the log has `end` entries, and seals what is full."""
+    """Repeats the last block until the log has `end` entries, and seals full segments."""
     identity = NodeIdentity.load(home, 1)
     store = Store.open(home / DATABASE_DIRECTORY, identity)
     kernel, applied, history = recover(identity.genesis_bytes, store)
@@ -98,7 +98,7 @@ async def grow(home: Path, end: int, *, segment_entries: int = SEGMENT_ENTRIES) 
 
 
 class Counted:
-    """A family, or a cursor, that counts the rows that are read."""
+    """Wraps a column family or cursor and counts the rows read."""
 
     def __init__(self, rocks: Any, name: str, rows: Counter[str]) -> None:
         self._rocks, self._name, self._rows = rocks, name, rows
@@ -123,7 +123,7 @@ class Counted:
 
 
 def counting(rows: Counter[str]) -> type[Database]:
-    """A database that counts by family."""
+    """Returns a database that counts reads by column family."""
 
     class CountingDatabase(Database):
         def __init__(self, rocks: Any, directory: Path) -> None:
@@ -133,7 +133,7 @@ def counting(rows: Counter[str]) -> type[Database]:
 
 
 async def start(home: Path) -> dict[str, object]:
-    """Starts the node; returns the rows that were read, the time and the memory."""
+    """Starts the node and returns the rows read, the time and the memory used."""
     rows: Counter[str] = Counter()
     config = NodeConfig.load(home).model_copy(update={"listen_metrics": None})
     node = Node(config, NodeIdentity.load(home, 1), database=counting(rows))
@@ -153,7 +153,7 @@ async def start(home: Path) -> dict[str, object]:
 
 
 def main(directory: Path, sizes: list[int]) -> None:
-    """Makes logs of these sizes, one from the other, and starts a node on each."""
+    """Grows the log to each size in turn and starts a node on it."""
     home = directory / "node-1" if directory.exists() else asyncio.run(found(directory))
     for size in sizes:
         began_s = time.perf_counter()

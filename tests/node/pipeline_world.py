@@ -1,4 +1,4 @@
-"""A kernel with a few parties that can pay each other, without any node around it."""
+"""A standalone kernel with a few parties that can pay each other."""
 
 import os
 import time
@@ -26,7 +26,7 @@ from tallystick_ledger.signing.keys import SigningKey, prove_possession
 
 @dataclass(frozen=True, slots=True)
 class World:
-    """A kernel and who can pay in it."""
+    """A kernel and its funded parties."""
 
     kernel: Kernel
     genesis: Genesis
@@ -86,12 +86,12 @@ def make_world() -> World:
 
 
 def encoded(records: Iterable[Record]) -> bytes:
-    """Records back to back, each under a fresh nonce."""
+    """Concatenates the encoded records, each with a new nonce."""
     return b"".join(record.encode(os.urandom(record.nonce_bytes)) for record in records)
 
 
 def apply(kernel: Kernel, envelope: bytes, record_count: int) -> None:
-    """Applies one envelope as a block of its own; it must succeed."""
+    """Applies one envelope in its own block and requires it to succeed."""
     status = kernel.status()
     block = build_block(
         [envelope],

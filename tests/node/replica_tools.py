@@ -1,7 +1,7 @@
-"""Three real replicas in one process: real stores, real mutual TLS over loopback, real blocks.
+"""Three real replicas in one process, with real stores, blocks and mutual TLS over loopback.
 
-The state machine behind a replica is the simplest there is: it remembers what was committed.
-Waiting is on events (`Cluster.until`), never on a guess of how long something takes.
+The state machine only records what was committed. Tests wait on events (`Cluster.until`), never for
+a fixed time.
 """
 
 import asyncio
@@ -101,7 +101,7 @@ class Node(Environment):
         await self.replica.start()
 
     async def stop(self, *, graceful: bool = False) -> None:
-        """Stop; without grace as abruptly as one process allows: no leadership is handed over."""
+        """Stops the node. Without grace, it stops abruptly and does not transfer leadership."""
         replica, store = self.replica, self.store
         self.replica = self.store = None
         if replica is None or store is None:
@@ -112,7 +112,7 @@ class Node(Environment):
         store.close()
         self.cluster.notify()
 
-    # What the replica tells.
+    # Callbacks from the replica.
 
     def _committed(self, entries: Sequence[CommittedEntry]) -> None:
         self.committed.extend(entries)
@@ -123,7 +123,7 @@ class Node(Environment):
         self.events.append("may propose" if leading else "does not lead")
         self.cluster.notify()
 
-    # What tests ask.
+    # Queries for tests.
 
     @property
     def blocks(self) -> list[bytes]:
@@ -190,7 +190,7 @@ class Cluster:
         self._changed.set()
 
     async def until(self, condition: Callable[[], bool], what: str = "") -> None:
-        """Wait until a condition holds; it is looked at after each event, and now and then."""
+        """Waits for a condition, checking it after each event and periodically."""
         deadline_s = time.monotonic() + WAIT_S
         while not condition():
             assert time.monotonic() < deadline_s, f"in vain: {what} {self.describe()}"
@@ -210,21 +210,21 @@ class Cluster:
 
     @property
     def up(self) -> list[Node]:
-        """Nodes that run and were not told to end."""
+        """The running nodes that have not been asked to stop."""
         return [node for node in self.nodes.values() if node.replica and not node.ended]
 
     def leader_or_none(self) -> Node | None:
-        """The node that may propose, if all that run agree on it."""
+        """Returns the node that may propose, if all running nodes agree on it."""
         leaders = [node for node in self.up if node.running.may_propose]
         agreed = {(node.running.leader_id, node.running.term) for node in self.up}
         return leaders[0] if len(leaders) == 1 and len(agreed) == 1 else None
 
     async def other_leader(self, former: Node) -> Node:
-        """Wait until another than `former` may propose, in a later term."""
+        """Waits until a node other than `former` may propose in a later term."""
         term = former.running.term
 
         def leads(node: Node) -> bool:
-            # `former` may know the new term already; its own had no other leader.
+            # `former` may already know the new term. Its own term had no other leader.
             return node.running.may_propose and node.running.term >= term
 
         others = [node for node in self.up if node is not former]
@@ -241,7 +241,7 @@ class Cluster:
         return [node for node in self.up if node.running.role is not Role.LEADER]
 
     async def commit(self, count: int, *, records: int = 1) -> list[bytes]:
-        """Have the leader commit that many blocks, one after the other; returns them."""
+        """Has the leader commit the given number of blocks in sequence, and returns them."""
         blocks = []
         for _ in range(count):
             leader = await self.leader()
@@ -259,7 +259,7 @@ class Cluster:
     def block(
         self, tip: ChainTip, *, records: int = 1, now_ns: int | None = None
     ) -> tuple[bytes, ChainTip]:
-        """A good block of one envelope behind `tip`, and the tip behind it."""
+        """Returns a valid one-envelope block after `tip`, and the new tip."""
         now_ns = time.time_ns() if now_ns is None else now_ns
         timestamp_ns = max(now_ns, tip.min_next_timestamp_ns)
         nonces = (tip.next_sequence + position for position in range(records))
@@ -276,7 +276,7 @@ class Cluster:
         return block, ChainTip(tip.next_sequence + records, timestamp_ns + records)
 
     def wipe(self, raft_id: int) -> None:
-        """Take away all that `initialise` made; the keys stay."""
+        """Deletes everything that `initialise` created, keeping the keys."""
         folder = self.directory / f"node-{raft_id}"
         shutil.rmtree(folder / "db")
         (folder / "genesis.bin").unlink()
@@ -284,7 +284,7 @@ class Cluster:
 
 
 def force_propose(node: Node, payload: bytes) -> None:
-    """What a lying leader does: past the shell's checks, straight into its core."""
+    """Proposes directly to the core, skipping the shell's checks like a dishonest leader."""
     consensus = node.running._consensus
     consensus._core.propose(payload)
     consensus._pump()

@@ -1,4 +1,4 @@
-"""Helpers of the store's tests."""
+"""Helpers for the store tests."""
 
 import os
 import threading
@@ -15,7 +15,7 @@ from tallystick_node.storage import HardState, LogEntry, Store, database
 
 @dataclass(frozen=True)
 class Owner:
-    """Whose store it is."""
+    """The identity that owns the store."""
 
     ledger_id: bytes = b"L" * 32
     raft_id: int = 1
@@ -47,14 +47,14 @@ def append(store: Store, entries: Sequence[LogEntry], commit: int = 0, term: int
 
 
 def write_index(history: History) -> None:
-    """Have all that a history index has gathered written."""
+    """Flushes the history index's pending data."""
     written = threading.Event()
     history.flush(written.set)
     written.wait()
 
 
 def break_payload(store: Store, index: int, payload: bytes | None) -> None:
-    """Put other bytes, or none, where an entry's payload was."""
+    """Overwrites or deletes an entry's payload."""
     key = index.to_bytes(8, "big")
     if payload is None:
         store._database.log.delete(key)
@@ -63,12 +63,12 @@ def break_payload(store: Store, index: int, payload: bytes | None) -> None:
 
 
 def lacks_old_log(store: Store) -> None:
-    """Have it as if the node had joined its ledger later."""
+    """Marks the store as missing the old log, as on a node that joined later."""
     store.segments.row = replace(store.segments.row, whole_from=2)
 
 
 def leave_uncompressed(patch: pytest.MonkeyPatch) -> None:
-    """Have tables written as by earlier releases, so that rows stand in them as they are."""
+    """Writes tables uncompressed, as earlier releases did, so rows appear verbatim in files."""
     compressed = database._table_options
 
     def options() -> Options:
@@ -85,7 +85,7 @@ def wal_files(directory: Path) -> list[Path]:
 
 
 def cut(path: Path, count: int) -> None:
-    """Take bytes off the end of a file."""
+    """Truncates bytes from the end of a file."""
     os.truncate(path, path.stat().st_size - count)
 
 

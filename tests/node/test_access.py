@@ -1,4 +1,4 @@
-"""The rules of reading, on state rows alone."""
+"""Tests the read access rules directly on state rows."""
 
 import pytest
 

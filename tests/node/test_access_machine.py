@@ -1,9 +1,9 @@
-"""Who may read what, under Hypothesis: keys come, are rotated, revoked, run out; tokens are spoilt.
+"""Hypothesis test of read access as keys are added, rotated, revoked and expire.
 
-The services, the authenticator and the kernel are the real ones; the network and the log on disk
-are not there. `expected` is docs/operations/security.md in some forty lines, and each answer must be what it
-says: the status of the call, or for each object whether it is shown. What is not shown must answer
-byte for byte as an object that does not exist.
+The services, authenticator and kernel are real, without network or on-disk log. Tokens are
+sometimes corrupted. `expected` models docs/operations/security.md in about forty lines and predicts
+each call's status or each object's visibility. A hidden object's response must be byte-identical to
+that for a nonexistent one.
 """
 
 import asyncio
@@ -56,7 +56,7 @@ PARTY_SCOPES: Final = (Scope.OWNER, Scope.SPEND, Scope.METER, Scope.READ, Scope.
 
 @dataclass(slots=True)
 class ModelKey:
-    """A key as far as reads are concerned; `scope` None: it was never registered."""
+    """The model of a key for reads. A `scope` of None means that it was never registered."""
 
     signing: SigningKey
     principal: bytes = b""
@@ -74,13 +74,13 @@ class ModelKey:
 
 @dataclass(frozen=True, slots=True)
 class Wanted:
-    """A read: what is asked for, and whose each thing is (for an absent one nobody's)."""
+    """A read request and the owner of each object, which is nobody for a missing object."""
 
     method: str
     request: bytes
     owners: tuple[frozenset[bytes], ...] = ()
     named: bytes | None = None  # principal that the request names
-    never: bool = False  # what is not shown is known never to come
+    never: bool = False  # a hidden object is known never to appear
 
 
 Answer = grpc.StatusCode | list[Any]
@@ -94,7 +94,7 @@ class Refused(Exception):  # noqa: N818 - what happened
 
 @dataclass(frozen=True, slots=True)
 class Call:
-    """What a handler asks of its call."""
+    """A stand-in for the gRPC call context."""
 
     tokens: tuple[bytes, ...]
 
@@ -111,7 +111,7 @@ class Details:
 
 
 class Past:
-    """The log without a disk: one payment, and some history of every account."""
+    """An in-memory log with one payment and some history for every account."""
 
     is_whole = True
 
@@ -122,7 +122,7 @@ class Past:
         self._found = FoundEnvelope(envelope, SEQUENCE, 1, 1, 0, 1, 0, bytes(16), b"")
 
     async def wait_for_state(self, **_: object) -> None:
-        """The state is always recent."""
+        """Returns at once, because the state is always current."""
 
     @property
     def next_sequence(self) -> int:
@@ -160,7 +160,7 @@ def _signed(
 
 
 def _named_otherwise(machine: "AccessMachine", key: SigningKey, wanted: Wanted) -> bytes:
-    """Signed by one key, and says that it is another's."""
+    """Returns a token that is signed by one key but names another."""
     token = ReadToken.parse(_signed(machine, key, wanted))
     other = next(each for each in machine.keys if each.signing.public_key != key.public_key)
     return ReadToken(other.signing.public_key, token.expires_at_ns, token.signature).encode()
@@ -183,7 +183,7 @@ LIFETIMES: Final = st.sampled_from([0.001, 30.0, 65.0])
 
 
 class AccessMachine(RuleBasedStateMachine):
-    """A ledger with alice, who has paid bob and reserves for him, and a node that answers reads."""
+    """A node serving reads of a ledger on which alice has paid bob and has a hold for him."""
 
     totals: ClassVar[Counter[str]] = Counter()
 
@@ -251,7 +251,7 @@ class AccessMachine(RuleBasedStateMachine):
 
     @property
     def now_ns(self) -> int:
-        """What ends keys: log time, or the node's clock if that is later."""
+        """The time used for key expiry: the later of log time and the node's clock."""
         return max(self.book.engine.position()[1], self.clock_ns)
 
     # -- keys --------------------------------------------------------------------------------------
@@ -279,7 +279,7 @@ class AccessMachine(RuleBasedStateMachine):
 
     @rule(drawn=st.integers(0, 99), seconds=st.sampled_from([0, 4, 40]))
     def rotate(self, drawn: int, seconds: int) -> None:
-        """By the key itself, if it still may."""
+        """Rotates a key with its own signature, if it is still valid."""
         old, new = self.keys[drawn % len(self.keys)], self.fresh_key()
         if old.scope is None:
             return
@@ -311,7 +311,9 @@ class AccessMachine(RuleBasedStateMachine):
 
     @rule(seconds=st.sampled_from([1, 3, 10, 40]), is_idle=st.booleans())
     def pass_time(self, seconds: int, is_idle: bool) -> None:
-        """Log time goes only while something is ordered; the hold does not see its end."""
+        """Advances the clock. Log time advances only with new blocks, and the hold never
+        expires.
+        """
         if self.book.now_ns > START_NS + 800 * SECOND_NS:
             return
         self.book.now_ns += seconds * SECOND_NS
@@ -326,7 +328,7 @@ class AccessMachine(RuleBasedStateMachine):
 
     @rule(data=st.data(), count=st.integers(1, 4))
     def read(self, data: st.DataObject, count: int) -> None:
-        """With a token that is right."""
+        """Reads with a valid token."""
         for _ in range(count):
             key = self.keys[data.draw(st.integers(0, 99), "key") % len(self.keys)]
             wanted = self.draw_wanted(data)
@@ -384,10 +386,10 @@ class AccessMachine(RuleBasedStateMachine):
             never=self.book.engine.position()[1] > made_ns + MAX_LIFETIME_NS,
         )
 
-    # -- what must come of it ----------------------------------------------------------------------
+    # -- expected results --------------------------------------------------------------------------
 
     def expected(self, key: ModelKey, wanted: Wanted) -> Answer:
-        """docs/operations/security.md: a status, or for each object whether it is shown."""
+        """Predicts the status or each object's visibility, per docs/operations/security.md."""
         if not key.is_good(self.now_ns):
             return UNAUTHENTICATED
         sees = SEES_ENVELOPES if wanted.method == "GetEnvelope" else SEES_ACCOUNTS
@@ -415,7 +417,7 @@ class AccessMachine(RuleBasedStateMachine):
             self.seen[f"{wanted.method} {'shown' if is_shown else 'blank'}"] += 1
 
     def ask(self, wanted: Wanted, tokens: tuple[bytes, ...]) -> Answer:
-        """The status, or the parts of the answer."""
+        """Makes the call and returns its status or the parts of the response."""
         details = cast("grpc.HandlerCallDetails", Details(PATH + wanted.method))
         method: Any = next(filter(None, (each.service(details) for each in self.handlers)))
         try:
@@ -430,7 +432,7 @@ class AccessMachine(RuleBasedStateMachine):
         return [answer.SerializeToString()]
 
     def blank(self, wanted: Wanted) -> bytes:
-        """The answer about an object that is not there."""
+        """Returns the response for a nonexistent object."""
         next_sequence = self.book.engine.position()[0]
         if wanted.method == "GetEnvelope":
             absent = (
@@ -454,7 +456,7 @@ def test_reads_are_answered_as_the_page_on_security_says() -> None:
     totals = AccessMachine.totals
     totals.clear()
     stateful.run_machine(AccessMachine, examples=250, steps=40)
-    # The examples do what they are meant to do.
+    # Check that the examples cover the intended cases.
     assert not {name: totals[name] for name in WANTED if totals[name] < 5}, totals
 
 
@@ -479,7 +481,7 @@ WANTED = (
 
 
 def ever_good(_key: PublicKey, row: bytes | None, _now_ns: int) -> access.Reader:
-    """Looks neither at the status of a key nor at its time."""
+    """A planted fault that ignores a key's status and expiry."""
     return access.reader_of(_key, None if row is None else row[:50] + b"\1\0" + row[52:], 0)
 
 
@@ -487,12 +489,12 @@ WHOSE: Final = access.Sight._whose
 
 
 def sees_all(sight: access.Sight, table: Table) -> None:
-    """Shows the rows of a table to all who may read some of them."""
+    """A planted fault that shows all rows of a table to anyone who may read some."""
     WHOSE(sight, table)
 
 
 def ever_fresh(_token: ReadToken, _now_ns: int) -> None:
-    """Takes old tokens."""
+    """A planted fault that accepts expired tokens."""
 
 
 @pytest.mark.parametrize(

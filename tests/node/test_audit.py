@@ -1,4 +1,4 @@
-"""Audits of a ledger that a real node has made: it holds, and nothing in it can be changed."""
+"""Audits of a real node's ledger pass, and detect any change to it."""
 
 import io
 import random
@@ -23,7 +23,7 @@ pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 @dataclass(frozen=True)
 class Ledger:
-    """A log file, what a node has signed of it, and what the node said at its end."""
+    """A log file, the node's signed checkpoints for it, and the node's final status."""
 
     genesis: Genesis
     log: bytes
@@ -39,7 +39,7 @@ class Ledger:
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def ledger(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Ledger]:
-    """With holds and a refund, which cites what was paid."""
+    """A ledger with holds and a refund that cites a payment."""
     directory = tmp_path_factory.mktemp("audit") / "cluster"
     layout = create_cluster(directory, node_count=1, now_ns=time.time_ns())
     async with node_at(layout.node_directory(1)) as node, client_of(layout) as client:
@@ -74,7 +74,7 @@ async def test_a_whole_ledger_holds(ledger: Ledger, by_specification: bool) -> N
 
 
 async def test_no_bit_can_be_changed(ledger: Ledger) -> None:
-    """Whatever is flipped, the audit says no: the last tree was signed."""
+    """The audit detects any flipped bit, because the last tree head was signed."""
     chance = random.Random(5)
     for at in [*range(BLOCK_HEADER_BYTES), *chance.sample(range(len(ledger.log)), 300)]:
         changed = bytearray(ledger.log)
@@ -103,7 +103,7 @@ async def test_another_past_is_not_the_one_that_was_signed(ledger: Ledger) -> No
 
 
 async def test_an_exported_log_is_for_its_owner(tmp_path: Path) -> None:
-    """It has the whole ledger in clear text."""
+    """The export contains the whole ledger in plain text."""
     path = tmp_path / "ledger.log"
     assert write_log([b"one", b"two"], path) == 2
     assert stat.S_IMODE(path.stat().st_mode) == 0o600

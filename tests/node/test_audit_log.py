@@ -1,4 +1,4 @@
-"""The trail of reads with AUDIT keys: what it finds, what it drops, and a full disk."""
+"""The audit log of reads by AUDIT keys: searching, dropping entries, and a full disk."""
 
 import asyncio
 import sqlite3
@@ -59,7 +59,7 @@ def test_the_oldest_reads_go_and_the_trail_says_so(tmp_path: Path) -> None:
 
 
 class Disk:
-    """Says whether there is room."""
+    """A fake disk that reports whether it has free space."""
 
     has_room = True
 

@@ -1,4 +1,4 @@
-"""Back-ups of a node that runs in this process, and a node that is made from one."""
+"""Backs up an in-process node and restores a node from the backup."""
 
 import asyncio
 import hashlib
@@ -84,7 +84,7 @@ async def run(
     part_bytes: int = 1 << 20,
     spoil: Callable[[list[tuple[bytes, bytes]]], list[tuple[bytes, bytes]]] = lambda page: page,
 ) -> list[str]:
-    """Backs up in another thread, as a command would; `spoil` changes what the node gives."""
+    """Runs a backup in a thread, as the command would. `spoil` alters the node's responses."""
 
     def work() -> list[str]:
         writer = Writer(backup, part_bytes=part_bytes)
@@ -110,11 +110,11 @@ async def pay(world: World, count: int = 1, amount: int = 1) -> None:
     alice, bob = world.alice, world.bob
     for _ in range(count):
         await world.client.transfer(alice.account, bob.account, amount, signer=alice.owner)
-    world.node.proofs._newest_at_s -= 10  # else the newest checkpoint may be a second old
+    world.node.proofs._newest_at_s -= 10  # or the newest checkpoint may be a second old
 
 
 def audited(backup: Backup) -> bytes:
-    """Applies all of it; returns the digest of the state."""
+    """Replays the backup and returns the state digest."""
     signed = backup.signed()
     assert signed is not None
     backup.read_back()
@@ -165,7 +165,7 @@ async def test_only_auditors_read_the_log(world: World, backup: Backup) -> None:
 
 
 async def test_a_node_that_gives_another_log_is_not_believed(world: World, backup: Backup) -> None:
-    """It leaves a block out, changes one, or lies about what became of it."""
+    """The node omits a block, alters one, or misreports its results."""
     with pytest.raises(InsufficientFunds):
         await pay(world, amount=1 << 50)
     await pay(world)
@@ -236,7 +236,7 @@ async def test_damage_is_found_and_stops_the_next_run(world: World, backup: Back
 async def test_who_edits_a_back_up_and_its_hashes_is_found_out(
     world: World, backup: Backup
 ) -> None:
-    """What nodes have signed cannot be edited."""
+    """The nodes' signatures expose the edit."""
     await pay(world, 2)
     await run(world, backup)
     (part,) = backup.contents.parts
@@ -283,7 +283,7 @@ async def test_contents_that_make_no_sense_are_refused(
 async def test_nodes_that_join_are_signed_for_by_those_before(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Somebody who invents a node could else sign the rest of the log with its keys."""
+    """Otherwise an attacker could invent a node and sign the rest of the log with its keys."""
     ledger, blocks, build = members.Ledger(), list[bytes](), members.block.build
 
     def built(*given: Any) -> bytes:
@@ -344,7 +344,7 @@ def decided(operator: SigningKey, backup: Backup) -> Note:
 
 
 def kept(world: World, directory: Path) -> Path:
-    """What an operator keeps of a node elsewhere, put into a new directory."""
+    """Copies the node's identity and settings, which an operator stores separately."""
     home = world.layout.node_directory(1)
     shutil.copytree(home / IDENTITY_DIRECTORY, directory / IDENTITY_DIRECTORY)
     shutil.copy(home / CONFIG_FILE, directory)
@@ -384,7 +384,7 @@ async def test_a_ledger_that_lives_is_not_given_up(
 
 
 async def test_a_node_with_another_log_adds_nothing(tmp_path: Path) -> None:
-    """Two nodes of one genesis that have never met: whoever ran the second one made it up."""
+    """Two nodes share a genesis but never met, so the second one's log is fabricated."""
     layout = create_cluster(tmp_path / "cluster", node_count=1, now_ns=time.time_ns())
     home, other = layout.node_directory(1), tmp_path / "other"
     shutil.copytree(home, other)
@@ -426,7 +426,7 @@ async def test_it_takes_as_many_operators_as_the_genesis_says(tmp_path: Path) ->
 
 
 async def test_a_revoked_key_decides_nothing(tmp_path: Path) -> None:
-    """Its thief could have signed before: such a decision makes no nodes either."""
+    """A decision that the key's thief signed earlier cannot restore nodes either."""
     layout = create_cluster(tmp_path / "cluster", node_count=1, now_ns=time.time_ns())
     heir, thief = SigningKey(b"\x52" * 32), layout.operator_key
     home, backup, new = layout.node_directory(1), tmp_path / "backup", tmp_path / "node-1"
@@ -453,7 +453,7 @@ async def test_a_copy_keeps_to_its_rate() -> None:
     for size_bytes, pause_s in ((50, 0.0), (50, 1.0), (50, 10.0), (100, 0.0)):
         rests.append(pace.rest_s(size_bytes))
         now_s += pause_s
-    assert rests == [0.5, 1.0, 0.5, 1.0]  # nothing is made up for
+    assert rests == [0.5, 1.0, 0.5, 1.0]  # idle time earns no burst
 
 
 async def test_a_node_that_is_made_from_it_has_the_same_ledger(

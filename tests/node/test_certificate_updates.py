@@ -1,4 +1,4 @@
-"""Which certificates a node takes from whoever brings them."""
+"""Which offered certificates a node accepts."""
 
 import ssl
 from collections.abc import Callable
@@ -30,7 +30,7 @@ HOSTS = ("node4.example",)
 
 @pytest.fixture
 def now_ns() -> int:
-    """Certificates of today are valid by the machine's own clock."""
+    """A time at which new certificates are valid by the system clock."""
     certificate = x509.load_pem_x509_certificate(AUTHORITY.certificate_pem)
     return int(certificate.not_valid_before_utc.timestamp() * 1e9) + DAY_NS
 
@@ -57,7 +57,7 @@ def test_a_newer_certificate_for_the_same_key_is_taken(identity: NodeIdentity, n
     offers = CertificateUpdates(identity)
     assert offers.take([der(newer), der(newer)], ()) == 2
     assert current_certificate(identity) == newer
-    assert offers.take([der(identity.certificate_pem)], ()) == 0  # nobody takes it back
+    assert offers.take([der(identity.certificate_pem)], ()) == 0  # no downgrade
 
 
 @pytest.mark.parametrize(
@@ -84,7 +84,7 @@ def test_a_stranger_changes_nothing(
 
 
 def test_hosts_stay_as_they_are(identity: NodeIdentity, now_ns: int) -> None:
-    """Else whoever has the authority's key could keep clients from the node, or send them there."""
+    """Otherwise a holder of the CA key could divert clients to or from the node."""
     for hosts in ((), (*HOSTS, "node1.example")):
         other = pki.renew_node_certificate(
             AUTHORITY, identity.certificate_pem, now_ns=now_ns + DAY_NS, names=hosts
@@ -106,14 +106,14 @@ def test_an_authority_comes_and_goes_by_order(identity: NodeIdentity, now_ns: in
     assert offers.take([der(by_second)], ()) == 1
     offers.drop({hash_of(old)})
     assert trusted_authorities(identity) == new
-    offers.drop({hash_of(new)})  # nobody could connect any more
+    offers.drop({hash_of(new)})  # would leave no trusted CA
     assert trusted_authorities(identity) == new
 
 
 def test_nobody_has_the_hosts_of_others_renewed(
     identity: NodeIdentity, now_ns: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A node's operator makes a certificate that names them, and waits for the next renewal."""
+    """An operator forges a certificate with other nodes' hosts and waits for its renewal."""
     member = replace(identity.member, client_address="node4.example:7401")
     nodes = Nodes(AUTHORITY.certificate_pem, (member,))
     own, shown = pki.make_ca(now_ns=now_ns), identity.certificate_pem
@@ -131,7 +131,7 @@ def test_nobody_has_the_hosts_of_others_renewed(
 
 
 async def test_hosts_take_turns_with_what_they_bring() -> None:
-    """Whoever may connect can have a node check certificates without end."""
+    """Any host that can connect can make a node check unlimited certificates."""
     parties: list[str] = []
 
     async def run(party: str, work: Callable[[], int]) -> int:

@@ -1,4 +1,4 @@
-"""Certificates that end: a warning before, and a newer file is taken while nodes run."""
+"""Nodes warn before certificates expire and load renewed ones without restarting."""
 
 import asyncio
 import contextlib
@@ -36,14 +36,14 @@ async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
 
 
 def replace_certificate(node: Node, *, days_old: float) -> None:
-    """As `tallystick node renew`, so many days ago."""
+    """Replaces the certificate as `tallystick node renew` would have, some days ago."""
     path = node.identity.certificate_path
     now_ns = time.time_ns() - int(days_old * DAY_S) * 10**9
     path.write_bytes(pki.renew_node_certificate(node.cluster.ca, path.read_bytes(), now_ns=now_ns))
 
 
 def of_another_authority(certificate_pem: bytes) -> bytes:
-    """A certificate for the same key."""
+    """Returns a certificate for the same key from another CA."""
     other = pki.make_ca(now_ns=time.time_ns())
     old = x509.load_pem_x509_certificate(certificate_pem)
     key = load_pem_private_key(other.key_pem, password=None)
@@ -56,7 +56,7 @@ def of_another_authority(certificate_pem: bytes) -> bytes:
 
 
 def served(certificates: LinkCertificates) -> bytes:
-    """What somebody who dials is shown, PEM."""
+    """Returns the PEM certificate that the node presents to callers."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
@@ -70,7 +70,7 @@ def served(certificates: LinkCertificates) -> bytes:
 
 
 async def events_of(node: Node) -> list[tuple[str, object]]:
-    """What the watch logs at once."""
+    """Returns the events that the monitor logs immediately."""
     with capture_logs() as logs:
         task = asyncio.create_task(watch_certificate(node.identity))
         await asyncio.sleep(0)
@@ -112,7 +112,7 @@ async def test_a_file_that_cannot_be_used_changes_nothing(cluster: Cluster) -> N
 
 
 async def test_links_never_show_a_file_that_cannot_be_used(cluster: Cluster) -> None:
-    """Not even one that comes after a good one."""
+    """This includes an unusable file that replaces a valid one."""
     node = cluster.nodes[1]
     certificates = LinkCertificates(node.identity)
     path = node.identity.certificate_path
@@ -125,7 +125,7 @@ async def test_links_never_show_a_file_that_cannot_be_used(cluster: Cluster) -> 
 
 
 async def test_running_nodes_take_renewed_certificates(cluster: Cluster) -> None:
-    """Expired ones keep them apart, and their logs say so; nobody restarts."""
+    """Expired certificates disconnect the nodes, which log it and recover without a restart."""
     for node in cluster.nodes.values():
         replace_certificate(node, days_old=LIFETIME_DAYS + 1)
     with capture_logs() as logs:

@@ -1,4 +1,4 @@
-"""Which message changes a ledger over to newer rules, and what those cost that seem to."""
+"""Which messages upgrade a ledger's rules, and the cost of fake upgrade messages."""
 
 import asyncio
 import os
@@ -22,7 +22,7 @@ STRANGER = SigningKey(b"\x05" * 32)
 
 
 def upgrade(world: World, version: int = 2, approval: Approval | None = None) -> bytes:
-    """Anybody may send it: what counts are the approvals."""
+    """Builds an UPGRADE. Anyone may send it, since only the approvals count."""
     approval = approval or Approval.sign(world.operator, world.genesis.ledger_id, version)
     record = Upgrade(version, (approval,))
     content = record.encode(os.urandom(record.nonce_bytes))
@@ -31,7 +31,7 @@ def upgrade(world: World, version: int = 2, approval: Approval | None = None) ->
 
 
 def forged(world: World) -> bytes:
-    """It names the operator, whom everybody knows, and is signed by somebody else."""
+    """Builds an envelope that names the operator's public key but is signed by another key."""
     approval = Approval.sign(STRANGER, world.genesis.ledger_id, 2)
     return upgrade(world, approval=Approval(world.operator.public_key, approval.signature))
 
@@ -68,7 +68,7 @@ async def test_a_forged_approval_costs_no_signature_in_python(
     answer = rig.submit(forged(rig.world))
     await rig.proposed(1)
     rig.commit(1)
-    assert codes(await answer) == [Code.OK]  # ordered, and refused by the rules
+    assert codes(await answer) == [Code.OK]  # sequenced, then rejected by the rules
     assert rig.log.tip.rules_version == 1
 
 

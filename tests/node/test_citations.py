@@ -1,4 +1,4 @@
-"""What a block cites, as a node reads it from its store: the same as from memory, or no answer."""
+"""Cited records read from a node's store match those in memory, or the read fails."""
 
 from pathlib import Path
 
@@ -17,7 +17,7 @@ from tallystick_node.storage import LogEntry, Store
 
 
 class NodeEngine(SpecEngine):
-    """The specification, and beside it a kernel whose blocks go through a node's store."""
+    """The specification paired with a kernel whose blocks go through a node's store."""
 
     def __init__(self, genesis: bytes, store: Store) -> None:
         super().__init__(genesis)
@@ -96,7 +96,7 @@ def test_what_is_cited_and_gone_is_no_answer(engine: NodeEngine, tmp_path: Path)
 
 
 def test_each_cited_block_is_read_once(engine: NodeEngine, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Whoever cites two of them in turn would have a node read a hundred."""
+    """Otherwise citing two blocks alternately would make a node do a hundred reads."""
     book = Book(lambda _: engine)
     payment = raw.transfer(book.alice.account, book.bob.account, 1)
     first, second = (book.ok(book.alice.key, payment, payment).first_sequence for _ in range(2))

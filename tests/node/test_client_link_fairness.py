@@ -1,4 +1,4 @@
-"""A customer's link takes no more of a node than its calls over gRPC would."""
+"""A client's direct TLS connection gets no larger share of a node than gRPC calls would."""
 
 import asyncio
 import socket
@@ -23,7 +23,7 @@ EMPTY = bytes(4)
 
 
 def pour(port: int, authority: bytes, data: bytes) -> None:
-    """Sends all of it over a link of its own, and reads no answers."""
+    """Sends everything on a new direct connection without reading responses."""
     context = ssl.create_default_context(cadata=authority.decode())
     with (
         socket.create_connection(("127.0.0.1", port)) as connection,

@@ -1,4 +1,4 @@
-"""Payments go on where something else than a node answers at the port for links."""
+"""Payments continue when something other than a node listens on the direct connection port."""
 
 import asyncio
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""Programs that use links end as quietly, and with the same outcomes, as over gRPC alone."""
+"""Programs with direct TLS connections exit as cleanly, with the same outcomes, as with gRPC."""
 
 import asyncio
 import sys

@@ -1,4 +1,4 @@
-"""Links of the SDK: payments beside gRPC, within its limits, and never needed."""
+"""The SDK's direct TLS connections: optional, used alongside gRPC, and with the same limits."""
 
 import asyncio
 import gc
@@ -52,7 +52,7 @@ async def make_principals(client: AsyncClient, count: int = 1) -> set[bytes]:
 
 
 async def until_linked(client: AsyncClient) -> DirectConnection:
-    """Writes one record after another until these go over a link."""
+    """Submits records until they travel over a direct connection."""
     async with asyncio.timeout(20):
         while (link := client._connection.pool.target._link) is None:
             await make_principals(client)
@@ -79,7 +79,7 @@ async def test_records_that_follow_one_another_go_over_a_link(tmp_path: Path) ->
         assert node.connections.open_calls <= calls
 
 
-@pytest.mark.parametrize("turns", [1, 2, 3])  # before it leaves, and after
+@pytest.mark.parametrize("turns", [1, 2, 3])  # before and after it is sent
 async def test_closing_while_a_message_is_made_answers_all(tmp_path: Path, turns: int) -> None:
     async with ledger(tmp_path) as (_, _, client):
         await until_linked(client)
@@ -108,7 +108,7 @@ async def test_each_gets_its_own_row_of_a_mixed_answer_although_one_has_gone(
                 client.register_principal(next(KEYS)),
             )
         )
-        for _ in range(3):  # until they have left
+        for _ in range(3):  # until they are sent
             await asyncio.sleep(0)
         gone.cancel()
         first = (await good).receipt
@@ -141,7 +141,7 @@ async def test_a_link_that_breaks_loses_nothing_and_doubles_nothing(
             direct_connections, "encode_submit_response", lambda _: link.end() or b""
         )
         before = node.reads.next_sequence
-        await make_principals(client)  # sent again over gRPC, and answered with its first outcome
+        await make_principals(client)  # resent over gRPC, and gets its original outcome
         monkeypatch.undo()
         assert link.ended.is_set()
         assert node.reads.next_sequence <= before + 2  # the node's own ticks count, too
@@ -168,7 +168,7 @@ async def test_each_message_of_a_link_is_late_by_its_own_time() -> None:
     link = DirectConnection()
     link.connection_made(SimpleNamespace(write=len, abort=lambda: None))
     answers = [link.send(b"", seconds) for seconds in (60, 0.2, 0.05)]
-    link.data_received(b"\1")  # the node is there
+    link.data_received(b"\1")  # the node is alive
     await asyncio.wait(answers[1:], timeout=10)
     assert [each.done() for each in answers] == [False, True, True]
     link.end()
@@ -220,7 +220,7 @@ def test_without_a_link_no_envelope_overtakes_its_deadline(monkeypatch: pytest.M
 
 
 def test_sending_goes_on_after_a_link_was_ended_while_no_loop_ran() -> None:
-    """As by a fork between two runs of one event loop."""
+    """This happens after a fork between two runs of one event loop."""
     pool, sent = NodePool(["127.0.0.1:1"], None), list[bytes]()
     submitter = Submitter(pool, None, Environment(), 60)
     envelope = Stored(bytes(384), bytes(16), bytes(16), 0, 1)
@@ -245,7 +245,7 @@ def test_sending_goes_on_after_a_link_was_ended_while_no_loop_ran() -> None:
 
 
 class Gone:
-    """A connection whose other end has gone, which the event loop has not noticed yet."""
+    """A connection whose peer has closed it before the event loop noticed."""
 
     def __init__(self, connection: asyncio.Transport) -> None:
         self._connection = connection

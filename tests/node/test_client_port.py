@@ -1,4 +1,4 @@
-"""Calls that take no answer, on the client port's own server without a ledger behind it."""
+"""Tests the client port's server, without a ledger, with clients that read no responses."""
 
 import asyncio
 import contextlib
@@ -20,7 +20,7 @@ METHOD: Final = "/a.B/Echo"
 
 
 class Watched(ConnectionTable):
-    """Says when the last open call has ended."""
+    """A connection table that signals when the last open call ends."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -41,7 +41,7 @@ async def _echo(_: object, context: "aio.ServicerContext[bytes, bytes]") -> None
 async def echoing(
     monkeypatch: pytest.MonkeyPatch, *options: tuple[str, int]
 ) -> AsyncIterator[tuple[str, Watched]]:
-    """A client port that answers each message of a stream with itself."""
+    """Runs a client port that echoes each message of a stream."""
     monkeypatch.setitem(RULES, METHOD, RULES["/grpc.health.v1.Health/Check"])
     changed = (dict(CLIENT_SERVER_OPTIONS) | dict(options)).items()
     monkeypatch.setattr(client_port, "CLIENT_SERVER_OPTIONS", tuple(changed))
@@ -61,7 +61,7 @@ async def echoing(
 
 
 def _deaf(address: str) -> RawConnection:
-    """A connection with one call, whose message is read and whose answer cannot be sent."""
+    """Opens a call with a zero window, so the server cannot send its response."""
     connection = RawConnection(address, None, window_bytes=0)
     connection.call(1, METHOD)
     connection.data(1, grpc_message(b"hello"), patience_s=5)
@@ -69,7 +69,7 @@ def _deaf(address: str) -> RawConnection:
 
 
 def _trailers(connection: RawConnection, patience_s: float) -> bytes:
-    """What the call's end says; empty if it does not come."""
+    """Returns the call's trailers, or empty bytes on timeout."""
     for _ in range(int(patience_s / 0.05)):
         if connection.has_ended(1) or not connection.pump(0.05):
             break
@@ -79,7 +79,7 @@ def _trailers(connection: RawConnection, patience_s: float) -> bytes:
 async def test_who_takes_an_answer_too_late_is_cut_off(monkeypatch: pytest.MonkeyPatch) -> None:
     async with echoing(monkeypatch) as (address, book):
         with await asyncio.to_thread(_deaf, address) as connection:
-            # Twice what it has; longer only makes it later still.
+            # Wait twice the write timeout. A longer wait does no harm.
             assert b"not taken" not in await asyncio.to_thread(_trailers, connection, 0.5)
             assert not connection.has_ended(1)
             assert book.open_calls == 1
@@ -90,7 +90,7 @@ async def test_who_takes_an_answer_too_late_is_cut_off(monkeypatch: pytest.Monke
 
 
 async def test_who_takes_none_goes_with_its_connection(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It stays and answers pings; nothing but the connection's age ends it."""
+    """The client still answers pings, so only the maximum connection age closes it."""
     age = ("grpc.max_connection_age_ms", 500), ("grpc.max_connection_age_grace_ms", 200)
     async with echoing(monkeypatch, *age) as (address, book):
         with await asyncio.to_thread(_deaf, address):
@@ -115,7 +115,7 @@ async def test_a_connection_without_calls_is_closed(monkeypatch: pytest.MonkeyPa
         with await asyncio.to_thread(RawConnection, address, None) as connection:
             assert await asyncio.to_thread(_is_told_to_go, connection)
         with await asyncio.to_thread(_deaf, address) as busy:
-            # One with a call is not idle, however little it does.
+            # A connection with an open call is never idle.
             assert not await asyncio.to_thread(_is_told_to_go, busy, patience_s=1.5)
 
 

@@ -1,4 +1,4 @@
-"""Whose clock is right: a majority decides, nobody alone; what a node does whose own is off."""
+"""A majority decides whose clock is right. Tests what a node does when its clock is wrong."""
 
 import shutil
 from dataclasses import replace
@@ -20,7 +20,7 @@ TOLERANCE_NS = SECOND_NS // 2
 
 
 def heard(*clocks_s: float, log_time_ns: int = 0, sync_ns: int = 0, nodes: int = 3) -> Clocks:
-    """What a node knows whose peers' clocks are so many seconds from right."""
+    """Returns a node's view of peers whose clocks are off by the given seconds."""
     clocks = Clocks(nodes // 2 + 1, TOLERANCE_NS)
     for peer, off_s in enumerate(clocks_s, 2):
         vitals = HealthProbe(NOW_NS + int(off_s * SECOND_NS), log_time_ns, sync_ns)
@@ -29,7 +29,7 @@ def heard(*clocks_s: float, log_time_ns: int = 0, sync_ns: int = 0, nodes: int =
 
 
 def at(off_s: float = 0, later_s: float = 0) -> Moment:
-    """The clocks of a node, so far from right, so much later than it heard the others."""
+    """Returns a node's clocks, off by `off_s`, `later_s` after it probed its peers."""
     return Moment(NOW_NS + int((off_s + later_s) * SECOND_NS), int(later_s * SECOND_NS))
 
 
@@ -40,10 +40,10 @@ def at(off_s: float = 0, later_s: float = 0) -> Moment:
         (-15, (0, 0), -15),
         (3600, (0, 0), 3600),
         (-2, (0, 0), 0),  # clients' ids still pass
-        (0.4, (0, 0), 0),  # the others still take its blocks
+        (0.4, (0, 0), 0),  # peers still accept its blocks
         (0, (-15, 0), 0),  # one liar
         (0, (10**9, 0), 0),
-        (0, (10**9,), 0),  # nobody to decide
+        (0, (10**9,), 0),  # no majority
         (-15, (0,), 0),
     ],
 )
@@ -55,7 +55,7 @@ def test_a_clock_is_off_if_a_majority_says_so(
 
 @pytest.mark.parametrize("liar_s", [-(10**9), 0, 10**9])
 def test_one_node_talks_no_good_leader_out_of_leading(liar_s: int) -> None:
-    """Whatever it says of its clock and its disk, as long as another one answers, too."""
+    """One peer's clock and disk reports change nothing while another peer responds."""
     clocks = heard(0, sync_ns=SLOW_SYNC_NS)
     clocks.heard(3, HealthProbe(NOW_NS + liar_s * SECOND_NS, 0, 1), 0, 0)
     assert not clocks.is_slow(SLOW_SYNC_NS, at())
@@ -65,21 +65,21 @@ def test_one_node_talks_no_good_leader_out_of_leading(liar_s: int) -> None:
 
 
 def test_the_log_is_a_witness_against_a_clock_that_is_days_ahead() -> None:
-    """Two nodes are left; one was started in another century."""
+    """Two nodes remain, and one was started with a clock in another century."""
     century_s = 73 * 365 * 86_400
     assert heard(0).off_ns(at(century_s), NOW_NS - SECOND_NS) == century_s * SECOND_NS
     assert heard(0).off_ns(at(century_s), 0) == 0, "an empty ledger"
-    # After an idle week the other one comes up with a clock from before the last block.
+    # After an idle week, the peer starts with a clock earlier than the last block.
     assert heard(-(10**8)).off_ns(at(), NOW_NS - 7 * DAY_NS) == 0
 
 
 @pytest.mark.parametrize(
     ("own_s", "peers_s", "until_s"),
     [
-        (-3600, (0, 0), 0.5),  # a node with a slow clock takes what both others take
-        (0, (10**9, 0), 0.5),  # and nobody takes one node's word
+        (-3600, (0, 0), 0.5),  # a slow clock accepts what both peers accept
+        (0, (10**9, 0), 0.5),  # one peer alone is not trusted
         (0, (10**9, -15), -14.5),
-        (-15, (0,), 0.5),  # two are left, and the later clock counts
+        (-15, (0,), 0.5),  # with two nodes, the later clock counts
         (0, (10**9,), 60),  # up to a minute
         (0, (), None),
     ],
@@ -94,7 +94,7 @@ def test_how_late_a_block_may_be(
 
 @pytest.mark.parametrize(("own_s", "is_taken"), [(0, False), (-0.4, False), (-2, True)])
 def test_an_id_from_the_future_says_nothing_about_a_clock_that_is_right(own_s, is_taken):
-    """Anybody can write one that is just too new here, and a moment later is not for the others."""
+    """Any client can pick an id that is just too new here but valid for peers a moment later."""
     own = at(own_s)
     id_time_ns = own.clock_ns + 5 * SECOND_NS + 1
     assert heard(0, 0).would_take_id(id_time_ns, own, 5 * SECOND_NS) == is_taken
@@ -127,11 +127,11 @@ def test_vitals_of_earlier_releases_say_less() -> None:
     assert HealthProbe.decode(first.encode()[:-17]) is None
 
 
-# -- what follows ----------------------------------------------------------------------------------
+# -- how a leader reacts ---------------------------------------------------------------------------
 
 
 class Judged:
-    """A node that leads, and what it did."""
+    """A fake leader that records its actions."""
 
     def __init__(
         self,
@@ -155,7 +155,7 @@ class Judged:
             self,
             clocks,
             clock_ns=lambda: NOW_NS + int(off_s * SECOND_NS),
-            monotonic_s=lambda: 0.0,  # `heard` heard the others just now
+            monotonic_s=lambda: 0.0,  # the probes in `heard` are fresh
             sync_ns=lambda: sync_ns,
             act=lambda step: step(),
             alarm=self.alarms.append,
@@ -199,7 +199,7 @@ def test_a_leader_whose_clock_is_off_says_so_and_hands_over() -> None:
 
 
 def test_a_leader_with_a_block_that_the_others_refuse_falls_silent() -> None:
-    """No successor would ever get the whole log, so handing over would not end."""
+    """No successor could get the whole log, so a leadership transfer would never finish."""
     node = Judged(heard(0, 0), 15)
     node.tip = ChainTip(9, NOW_NS + 15 * SECOND_NS)
     node.fitness.judge()
@@ -207,13 +207,13 @@ def test_a_leader_with_a_block_that_the_others_refuse_falls_silent() -> None:
     node.uncommitted_entries = 1
     node.fitness.judge()
     assert node.done[2:] == ["reluctant", "silent"]
-    node.tip = ChainTip(9, NOW_NS)  # one that they take
+    node.tip = ChainTip(9, NOW_NS)  # a block that peers accept
     node.fitness.judge()
     assert node.done[4:] == ["reluctant", "hands over"]
 
 
 def test_a_leader_that_refuses_ids_which_the_others_take_hands_over() -> None:
-    """Also where two are left, of which nobody knows whose clock is right."""
+    """This includes two remaining nodes, where neither clock is known to be right."""
     made_ns = NOW_NS
     for peers_s in ((0, 0), (0,)):
         node = Judged(heard(*peers_s), -15)
@@ -241,7 +241,7 @@ def test_a_leader_with_a_slow_disk_hands_over_if_the_others_are_faster() -> None
 
 
 def test_a_clock_in_another_century_dates_nothing_unless_the_operator_vouches_for_it() -> None:
-    """All nodes of one machine have the same clock, so the others agree."""
+    """Nodes on one machine share a clock, so the peers agree with the wrong time."""
     off_s = CLOCK_LEAP_NS / SECOND_NS + 1
     node = Judged(heard(off_s, off_s), off_s)
     node.fitness.judge()
@@ -258,14 +258,14 @@ def test_a_leader_says_until_when_log_time_is_ahead() -> None:
     assert (node.done, node.kinds) == ([], [AlarmKind.LOG_TIME_AHEAD])
     assert "3600 s ahead" in node.alarms[0].detail
     assert "until 2027-01-15T09:00:00Z" in node.alarms[0].detail
-    for others in (heard(), heard(3600)):  # it may be its own clock that is an hour behind
+    for others in (heard(), heard(3600)):  # its own clock may be an hour behind
         node = Judged(others)
         node.tip = ChainTip(9, NOW_NS + 3600 * SECOND_NS)
         node.fitness.judge()
         assert node.kinds == []
 
 
-# -- who has forgotten something ------------------------------------------------------------------
+# -- stale replicas -------------------------------------------------------------------------------
 
 
 def test_a_restored_node_asks_all_others_before_it_votes(tmp_path: Path) -> None:
@@ -305,9 +305,9 @@ def test_a_leader_names_the_peer_that_has_less_than_it_acknowledged() -> None:
     node.fitness.compare_logs(2, HealthProbe(0, 0, 0, 7, 6, 40), 40)
     node.fitness.compare_logs(
         2, HealthProbe(0, 0, 0, 8, 6, 3), 40
-    )  # of a later term: all may be right
+    )  # in a later term this may be valid
     assert node.kinds == []
-    for _ in range(3):  # it may lie, and must not have the leader hand over all the time
+    for _ in range(3):  # a lying peer must not force repeated leadership transfers
         node.fitness.compare_logs(3, HealthProbe(0, 0, 0, 7, 6, 39), 40)
     assert [(alarm.kind, alarm.peer) for alarm in node.alarms] == [(AlarmKind.OLDER_COPY, 3)]
     assert node.done == ["hands over, not to 3"]

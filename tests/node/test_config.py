@@ -71,7 +71,7 @@ def test_the_settings_place_each_node_of_the_ledger(tmp_path: Path) -> None:
         ("127.0.0.1:7002", "127.0.0.1:7102"),
     ]
     assert [each.ledger_key for each in members] == [each.ledger_key for each in genesis.nodes]
-    # Of one that the ledger does not have nothing follows.
+    # Settings for a node that is not in the ledger are ignored.
     assert list(config.membership(make_genesis(node_count=1)).members) == [1]
     with pytest.raises(ConfigError, match=r"node\.toml: nodes has no entry for .* ledger: 3, 4$"):
         config.membership(make_genesis(node_count=4))
@@ -296,7 +296,7 @@ def test_a_node_without_its_environment_starts_again(monkeypatch: pytest.MonkeyP
     assert (program, arguments[1:]) == (sys.executable, ["-m", "tallystick_node", "node-1"])
     for name, value in environment.items():
         monkeypatch.setenv(name, value)
-    restart_with_environment()  # it has all of it by now
+    restart_with_environment()  # the environment is already complete
     monkeypatch.delenv("MALLOC_TOP_PAD_")
     monkeypatch.setattr(sys, "argv", ["tallystick", "node", "run", "node-1"])
     restart_with_environment()  # a test that runs the command in its own process

@@ -20,7 +20,7 @@ def same_everywhere(net: Net, blocks: list[bytes]) -> bool:
     return all(shell.blocks == blocks for shell in net.shells.values())
 
 
-# -- the ordinary way ------------------------------------------------------------------------------
+# -- normal operation ------------------------------------------------------------------------------
 
 
 def test_blocks_commit_everywhere_in_order(net: Net) -> None:
@@ -191,7 +191,7 @@ def test_a_bad_block_leaves_evidence_and_ends_trust_for_the_term(net: Net) -> No
         assert alarm.evidence is not None
         assert alarm.evidence.code == 4
     assert leader.blocks == []
-    # Sooner than the liar would fall silent of itself: its heartbeats do not count any more.
+    # Sooner than the liar would step down, because its heartbeats are now ignored.
     honest = net.elect(among=tuple(s.raft_id for s in net.others(leader)), ticks=40)
     assert honest.shell.term > term
     blocks = [honest.propose(), honest.propose()]
@@ -215,13 +215,13 @@ def test_entries_that_are_in_the_log_are_not_checked_again(net: Net) -> None:
 
 
 def test_two_appends_for_one_place_are_both_checked(net: Net) -> None:
-    """A lying leader sends another block for an index that is under check already."""
+    """A dishonest leader sends a second block for an index that is already being checked."""
     leader = net.elect()
     follower, other = net.others(leader)
     net.cut_off = {other.raft_id}
     follower.hold_checks = True
     tip = leader.shell.tip
-    # The same frame with another payload: index and term the same, the content not.
+    # Same index and term, different payload.
     frames = _append_frames(leader, follower, block(tip, filler=7), block(tip, filler=BAD))
     for frame in frames:
         follower.shell.receive(leader.raft_id, frame, net.now_ns)
@@ -235,7 +235,7 @@ def test_two_appends_for_one_place_are_both_checked(net: Net) -> None:
 
 
 def test_what_was_checked_against_another_log_is_checked_again(net: Net) -> None:
-    """Two blocks promise different tips for one place; what continues the loser must not pass."""
+    """Two blocks compete for one index. A block that continues the loser must be rejected."""
     leader = net.elect()
     follower, other = net.others(leader)
     net.cut_off = {other.raft_id}
@@ -250,14 +250,14 @@ def test_what_was_checked_against_another_log_is_checked_again(net: Net) -> None
     while follower.checks:
         follower.answer_check()
         follower.carry_out()
-    # `one` came first and stands; `behind_two` does not continue it and was found out.
+    # `one` came first and stays. `behind_two` does not continue it and was rejected.
     assert follower.log[2].payload == one
     assert 3 not in follower.log
     assert [alarm.kind for alarm in follower.alarms] == [AlarmKind.BAD_BLOCK]
 
 
 def test_what_was_in_the_log_and_is_not_any_more_is_checked(net: Net) -> None:
-    """An entry passed as known; then another leader replaced the one that was known."""
+    """An entry skipped its check as already known, then another leader replaced the known one."""
     leader = net.elect()
     follower, other = net.others(leader)
     net.cut_off = set(NODES)
@@ -290,7 +290,7 @@ def test_an_empty_append_does_not_overtake_the_ones_under_check(net: Net) -> Non
     made = leader.propose()
     net.settle()
     net.tick(3)
-    assert leader.blocks == [made]  # committed by the other two; the news travels as an append
+    assert leader.blocks == [made]  # committed by the other two, and announced in an append
     assert net.rejections == 0
     slow.answer_check()
     net.settle()
@@ -305,7 +305,7 @@ def _frame(
     previous: tuple[int, int],
     entries: Sequence[tuple[int, bytes]],
 ) -> bytes:
-    """An append of (term, payload) entries behind `previous` (layout: core/src/raft/frame.rs)."""
+    """Encodes an append of (term, payload) entries after `previous` (core/src/raft/frame.rs)."""
     words = (sender.raft_id, to.raft_id, term, previous[1], previous[0], 0, 0, 0)
     return b"".join(
         (
@@ -380,7 +380,7 @@ def test_a_block_a_little_ahead_is_taken(net: Net) -> None:
 
 
 def test_a_late_block_is_taken_by_the_word_of_the_others_and_not_of_its_sender(net: Net) -> None:
-    """A node with a slow clock catches up; whoever sends the block says that it is committed."""
+    """A node with a slow clock catches up. The sender's claim of a commit is not enough."""
     leader = net.elect()
     slow = net.others(leader)[0]
     net.cut_off = {slow.raft_id}
@@ -398,7 +398,7 @@ def test_a_late_block_is_taken_by_the_word_of_the_others_and_not_of_its_sender(n
 
 
 def test_one_node_cannot_date_the_log_to_the_end_of_time(net: Net) -> None:
-    """It says that its block is committed, in a term that it has not won."""
+    """The node claims that its block is committed, in a term that it has not won."""
     liar, follower = net[3], net[1]
     last_ns = 2**64 - 2
     frame = _frame(liar, follower, 5, (0, 0), [(5, block(ChainTip(1, 0), timestamp_ns=last_ns))])
@@ -437,7 +437,7 @@ def test_reluctant_nodes_leave_an_election_to_others_and_stand_if_there_are_none
 
 
 def test_another_leads_at_once_when_a_leader_falls_silent(net: Net) -> None:
-    """Although the others have just heard from it, and lack the block that they refuse."""
+    """This works although the followers just heard from it and lack the rejected block."""
     leader = net.elect()
     returning, follower = net.others(leader)
     net.cut_off = {returning.raft_id}
@@ -461,7 +461,7 @@ def test_a_silent_leader_speaks_again_when_nobody_takes_over(net: Net) -> None:
     for shell in net.others(leader):
         shell.hold_checks = True
     made = leader.propose()
-    for _ in range(55):  # the followers hear heartbeats, but check nothing
+    for _ in range(55):  # the followers get heartbeats but check nothing
         leader.shell.tick()
         net.settle()
     roles = [leader.shell.role]
@@ -515,7 +515,7 @@ def test_leadership_is_handed_to_the_longest_log(net: Net) -> None:
 
 @pytest.mark.thorough
 def test_random_schedules_never_commit_two_blocks_for_one_place() -> None:
-    """Cuts, held checks and syncs, lying leaders: all nodes commit prefixes of one history."""
+    """Under partitions, delays and dishonest leaders, all nodes commit prefixes of one log."""
     lies = committed = 0
     for seed in range(100):
         rng = random.Random(seed)
@@ -536,7 +536,7 @@ def test_random_schedules_never_commit_two_blocks_for_one_place() -> None:
             tip = after(payload)
         lies += len(bad)
         committed += len(longest)
-    # The schedules do what they are meant to do.
+    # Check that the schedules cover the intended cases.
     assert lies > 100
     assert committed > 1000
 

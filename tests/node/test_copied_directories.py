@@ -1,4 +1,4 @@
-"""What tells a node's directory from copies of it, by real files and all that is done to them."""
+"""Distinguishing a node's original directory from copies, using real file operations."""
 
 import asyncio
 import itertools
@@ -75,14 +75,14 @@ def test_an_original_stays_one(home: Path, act: Callable[[Path], None]) -> None:
 
 
 class PowerCutError(BaseException):
-    """Ends the process at once."""
+    """Simulates a power cut that ends the process immediately."""
 
 
 @pytest.mark.parametrize("step", ["_name", "os.fsync", "Path.rename", "Path.unlink"])
 def test_no_crash_makes_a_copy_of_an_original_or_the_reverse(
     home: Path, monkeypatch: pytest.MonkeyPatch, step: str
 ) -> None:
-    """Its last step is done or not, and what it wrote before the sync is there or not."""
+    """The last step may or may not be done, and unsynced writes may or may not survive."""
 
     def end(*_args: object, **_options: object) -> None:
         raise PowerCutError
@@ -113,11 +113,11 @@ def test_a_full_disk_leaves_the_mark_as_it_is(home: Path, monkeypatch: pytest.Mo
     assert inode_and_content(home) == before
 
 
-# -- ways to put a back-up in place ----------------------------------------------------------------
+# -- ways to restore a backup ----------------------------------------------------------------------
 
 
 def _copy(backup: Path, home: Path) -> None:
-    """`cp -a` after `rm -r`: file systems use inodes again at once."""
+    """Emulates `rm -r` and `cp -a`. File systems reuse inodes immediately."""
     shutil.rmtree(home)
     shutil.copytree(backup, home)
 
@@ -134,7 +134,7 @@ def _tar(backup: Path, home: Path) -> None:
 def _synchronise(
     backup: Path, home: Path, *, in_place: bool = False, keep_times: bool = True
 ) -> None:
-    """As `rsync -a --delete` does it: equal size and time (in seconds) is an equal file."""
+    """Emulates `rsync -a --delete`, which skips files with equal size and mtime in seconds."""
     for path in home.rglob("*"):
         if path.is_file() and not (backup / path.relative_to(home)).exists():
             path.unlink()
@@ -176,7 +176,7 @@ WAYS = [_copy, _tar, _synchronise, _in_place, _over_it, _store_alone]
 
 
 def _a_second_later(home: Path) -> None:
-    """Times that tools compare in seconds differ between two marks of a running node."""
+    """Makes two markers of a running node differ for tools that compare times in seconds."""
     path = home / "db" / ORIGINAL_FILE
     found = path.stat()
     os.utime(path, ns=(found.st_atime_ns, found.st_mtime_ns + 1_000_000_000))
@@ -188,7 +188,7 @@ def test_a_back_up_that_is_put_back_is_a_copy(
 ) -> None:
     backup = home.with_name("backup")
     shutil.copytree(home, backup)
-    for _ in range(2):  # inodes come and go in turns
+    for _ in range(2):  # inode numbers alternate
         assert not is_copy(home), "a start"
         _a_second_later(home)
         put_back(backup, home)
@@ -210,7 +210,7 @@ def test_without_birth_times_the_inode_has_to_do(
 ) -> None:
     backup = home.with_name("backup")
     shutil.copytree(home, backup)
-    with monkeypatch.context() as patch:  # a new kernel may know more than the one that wrote
+    with monkeypatch.context() as patch:  # a newer kernel may report more than the writer's did
         patch.setattr(stale_replica, "_made_ns", lambda _path: 0)
         assert is_copy(backup)
         assert not is_copy(home)
@@ -241,7 +241,7 @@ async def test_a_running_node_makes_a_new_mark_after_it_wrote(
 ) -> None:
     monkeypatch.setattr(stale_replica, "ORIGINAL_INTERVAL_S", 0)
     marks, asked = [inode_and_content(home)], asyncio.Event()
-    # How often it has synced, and whether it is the original, each time that it looks.
+    # For each poll: the sync count, and whether the directory is the original.
     looks = itertools.chain([(1, False), (1, True), (1, True), (2, True)], itertools.repeat(None))
     now = (0, False)
 
@@ -265,7 +265,7 @@ async def test_a_running_node_makes_a_new_mark_after_it_wrote(
 
 
 def _mark_as_before(home: Path) -> None:
-    """What earlier releases wrote."""
+    """Writes the marker that earlier releases wrote."""
     incarnation, synced = (home / "INCARNATION").stat(), (home / "db" / "SYNCED").stat()
     mark = f"{incarnation.st_ino} {incarnation.st_ctime_ns} {synced.st_ino}\n"
     (home / ORIGINAL_FILE).write_text(mark)
@@ -273,7 +273,7 @@ def _mark_as_before(home: Path) -> None:
 
 @pytest.fixture
 def old(home: Path) -> Path:
-    """A directory that the new release has not started yet."""
+    """A directory on which the new release has not been started yet."""
     (home / "db" / ORIGINAL_FILE).unlink()
     _mark_as_before(home)
     return home
@@ -307,7 +307,7 @@ def _a_second_later_synced(home: Path) -> None:
 
 
 def _in_place_without_times(backup: Path, home: Path) -> None:
-    """As `cp -r backup/. home`."""
+    """Emulates `cp -r backup/. home`."""
     for path in filter(Path.is_file, each(backup)):
         (home / path.relative_to(backup)).write_bytes(path.read_bytes())
 

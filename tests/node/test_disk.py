@@ -1,4 +1,4 @@
-"""A disk that fills: the node stops taking work while there is room for all else."""
+"""As its disk fills, a node rejects new work while it still has space for everything else."""
 
 import asyncio
 import os
@@ -22,7 +22,7 @@ SIZE = 500 * GIB
 
 
 class Disk:
-    """The disk that nodes see; its size is 500 GiB."""
+    """A fake 500 GiB disk."""
 
     def __init__(self) -> None:
         self.free = 100 * GIB
@@ -48,7 +48,7 @@ async def test_a_node_warns_refuses_hands_over_and_takes_work_again(
 
     async def hand_over() -> bool:
         handed_over.append(now_s)
-        return len(handed_over) > 1  # the first time it does not lead yet
+        return len(handed_over) > 1  # not yet the leader on the first call
 
     watch = DiskMonitor(store, NodeMetrics(), hand_over, clock_s=lambda: now_s)
     with capture_logs() as logs:
@@ -61,7 +61,7 @@ async def test_a_node_warns_refuses_hands_over_and_takes_work_again(
         "the disk is full: the node takes no new work",
         "the disk has room again: the node takes work",
     ]
-    assert handed_over == [0.0, 0.0]  # once as the leader: the others may be full, too
+    assert handed_over == [0.0, 0.0]  # only once as leader: the others may be full too
     disk.free, now_s = GIB // 2, 61.0
     await watch.look()
     disk.free = GIB // 8
@@ -88,7 +88,7 @@ async def test_what_the_store_has_in_memory_is_room_that_it_needs(
 async def test_another_program_takes_the_rest_of_the_disk(
     tmp_path: Path, disk: Disk, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """What is in memory can be written out only with the room that was kept back."""
+    """Flushing the data in memory needs the reserved space."""
     store = new_store(tmp_path)
     watch = DiskMonitor(store, NodeMetrics(), lambda: asyncio.sleep(0, result=False))
     store.write([([entry(index, size=1 << 20) for index in range(1, 21)], None)])
@@ -98,7 +98,7 @@ async def test_another_program_takes_the_rest_of_the_disk(
     assert kept > store.unwritten_bytes()
     written_out_with: list[int] = []
     monkeypatch.setattr(store, "write_out", lambda: written_out_with.append(disk.free_now()))
-    disk.free = 50 << 20  # it is under way, and would take what is given back
+    disk.free = 50 << 20  # the program is still writing and would take the reserve
     await watch.look()
     disk.free = 0
     await watch.look()

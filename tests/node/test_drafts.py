@@ -1,4 +1,4 @@
-"""A directory that follows a draft of the rules is refused by name; all others start."""
+"""A directory that uses a draft of the rules is rejected by name. All others start."""
 
 import os
 import subprocess

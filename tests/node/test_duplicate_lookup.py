@@ -1,4 +1,4 @@
-"""TOO_LATE is for ever: it is not said while a copy that came before may still be ordered."""
+"""TOO_LATE is final, so it is not returned while an earlier copy may still be sequenced."""
 
 import asyncio
 import time
@@ -26,7 +26,7 @@ SECOND_NS = 1_000_000_000
 
 @dataclass
 class Past:
-    """A ledger, and what looks into its past."""
+    """A ledger and its duplicate lookup."""
 
     world: World
     store: Store
@@ -37,7 +37,7 @@ class Past:
         return self.world.kernel.status().min_next_timestamp_ns
 
     def envelope(self, number: int, valid_until_ns: int) -> bytes:
-        """One of a party's, with a record that needs nothing."""
+        """Returns a party's envelope with a record that has no preconditions."""
         milliseconds = (valid_until_ns - 5 * SECOND_NS) // 1_000_000
         traffic = self.world.traffic
         return seal(
@@ -80,7 +80,7 @@ async def test_too_late_is_said_once_log_time_has_passed_and_not_before(past: Pa
     assert await past.originals.by_header([late]) == [Code.OVERLOADED]
     assert past.originals.undecided_until_ns == until_ns
     past.order(past.envelope(2, until_ns + 60 * SECOND_NS), until_ns - 1)
-    assert past.log_time_ns == until_ns  # a block of that very moment would still execute it
+    assert past.log_time_ns == until_ns  # a block at exactly this time would execute it
     assert await past.originals.by_header([late]) == [Code.OVERLOADED]
     past.order(past.envelope(3, until_ns + 60 * SECOND_NS), until_ns)
     assert await past.originals.by_header([late]) == [Code.TOO_LATE]
@@ -89,7 +89,7 @@ async def test_too_late_is_said_once_log_time_has_passed_and_not_before(past: Pa
 
 
 async def test_a_copy_that_was_in_flight_is_not_denied(past: Past) -> None:
-    """Ordered after its resend was admitted, and not in the index of ids yet."""
+    """The copy is sequenced after its resend was admitted, and is not in the id index yet."""
     until_ns = past.log_time_ns + SECOND_NS
     late = past.envelope(1, until_ns)
     past.order(late, until_ns)
@@ -99,7 +99,7 @@ async def test_a_copy_that_was_in_flight_is_not_denied(past: Past) -> None:
 
 async def test_who_does_not_hold_the_key_makes_nobody_wait(past: Past) -> None:
     late = bytearray(past.envelope(1, past.log_time_ns + SECOND_NS))
-    late[130] ^= 1  # in the signature's place or before it: it does not hold any more
+    late[130] ^= 1  # invalidates the signature
     assert await past.originals.by_header([bytes(late)]) == [Code.BAD_SIGNATURE]
     assert past.originals.undecided_until_ns == 0
 
@@ -122,7 +122,7 @@ async def test_an_idle_ledger_ticks_so_that_a_late_client_gets_its_answer(tmp_pa
                 while not node.ticker._leading:  # noqa: ASYNC110 - nobody tells the test
                     await asyncio.sleep(0.01)
             status = node.kernel.status()
-            assert not node.ticker.due(time.time_ns())  # for nobody it does not
+            assert not node.ticker.due(time.time_ns())  # no tick without a waiting client
             assert status.next_sequence == 1
             assert status.min_next_timestamp_ns <= late.valid_until_ns
             with pytest.raises(errors.TooLate):

@@ -1,4 +1,4 @@
-"""Keys that the ledger has ended are worth nothing, whoever dials, and however long ago."""
+"""A node's retired keys are rejected on inbound and outbound connections, however old."""
 
 import shutil
 import time
@@ -32,13 +32,13 @@ async def cluster(tmp_path, monkeypatch):
 
 @pytest.fixture(params=["links", "streams"])
 def _either_way(request, monkeypatch):
-    """Whoever answers or dials chooses which of them it is."""
+    """Runs with both direct connections and gRPC streams, since the peer can choose either."""
     if request.param == "streams":
         monkeypatch.setattr(Handshakes, "dialler", lambda *_: 0)
 
 
 async def start(cluster):
-    """Returns a follower, once all lanes are open."""
+    """Starts the cluster and returns a follower once all peer streams are open."""
     await cluster.start()
     await cluster.commit(1)
     await cluster.until(
@@ -48,7 +48,7 @@ async def start(cluster):
 
 
 def change_keys(cluster, thief, **keys):
-    """The others hear of keys that the thief's node does not have."""
+    """Tells the other nodes about new keys that the thief's node does not have."""
     for node in cluster.up:
         if node is not thief:
             membership = node.config.membership(cluster.genesis)
@@ -82,7 +82,7 @@ async def test_open_lanes_end_with_their_keys(cluster):
 async def test_lanes_stay_while_new_keys_are_only_announced(cluster):
     node = await start(cluster)
     change_keys(cluster, node, next_identity=b"n" * 32)
-    change_keys(cluster, node, next_identity=b"")  # the order was taken back
+    change_keys(cluster, node, next_identity=b"")  # the proposal was withdrawn
     since_s = time.monotonic()
     with capture_logs() as said:
         await cluster.until(lambda: time.monotonic() > since_s + 0.5)
@@ -90,7 +90,7 @@ async def test_lanes_stay_while_new_keys_are_only_announced(cluster):
 
 
 def new_keys(cluster, node):
-    """Gives them to a node that does not run."""
+    """Installs new keys on a stopped node."""
     shutil.rmtree(node.directory / IDENTITY_DIRECTORY)
     credentials = pki.issue_node_certificate(cluster.ca, node.raft_id, now_ns=time.time_ns())
     pki.write_node_credentials(node.directory / IDENTITY_DIRECTORY, credentials)
@@ -106,7 +106,7 @@ def table(keys, next_keys):
 
 @pytest.mark.parametrize("heard", ["only the order", "from a peer, then from its log"])
 async def test_a_node_that_lags_gets_links_with_new_keys(cluster, heard):
-    """Neither has the keys of the genesis, so streams are no way out."""
+    """Neither node has its genesis keys, so they cannot fall back to gRPC streams."""
     lagging, changed, _ = cluster.nodes.values()
     before = {node.raft_id: new_keys(cluster, node) for node in cluster.nodes.values()}
     after = before | {changed.raft_id: new_keys(cluster, changed)}
@@ -122,7 +122,7 @@ async def test_a_node_that_lags_gets_links_with_new_keys(cluster, heard):
 
 
 async def test_an_answer_in_the_last_moment_of_a_lane_does_not_count(cluster, monkeypatch):
-    """It could name accomplices after the others have lost their places."""
+    """A late response could add accomplice nodes after the earlier ones were dropped."""
     thief = await start(cluster)
     links = (await cluster.leader()).running.links
 
@@ -136,7 +136,7 @@ async def test_an_answer_in_the_last_moment_of_a_lane_does_not_count(cluster, mo
 
 @pytest.mark.usefixtures("_either_way")
 async def test_a_refusal_with_ended_keys_ends_no_node(cluster, monkeypatch):
-    """A peer's word that it knows another incarnation does."""
+    """With valid keys, a peer's report of another incarnation would stop the node."""
     thief = await start(cluster)
 
     async def accepts(*_):

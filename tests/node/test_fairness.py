@@ -1,4 +1,4 @@
-"""Turns between parties, and quotas of connections."""
+"""Tests fair queuing between parties, and per-connection quotas."""
 
 from collections import Counter
 

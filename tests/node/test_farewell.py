@@ -1,4 +1,4 @@
-"""A node that stops tells its health watchers, but waits for none of them."""
+"""A stopping node notifies its health watchers without waiting for them."""
 
 import asyncio
 
@@ -8,7 +8,7 @@ from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 
 from tallystick_node.app import announce_stop
 
-# So small a window that an answer is never taken whole.
+# A flow-control window too small to receive a whole response.
 STUBBORN = (("grpc.http2.lookahead_bytes", 5), ("grpc.http2.bdp_probe", 0))
 
 
@@ -20,7 +20,7 @@ async def test_a_watcher_that_takes_no_answers_does_not_hold_up_the_stop() -> No
     async with grpc.aio.insecure_channel(f"127.0.0.1:{port}", options=STUBBORN) as channel:
         call = health_pb2_grpc.HealthStub(channel).Watch(health_pb2.HealthCheckRequest())
         await call.wait_for_connection()
-        with pytest.raises(TimeoutError):  # so it is with this watcher
+        with pytest.raises(TimeoutError):  # this watcher is indeed stalled
             await asyncio.wait_for(
                 servicer.set("", health_pb2.HealthCheckResponse.NOT_SERVING), 0.5
             )

@@ -1,4 +1,4 @@
-"""When a group of small messages is complete, without a clock."""
+"""Tests when a group commit of small messages is complete, using fake timers."""
 
 import pytest
 
@@ -15,7 +15,7 @@ MANY = 10 * GROUP_WAIT_ABOVE
 
 
 class FakeTimers:
-    """Timers that ring when the test says so, and only the latest."""
+    """Timers that the test fires by hand. Only the latest one fires."""
 
     def __init__(self) -> None:
         self.waits: list[float] = []

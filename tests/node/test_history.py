@@ -74,7 +74,7 @@ async def test_a_page_says_where_the_next_one_begins(world: World) -> None:
     first = await world.client.list_records(world.alice, page_size=5, signer=world.market.alice)
     assert sequences(first.records) == expected[:5]
     assert first.next_sequence == world.node.reads.next_sequence
-    # What is ordered in between does not move the pages.
+    # Records added in between do not shift the pages.
     await pay(world.client, world.market, 3)
     second = await world.client.list_records(
         world.alice, page_size=5, page_token=first.page_token, signer=world.market.alice
@@ -153,7 +153,7 @@ async def test_no_page_tells_how_many_records_a_stranger_has(
 ) -> None:
     for bound in ("MAX_PAGE_CANDIDATES", "MAX_PAGE_COMPARED"):
         monkeypatch.setattr(history_reads, bound, 2, raising=False)
-    position = slice(1, 9)  # of a page token
+    position = slice(1, 9)  # within a page token
     pages = [
         await world.client.list_records(
             world.market.accounts["stranger"],
@@ -171,7 +171,7 @@ async def test_no_page_tells_how_many_records_a_stranger_has(
 
 
 async def test_records_are_those_of_their_envelopes(world: World) -> None:
-    """Against what GetEnvelope says of each, from both sides of a payment."""
+    """Compares each record with GetEnvelope's response, for both sides of a payment."""
     for record in await world.listed():
         if record.envelope_sequence is None or record.signer != world.market.alice.public_key:
             continue
@@ -247,7 +247,7 @@ async def test_times_cut_between_any_two_records(world: World) -> None:
     assert await world.listed(wanted=HistoryFilter(until_ns=1)) == []
 
 
-# --- who, and what is refused ---------------------------------------------------------------------
+# --- access control and rejections ----------------------------------------------------------------
 
 
 async def test_a_foreign_history_answers_as_that_of_nobody(world: World) -> None:
@@ -310,7 +310,7 @@ async def test_page_tokens_of_other_lists_are_refused(world: World) -> None:
 async def test_a_made_up_position_is_one_like_any_other(
     world: World, position: int, oldest_first: bool
 ) -> None:
-    """A token is no secret: with any position it gives a piece of the caller's own history."""
+    """A page token is no secret: any position returns only the caller's own history."""
     listing = history_reads.Listing(world.alice, not oldest_first)
     request = pb.ListRecordsRequest(
         account=world.alice,
@@ -358,7 +358,7 @@ async def test_questions_that_are_none_are_refused(
 async def test_conts_are_shown_to_whoever_asks_for_them(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Of records that are the account's: what is refused is its signer's alone."""
+    """This applies to the account's own records. Only its signer sees a rejected record."""
     before = await world.listed()
     alice, bob, signer = world.alice, world.bob, world.market.alice
     card, model, meters = CardId(b"\x01" * 16), NameId(b"\x02" * 16), range(3, 12)
@@ -385,11 +385,12 @@ async def test_conts_are_shown_to_whoever_asks_for_them(
     assert [meter.record, reserve.record] == made
     assert (len(meter.conts), len(transfer.conts), len(reserve.conts)) == (4 * 128, 0, 3 * 128)
     assert not any(each.conts for each in with_conts[3:])
-    assert len([each for each in with_conts if not each.data]) == 1  # the expiry at a stranger's
+    # the expiry at another's record
+    assert len([each for each in with_conts if not each.data]) == 1
     of_bob = world.client.history(bob, with_conts=True, signer=world.market.bob)
     assert not any(each.conts for each in [each async for each in of_bob])
 
-    # They count for the size of a page.
+    # CONTs count towards the page size.
     monkeypatch.setattr(history_reads, "MAX_PAGE_BYTES", 241)
     pages = [
         await world.client.list_records(alice, with_conts=flag, signer=signer)
@@ -397,7 +398,7 @@ async def test_conts_are_shown_to_whoever_asks_for_them(
     ]
     assert [len(page.records) for page in pages] == [1, 2]
     assert await world.listed(with_conts=True) == with_conts
-    # The next page of either may be asked for with them or without.
+    # Either page token can be continued with or without CONTs.
     follow = await world.client.list_records(
         alice, page_token=pages[1].page_token, with_conts=True, signer=signer
     )

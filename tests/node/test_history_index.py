@@ -1,4 +1,4 @@
-"""The index itself: live, restarted, rebuilt and searched while it moves, against the whole log."""
+"""Compares the history index with the full log while live, restarted, rebuilt and merging."""
 
 import random
 import threading
@@ -38,7 +38,7 @@ pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.thorough]
 
 @dataclass(frozen=True)
 class Ledger:
-    """A log, and what should be in whose history."""
+    """A log and the expected history of each account."""
 
     genesis: bytes
     blocks: list[bytes]
@@ -52,7 +52,7 @@ class Ledger:
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def ledger(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Ledger]:
-    """Some 300 records in as many blocks, made by a real node."""
+    """About 300 records, one per block, created by a real node."""
     layout = create_cluster(
         tmp_path_factory.mktemp("index") / "cluster", node_count=1, now_ns=time.time_ns()
     )
@@ -81,7 +81,7 @@ def replay(store: Store, ledger: Ledger, history: History, kernel: Kernel, low: 
 
 
 def check_all(history: History, ledger: Ledger, end: int | None = None) -> None:
-    """Everything, in both orders, and random pieces of it."""
+    """Checks full searches in both directions, and random ranges."""
     chance = random.Random(7)
     end = ledger.end if end is None else end
     for account, expected in ledger.histories.items():
@@ -101,7 +101,7 @@ def check_all(history: History, ledger: Ledger, end: int | None = None) -> None:
 
 
 def contents(store: Store) -> list[tuple[bytes, bytes]]:
-    """All pages of complete runs."""
+    """Returns all pages of the complete runs."""
     runs = store.read_catalogue()
     assert runs is not None
     return [(run.prefix, page) for run in runs.runs if run.level for page in store.run_pages(run)]
@@ -129,7 +129,7 @@ async def test_the_index_has_what_the_log_has(tmp_path: Path, ledger: Ledger) ->
 async def test_stops_at_any_block_leave_the_same_runs(
     tmp_path: Path, ledger: Ledger, seed: int
 ) -> None:
-    """Rebuilt in one go against checkpoints, restarts and lost tails in between."""
+    """Compares a single rebuild with one interrupted by snapshots, restarts and lost tails."""
     (tmp_path / "whole").mkdir()
     whole, kernel = new_store(tmp_path / "whole"), Kernel(ledger.genesis)
     history = History(kernel, whole, chunk_records=CHUNK_RECORDS)
@@ -150,7 +150,7 @@ async def test_stops_at_any_block_leave_the_same_runs(
         saved, applied = stop, stop
         if applied == len(ledger.blocks):
             break
-        # Some more that the checkpoint does not have; what of it is in the index is passed over.
+        # Apply some blocks after the snapshot. Those already in the index are skipped.
         for index in range(stop, min(stop + chance.randrange(30), len(ledger.blocks))):
             apply_one(store, history, kernel, index + 1, ledger.blocks[index])
         await history.stop()
@@ -230,7 +230,7 @@ async def test_an_index_that_is_not_there_is_built_from_the_log(
     row = raw[b"history"] or b""
     if damage == "version":
         raw[b"history"] = b"\xee" + row[1:]
-    elif damage == "gap":  # as of an index that ends before the checkpoint
+    elif damage == "gap":  # the index ends before the snapshot
         catalogue = Catalogue.decode(row)
         assert catalogue is not None
         assert len(catalogue.runs) > 2
@@ -264,7 +264,7 @@ async def test_a_whole_index_is_gone_on_with(tmp_path: Path, ledger: Ledger) -> 
     kernel, applied, history = app.recover(
         identity.genesis_bytes, store, chunk_records=CHUNK_RECORDS
     )
-    # Nothing was replayed: the state is that of the checkpoint.
+    # Nothing was replayed: the state comes from the snapshot.
     assert applied == store.commit_index
     assert history._catalogue.end(1) == kernel.status().next_sequence
     await history.stop()

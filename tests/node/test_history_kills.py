@@ -1,7 +1,7 @@
-"""Killed while the index is written and merged: what is left of it leads to the index of the log.
+"""The history index recovers after the process is killed during writes and merges.
 
-After each kill a copy of what the killed process left is gone on with, and must end as the very
-pages of an index that was built in one go. The next process goes on with the original.
+After each kill, a copy of the store is indexed to the end and must have exactly the pages of an
+index built in one pass. The next process continues with the original store.
 """
 
 import asyncio
@@ -32,14 +32,14 @@ from tallystick_node.storage import LogEntry, Store
 
 pytestmark = pytest.mark.thorough
 
-# Forked from a process that has imported everything and opened nothing: soon there.
+# Fork from a process that has imported everything and opened nothing, for a fast start.
 PROCESSES = multiprocessing.get_context("forkserver")
 PROCESSES.set_forkserver_preload(["tests.node.dying_index"])
 
 
 @dataclass(frozen=True)
 class Ledger:
-    """A log, and what should be in whose history."""
+    """A log and the expected history of each account."""
 
     genesis: bytes
     blocks: list[bytes]
@@ -47,7 +47,7 @@ class Ledger:
 
 
 async def make_ledger(directory: Path) -> Ledger:
-    """Some 230 records, in about as many blocks, made by a real node."""
+    """Creates about 230 records, roughly one per block, with a real node."""
     layout = create_cluster(directory, node_count=1, now_ns=time.time_ns())
     async with node_at(layout.node_directory(1)) as node, client_of(layout) as client:
         market = await new_market(client)
@@ -63,7 +63,7 @@ async def make_ledger(directory: Path) -> Ledger:
 
 
 def pages_of(store: Store) -> list[tuple[bytes, bytes]]:
-    """All pages of complete runs; and no pages are there that no run lists."""
+    """Returns all pages of the complete runs, and checks that no page is orphaned."""
     catalogue = store.read_catalogue()
     assert catalogue is not None
     listed = [(run, page) for run in catalogue.runs for page in store.run_pages(run)]
@@ -93,7 +93,7 @@ def go_on(directory: Path, ledger: Ledger) -> list[tuple[bytes, bytes]]:
 
 
 def runs_of(directory: Path) -> list[int]:
-    """Levels of the runs that a killed process has published."""
+    """Returns the levels of the runs that a killed process published."""
     store = Store.open(directory, OWNER)
     catalogue = store.read_catalogue()
     store.close()
@@ -101,7 +101,7 @@ def runs_of(directory: Path) -> list[int]:
 
 
 def die_at(home: Path, count: int, *, keeps: bool) -> bool:
-    """Runs a process that dies at its `count`-th write; False if it had fewer to do."""
+    """Runs a process that dies at its `count`-th write. Returns False if it had fewer writes."""
     process = PROCESSES.Process(target=dying_index.main, args=(home, count, keeps))
     process.start()
     process.join(60)

@@ -1,4 +1,4 @@
-"""Making a node's directory, and loading it."""
+"""Creating and loading a node's directory."""
 
 import stat
 import time
@@ -19,7 +19,7 @@ from tallystick_node.storage import Store
 
 @pytest.fixture
 def genesis(tmp_path: Path) -> Genesis:
-    """Of one node, whose keys are in `tmp_path`."""
+    """A single-node genesis whose keys are in `tmp_path`."""
     ca = pki.make_ca(now_ns=time.time_ns())
     credentials = pki.issue_node_certificate(ca, 7, now_ns=time.time_ns())
     pki.write_node_credentials(tmp_path / "identity", credentials)

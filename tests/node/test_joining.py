@@ -1,7 +1,6 @@
-"""What somebody could do with an invitation who should not: each is refused, and says why.
+"""Each misuse of a node invitation is rejected with a reason.
 
-Each misuse is a test: by a stranger who finds the file, by the provider who was invited, by whoever
-carries the file.
+The attackers are someone who finds the file, the invited provider, and whoever delivers the file.
 """
 
 import os
@@ -58,7 +57,7 @@ def node(tmp_path: Path) -> Path:
 
 @pytest.fixture
 def answer(node: Path) -> JoinFile:
-    """What the provider of node 4 sends back."""
+    """The join file that node 4's provider sends back."""
     return _make(INVITATION, node, PLACE)
 
 
@@ -92,7 +91,7 @@ def test_an_admitted_node_knows_all_others(answer: JoinFile, node: Path, authori
 
 
 def test_a_node_does_not_start_before_it_is_admitted(answer: JoinFile, node: Path) -> None:
-    """Nor with a certificate of somebody else's authority, or of its own."""
+    """A self-signed certificate or one from another CA does not count as admission."""
     other = pki.make_ca(now_ns=NOW_NS)
     forged = pki.grant_certificate(other, 4, answer.certificate, now_ns=NOW_NS, names=())
     for certificate in (answer.certificate, forged, b""):
@@ -126,7 +125,7 @@ def test_an_old_invitation_ends() -> None:
 
 
 def test_an_operator_signs_only_what_the_provider_made(answer: JoinFile, tmp_path: Path) -> None:
-    """Whoever carries the file can put a node of their own into it."""
+    """Whoever delivers the file could substitute their own node."""
     swapped = _make(INVITATION, tmp_path / "thief", PLACE)
     for fingerprint in (answer.fingerprint, swapped.fingerprint[:15], ""):
         with pytest.raises(JoiningError, match="not its fingerprint"):
@@ -142,7 +141,7 @@ def test_an_operator_signs_only_what_the_provider_made(answer: JoinFile, tmp_pat
     ],
 )
 def test_no_other_order_is_signed_in_its_place(answer: JoinFile, order: Quorum | Node) -> None:
-    """A provider who tells the right fingerprint of it gets nothing either."""
+    """A different proposal is rejected even if the provider gives its correct fingerprint."""
     other = replace(answer, order=order.encode(os.urandom(order.nonce_bytes)))
     with pytest.raises(JoiningError, match="does not invite node 4"):
         _check(other, other.fingerprint, MEMBERSHIP)
@@ -164,7 +163,7 @@ def test_a_used_invitation_admits_nobody_else(answer: JoinFile, tmp_path: Path) 
     ["node1.example", "Node1.Example.", "*.example", "10.0.0.1", "node-1", "NODE-2", "node-2."],
 )
 def test_a_certificate_never_passes_for_another_node(tmp_path: Path, host: str) -> None:
-    """Clients go by host names, as TLS compares them, and nodes that dial by `node-1`."""
+    """Clients identify a node by its TLS host name, and peers by a name like `node-1`."""
     answer = _make(INVITATION, tmp_path / "node", NodeAddresses(f"{host}:1", "node4.example:2"))
     with pytest.raises(JoiningError, match="could pass for another node"):
         _check(answer, answer.fingerprint, MEMBERSHIP)
@@ -177,7 +176,7 @@ def test_a_node_is_somewhere(tmp_path: Path) -> None:
 
 
 def test_a_node_that_has_left_gets_no_new_certificate(answer: JoinFile) -> None:
-    """Its provider sends the old file once more, and clients would go on to believe it."""
+    """Otherwise its provider could resend the old file, and clients would keep trusting it."""
     joined = Membership.from_rows(GENESIS, answer.nodes_with_newcomer)
     left = replace(joined, invited={}, gone=joined.invited)
     with pytest.raises(JoiningError, match="node 4 has left"):
@@ -193,7 +192,7 @@ def test_a_broken_certificate_says_so(answer: JoinFile) -> None:
 def test_who_does_not_hold_a_key_gets_no_certificate_for_it(
     answer: JoinFile, authority: Path, tmp_path: Path
 ) -> None:
-    """An own order beside the certificate of another node."""
+    """The file pairs the provider's own proposal with another node's certificate."""
     other = _make(INVITATION, tmp_path / "other", PLACE)
     mixed = replace(answer, certificate=other.certificate)
     with pytest.raises(JoiningError, match="another key than its order"):
@@ -209,7 +208,7 @@ def test_who_does_not_hold_a_key_gets_no_certificate_for_it(
 
 
 def test_nobody_gets_the_keys_of_a_living_node_replaced_unseen(tmp_path: Path) -> None:
-    """Whoever runs node 4 asks an operator to sign, and the file is about node 2."""
+    """Node 4's provider asks an operator to sign a file that changes node 2's keys."""
     known = JoinFile(GENESIS, 2, NOW_NS + VALID_NS, b"", AUTHORITY.certificate_pem)
     place = NodeAddresses("node2.example:7401", "node2.example:7501")
     taking = make_keys(known, tmp_path, place, NodeOperation.CHANGE)
@@ -223,7 +222,7 @@ def test_nobody_gets_the_keys_of_a_living_node_replaced_unseen(tmp_path: Path) -
 
 
 def test_one_node_does_not_say_who_the_others_are(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It leaves out node 1, so that the newcomer gets a certificate for that host."""
+    """A lying node omits node 1, so that the new node gets a certificate for that host."""
     rows = list(map(NodeRow.decode, NodeRow.split(MEMBERSHIP.table)))
     lie = [replace(row, addresses="") for row in rows[1:]]
     told = [(9, lie), (7, rows), (7, rows)]
@@ -242,5 +241,5 @@ def test_one_node_does_not_say_who_the_others_are(monkeypatch: pytest.MonkeyPatc
     del told[2]
     with pytest.raises(ClusterError, match="one of them lies"):
         agreed_membership.agreed_membership(GENESIS, b"", ())
-    del told[0]  # whoever knows only one node has to believe it
+    del told[0]  # a single known node has to be trusted
     assert agreed_membership.agreed_membership(GENESIS, b"", ()).rows == MEMBERSHIP.table

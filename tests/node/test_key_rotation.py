@@ -1,4 +1,4 @@
-"""When a running node takes its next keys, and that it never has half of them."""
+"""Tests when a running node switches to its next keys, and that the switch is atomic."""
 
 import shutil
 from dataclasses import replace
@@ -44,7 +44,7 @@ def next_keys(node: Path) -> JoinFile:
 
 
 def known(node: Path, *, has_keys: bool, is_proved: bool = True, refusals: int = 0) -> Known:
-    """A ledger that has given the node these keys, or not yet; up to three others refuse it."""
+    """A ledger that has or has not assigned these keys. Up to three peers reject the node."""
     keys = next_keys(node).details.keys
     if not has_keys:
         keys = replace(keys, transport_identity=b"o" * 32)
@@ -57,7 +57,7 @@ def keys_of(node: Path) -> bytes:
 
 
 def test_a_node_waits_for_the_ledger(node: Path) -> None:
-    """With keys that the others do not know it would be alone."""
+    """With keys that its peers do not know, the node would be isolated."""
     assert not new_table(node, known(node, has_keys=False))
     assert not new_table(node, known(node, has_keys=True, is_proved=False))
     assert not new_table(node, known(node, has_keys=False, refusals=1))
@@ -99,7 +99,7 @@ def test_a_node_takes_only_what_an_operator_has_certified(node: Path) -> None:
 
 @pytest.mark.parametrize("after", range(len(key_backup.KEPT_FILES)))
 def test_a_crash_leaves_no_mixture(node: Path, monkeypatch: pytest.MonkeyPatch, after: int) -> None:
-    """However many files were replaced by then."""
+    """This is true however many files were replaced before the crash."""
     before, wanted = keys_of(node), next_keys(node).details.keys.transport_identity
     table = new_table(node, known(node, has_keys=True))
 

@@ -1,4 +1,4 @@
-"""What the other end of a link does within TLS stops neither a node nor a program with the SDK."""
+"""A peer's misbehaviour within TLS cannot stall a node or a program that uses the SDK."""
 
 import asyncio
 import re
@@ -25,7 +25,7 @@ from tallystick_proto.transport.tls import (
     SecureTransport,
 )
 
-# The last byte of a record's plain text is its kind (RFC 8446, section 5.2).
+# The last byte of a record's plaintext is its content type (RFC 8446, section 5.2).
 DATA, HANDSHAKE = b"\x17", b"\x16"
 KEY_UPDATE = b"\x18\0\0\1\0" + HANDSHAKE
 HALF_A_KEY_UPDATE = b"\x18\0\0\1" + HANDSHAKE
@@ -55,12 +55,12 @@ def framed(message: bytes) -> bytes:
 
 
 def derive(secret: bytes, label: bytes, size: int) -> bytes:
-    """RFC 8446, section 7.1."""
+    """Derives a TLS 1.3 secret as in RFC 8446, section 7.1."""
     return HKDFExpand(SHA384(), size, bytes([0, size, len(label), *label, 0])).derive(secret)
 
 
 def encrypt(secret: bytes, plain_texts: Iterable[bytes]) -> bytes:
-    """A record for each, also where OpenSSL would make none (sections 5.3, 7.2 and 7.3)."""
+    """Encrypts each as a TLS record, even if OpenSSL would not (sections 5.3, 7.2 and 7.3)."""
     records, number = [], 0
     for plain in plain_texts:
         if number == 0:
@@ -75,7 +75,7 @@ def encrypt(secret: bytes, plain_texts: Iterable[bytes]) -> bytes:
 
 
 def send_records(port: int, authority: bytes, keys: Path, plain_texts: list[bytes]) -> bytes:
-    """Returns the first bytes that come back; none if the link ends."""
+    """Sends records and returns the first bytes received, or none if the connection closes."""
     context = ssl.create_default_context(cadata=authority.decode())
     context.keylog_filename = keys
     with socket.create_connection(("127.0.0.1", port), timeout=30) as raw:
@@ -182,7 +182,7 @@ def test_a_step_of_the_handshake_gets_one_read() -> None:
 
 
 def test_all_answers_to_a_client_are_read_in_one_turn() -> None:
-    """Else a deadline that passed while its loop was busy would end some that have come."""
+    """Otherwise a deadline that passed while the loop was busy would fail answered calls."""
     assert MESSAGES_IN_FLIGHT < RECORDS_AT_ONCE
 
 

@@ -1,4 +1,4 @@
-"""What an operator sees of `listen_links`."""
+"""Tests the operator-visible behaviour of `listen_links`."""
 
 import socket
 from pathlib import Path

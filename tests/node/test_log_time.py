@@ -1,4 +1,4 @@
-"""A node whose clock ran ahead for a while: nothing can be dated before its log, and it goes on."""
+"""A node whose clock ran ahead keeps working, and never dates a block before its log."""
 
 import time
 from pathlib import Path
@@ -13,7 +13,7 @@ HOUR_NS = 3_600_000_000_000
 
 
 def clock_ns() -> int:
-    """This machine's clock as it is set when somebody asks."""
+    """Reads the system clock at the time of the call."""
     return time.time_ns()
 
 

@@ -1,4 +1,4 @@
-"""What the node writes to stderr."""
+"""Tests the node's log output on stderr."""
 
 import json
 import subprocess

@@ -1,4 +1,4 @@
-"""A start reads as much after a long log as after a short one."""
+"""Startup reads no more data with a long log than with a short one."""
 
 from pathlib import Path
 

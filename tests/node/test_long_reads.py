@@ -1,4 +1,4 @@
-"""What may look at many rows does so on threads where those who ask take turns."""
+"""Reads that may scan many rows run on threads with fair queuing between callers."""
 
 import threading
 from collections.abc import Callable
@@ -19,7 +19,7 @@ from tallystick_proto.v1 import ledger_pb2 as pb
 if TYPE_CHECKING:
     from google.protobuf.message import Message
 
-# These read the log or files, on threads of their own.
+# These read the log or files on their own threads.
 ELSEWHERE: Final = {
     *("GetEnvelope", "ListRecords", "Watch", "GetReceipt"),
     *("ListReads", "ListOperatorActs", "GetOrders", "GetNames", "ListNames"),
@@ -28,7 +28,7 @@ ELSEWHERE: Final = {
 
 
 class Spied:
-    """A kernel as the services see it: each call is noted, with whether it is on the loop."""
+    """Wraps a kernel and records each call and whether it ran on the event loop."""
 
     def __init__(self, kernel: object, calls: list[tuple[str, bool]]) -> None:
         self._kernel, self._calls = kernel, calls

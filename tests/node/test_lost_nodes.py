@@ -1,4 +1,4 @@
-"""Newer rules wait for every node but those that a quorum calls lost, and that are silent."""
+"""A rules upgrade waits for every node, except silent ones that a quorum has declared lost."""
 
 from collections.abc import Callable
 from dataclasses import replace
@@ -40,7 +40,7 @@ def test_a_quorum_names_lost_nodes_for_one_version() -> None:
 
 
 def test_an_older_word_that_is_sent_again_takes_no_newer_one_back() -> None:
-    """Anybody who has seen it can do that."""
+    """Anyone who has seen the older declaration can replay it."""
     nodes = LostNodes(GENESIS.ledger_id, Membership.from_genesis(GENESIS), raft_id=1)
     assert nodes.name(KERNEL, 2, [3], signed(FIRST, SECOND)) == ""
     assert nodes.name(KERNEL, 2, [2], signed(FIRST, SECOND, lost=(2,))) == ""
@@ -84,7 +84,7 @@ def test_a_lost_node_that_answers_is_waited_for() -> None:
 
 
 def test_a_node_that_has_just_started_gives_the_lost_ones_time_to_answer() -> None:
-    """Else a living one could be named away in that moment, and would stop at the new rules."""
+    """Otherwise a live node could be declared lost at that moment, and halt at the new rules."""
     clocks, knows = Clocks(2, 0), HealthProbe(0, 0, 0, newest_rules=2)
     clocks.heard(2, knows, 5, 6)
     assert not clocks.all_know_rules(2, (2, 3), (3,), Moment(0, 7))
@@ -93,7 +93,7 @@ def test_a_node_that_has_just_started_gives_the_lost_ones_time_to_answer() -> No
 
 
 def test_a_change_waits_for_nodes_that_know_only_a_draft() -> None:
-    """Else the same log would give them other states, and they would stop for good."""
+    """Otherwise they would compute a different state from the same log and halt permanently."""
     clocks = Clocks(2, 0)
 
     def all_know(version: int, draft: int) -> bool:

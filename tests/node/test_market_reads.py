@@ -1,4 +1,4 @@
-"""Cards and names on a whole node: who reads what, pages, and an index that outlives restarts."""
+"""Reading cards and names from a full node: access, paging, and the index across restarts."""
 
 import time
 from collections.abc import AsyncIterator
@@ -201,7 +201,7 @@ async def test_terms_of_foreign_holds_stay_unknown(shop: Shop) -> None:
     request = pb.GetHoldsRequest(ids=world.hold, with_terms=True).SerializeToString()
     for key in (world.alice.owner.key, world.stranger.owner.key):
         answer = pb.GetHoldsResponse.FromString(await world.read("GetHolds", request, key))
-        assert answer.terms == bytes(TermsRow.LAYOUT.size)  # it is a flat one
+        assert answer.terms == bytes(TermsRow.LAYOUT.size)  # a flat hold has no terms
 
 
 # --- the index of names --------------------------------------------------------------------------

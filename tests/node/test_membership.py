@@ -1,4 +1,4 @@
-"""What consensus knows of members that change; whole ledgers do it in tests/simulator."""
+"""Membership changes in the consensus layer. tests/simulator covers whole ledgers."""
 
 import pytest
 from tests.node.consensus_tools import block
@@ -34,7 +34,7 @@ def test_the_chain_knows_which_changes_are_not_applied() -> None:
     assert chain.next_change == 2
     chain.raise_floor(2)
     assert chain.next_change == 3
-    chain.extend([(3, 2, b"")])  # by the next leader, which does not know of it
+    chain.extend([(3, 2, b"")])  # replaced by the next leader, which lacks it
     assert chain.next_change == 0
 
 

@@ -1,4 +1,4 @@
-"""When the leader lets nodes learn, vote and leave, and who ends because it has left."""
+"""When the leader adds learners, promotes voters and removes nodes, and when they exit."""
 
 from dataclasses import dataclass, field
 from types import SimpleNamespace
@@ -21,7 +21,7 @@ INVITED, LEARNER, VOTER, GONE = NodeRole
 
 @dataclass
 class Others:
-    """What is known of them."""
+    """The leader's view of the other nodes."""
 
     keeping_up: set[int] = field(default_factory=set)
     answering: set[int] = field(default_factory=set)
@@ -34,7 +34,7 @@ class Others:
 
 
 def membership(**nodes: tuple[NodeRole, NodeRole]) -> Membership:
-    """From role and wish of each node, such as `n1`."""
+    """Builds a membership from each node's current and requested role, such as `n1`."""
     operator, key = (SigningKey(bytes([number]) * 32).public_key for number in (1, 2))
     genesis = Terms().genesis(bytes(32), [GenesisNode(1, bytes(32), key, key)], operator)
     rows = [
@@ -50,7 +50,7 @@ def _keys(raft_id: int) -> tuple[bytes, bytes, bytes]:
 
 
 def step(members: Membership, others: Others) -> tuple[int, NodeRole] | None:
-    """What node 1 writes as leader."""
+    """Returns the membership change that node 1 writes as leader."""
     writer = MembershipChanger(
         raft_id=1,
         membership=lambda: members,

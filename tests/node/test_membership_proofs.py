@@ -1,4 +1,4 @@
-"""Nodes collect the proof of who they were, take no liar's word for it, and hand it out."""
+"""Nodes collect proofs of membership changes, reject forged ones, and serve them."""
 
 import asyncio
 import hashlib
@@ -47,7 +47,7 @@ from tallystick_proto.v1 import ledger_pb2 as pb
 
 @dataclass
 class OwnProofs:
-    """What a node proves of its own log."""
+    """A stub for the proofs that a node builds from its own log."""
 
     own: SignedReceipt
 
@@ -61,7 +61,7 @@ class OwnProofs:
 
 
 class World:
-    """Node 1 has applied that node 4 learns, and asks the others for their signatures."""
+    """Node 1 has applied the addition of learner 4 and asks its peers for signatures."""
 
     def __init__(self, directory: Path, own: tuple[int, ...] = (1,)) -> None:
         self.ledger = Ledger()
@@ -129,7 +129,7 @@ async def test_a_majority_of_the_former_voters_proves_a_step(tmp_path: Path) -> 
 
 
 async def test_a_node_with_new_keys_signs_with_its_former_ones(tmp_path: Path) -> None:
-    world = World(tmp_path, own=(4,))  # keys that no node had before the step
+    world = World(tmp_path, own=(4,))  # keys that no node had before the change
     world.answers[2] = world.signed(2)
     assert not await world.steps.prove_next()
     before, path = world.ledger.nodes[1], tmp_path / FORMER_FILE
@@ -154,7 +154,7 @@ async def test_two_nodes_with_new_keys_prove_a_step_together(tmp_path: Path) -> 
 
 
 async def test_former_keys_go_if_the_change_was_proved_before_the_start(tmp_path: Path) -> None:
-    """That is the rule: a node waits for the proof before it takes its new keys."""
+    """This is the normal case: a node waits for the proof before switching to new keys."""
     world, path = World(tmp_path), tmp_path / FORMER_FILE
     world.answers[2] = world.signed(2)
     assert await world.steps.prove_next()
@@ -162,7 +162,7 @@ async def test_former_keys_go_if_the_change_was_proved_before_the_start(tmp_path
     path.write_bytes(bytes(64))
     path.with_name(COSIGNER_SEED_FILE).write_bytes(world.ledger.nodes[1].cosigner.seed)
     running = asyncio.create_task(world.steps.run())
-    await asyncio.sleep(0)  # nothing here has to wait
+    await asyncio.sleep(0)  # the task finishes this without waiting
     running.cancel()
     assert not path.exists()
     world.store.close()
@@ -193,7 +193,7 @@ async def test_a_peer_that_lies_changes_nothing(tmp_path: Path) -> None:
 
 
 async def test_a_node_that_was_away_gets_the_proof_from_whoever_has_it(tmp_path: Path) -> None:
-    """The nodes that signed have gone, and this one was none of them."""
+    """The signing nodes have left, and this node was not one of them."""
     world = World(tmp_path, own=(4,))
     world.answers = {4: world.signed(1, 2, 3)}
     assert await world.steps.prove_next()
@@ -203,7 +203,7 @@ async def test_a_node_that_was_away_gets_the_proof_from_whoever_has_it(tmp_path:
 async def test_what_a_newcomer_signs_counts_for_released_sdks(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """They judge by the genesis, which has no node 4."""
+    """Released SDKs verify against the genesis, which has no node 4."""
     monkeypatch.setattr(membership_proofs, "_ASK_AGAIN_S", 0.0)
     world = World(tmp_path)
     steps, genesis = world.steps, world.ledger.genesis
@@ -219,7 +219,7 @@ async def test_what_a_newcomer_signs_counts_for_released_sdks(
 
 
 async def test_a_node_made_from_a_back_up_has_the_proof_from_there(tmp_path: Path) -> None:
-    """Nobody is left who could sign, and who is makes nothing of a damaged file."""
+    """No signer is left to ask, and a damaged members file is ignored."""
     world = World(tmp_path, own=(4,))
     path = tmp_path / file_name(world.ledger.genesis.ledger_id)
     path.write_text("damaged")
@@ -236,7 +236,7 @@ def layout(tmp_path: Path) -> ClusterLayout:
 
 
 async def members_of(layout: ClusterLayout, behind: int = 0) -> pb.GetMembersResponse:
-    """What anybody is told who connects."""
+    """Returns the response to an unauthenticated GetMembers call."""
     credentials = grpc.ssl_channel_credentials(layout.ca_pem)
     async with aio.secure_channel(layout.endpoints[0], credentials) as channel:
         call: aio.UnaryUnaryMultiCallable[bytes, bytes]

@@ -1,4 +1,4 @@
-"""The histograms of the write path show what those of Prometheus' library would."""
+"""The write path's histograms match those of the Prometheus client library."""
 
 from prometheus_client import CollectorRegistry, Histogram, generate_latest
 

@@ -1,4 +1,4 @@
-"""Who may read what of a deferred unit, on a whole node with TLS, called by hand."""
+"""Read access to a deferred unit, tested with raw calls to a full node with TLS."""
 
 from pathlib import Path
 from typing import Final
@@ -24,7 +24,7 @@ async def _netting(
 
 
 async def _debt(world: World) -> tuple[UnitId, AccountId, AccountId]:
-    """Alice, who nets the unit, owes Bob, and herself; the stranger has no part in it."""
+    """Alice, who nets the unit, owes Bob and herself. The stranger is not involved."""
     client, alice, bob = world.client, world.alice, world.bob
     row = await client.get_account(alice.account, signer=alice.owner)
     assert row is not None
@@ -69,7 +69,7 @@ async def test_the_issuer_and_auditors_see_all_a_member_its_own(tmp_path: Path) 
         about = pb.ListReadsRequest(about=world.bob.principal, page_size=1).SerializeToString()
         answer = await world.read("ListReads", about, world.operator)
         (last,) = pb.ListReadsResponse.FromString(answer).reads
-        assert last.asked == f"unit={unit.hex()}"  # bob is a member, and named by nobody
+        assert last.asked == f"unit={unit.hex()}"  # bob is a member but not named
 
 
 async def _refusals(world: World, unit: bytes) -> None:

@@ -1,4 +1,4 @@
-"""The next configuration of nodes stands alone in its block, and no client sends one."""
+"""A membership change is alone in its block, and clients cannot submit one."""
 
 import asyncio
 import os
@@ -16,7 +16,7 @@ __all__ = ["rig"]  # a fixture
 
 
 def step(world: World) -> bytes:
-    """Who signs it does not matter before it is applied."""
+    """Builds a membership change. Its signer is not checked until it is applied."""
     record = Members(NodeRole.LEARNER, 4, 1, NodeKeys(*(os.urandom(32) for _ in range(3))))
     signer = world.traffic.parties[0].key
     content = record.encode(os.urandom(record.nonce_bytes))
@@ -50,6 +50,6 @@ def _begins_with_members(block: Block) -> bool:
 
 
 async def test_no_client_sends_one(rig: Rig) -> None:
-    """Whoever has a node's key could else make a newcomer vote before it has the log."""
+    """Otherwise a holder of a node's key could promote a new node before it has the log."""
     assert codes(await rig.submit(step(rig.world))) == [Code.MALFORMED]
     assert rig.log.blocks == {}

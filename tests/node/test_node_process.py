@@ -1,4 +1,4 @@
-"""A node as a process: when it must not run, it says so in one line and ends."""
+"""A node process that must not run prints a one-line reason and exits."""
 
 import asyncio
 import os
@@ -26,7 +26,7 @@ async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
 
 
 def write_settings(node: Node, *more: str) -> None:
-    """node.toml, as `node init` writes it."""
+    """Writes node.toml as `node init` does."""
     (client,) = free_addresses(1)
     lines = [
         f"raft_id = {node.raft_id}",
@@ -39,7 +39,7 @@ def write_settings(node: Node, *more: str) -> None:
 
 
 async def run(node: Node, seconds: float = 60) -> subprocess.CompletedProcess[str]:
-    """Run the node's process until it ends by itself."""
+    """Runs the node's process until it exits."""
     return await asyncio.to_thread(
         subprocess.run,
         [sys.executable, "-m", "tallystick_node", str(node.directory)],
@@ -91,7 +91,7 @@ async def test_an_emptied_directory_does_not_start(cluster: Cluster, gone: str) 
 
 @pytest.mark.thorough
 async def test_settings_without_a_node_of_the_ledger_are_refused(cluster: Cluster) -> None:
-    """Whoever that node is: one day it leads, and clients have to hear where."""
+    """Any node may become leader, and clients must then be told its address."""
     node = cluster.nodes[1]
     del cluster.addresses[3]
     write_settings(node)

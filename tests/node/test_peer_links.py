@@ -1,4 +1,4 @@
-"""Links between nodes: messages stay whole, strangers stay out, older nodes get streams."""
+"""Direct TLS connections between nodes: framing, authentication and fallback to gRPC streams."""
 
 import asyncio
 import contextlib
@@ -47,7 +47,7 @@ from tallystick_proto.transport import tls as secure_transport
 
 
 class Wire:
-    """Stands for a connection: remembers what is written."""
+    """A fake transport that records what is written."""
 
     def __init__(self):
         self.written = b""
@@ -113,9 +113,9 @@ async def test_nothing_is_handed_out_after_the_end():
 
 
 async def test_nodes_that_know_no_links_are_talked_to_by_streams(cluster, monkeypatch):
-    """As during an upgrade: what begins a link means nothing to a node of an earlier release.
+    """During an upgrade, nodes of an earlier release do not understand the connection preface.
 
-    The way to it may be long: its answers take a while.
+    The test also delays their responses, as on a slow network.
     """
     relay = PeerPort._relay
 
@@ -136,7 +136,7 @@ async def test_nodes_that_know_no_links_are_talked_to_by_streams(cluster, monkey
     leader = await cluster.leader()
     other = cluster.followers()[0].raft_id
     assert await leader.running.links.ask_vitals(other)
-    # They are upgraded one after the other, and each dials anew.
+    # The nodes are upgraded one at a time, and each reconnects.
     monkeypatch.undo()
     late = cluster.followers()[0]
     await late.stop()
@@ -160,13 +160,13 @@ async def test_a_peer_signs_a_checkpoint_for_another(cluster):
     "address", ["nowhere", "", "127.0.0.1:", "127.0.0.1:99999", f"{'a' * 64}.example:1"]
 )
 async def test_what_is_no_address_ends_no_node(address):
-    """A provider who was invited has any text in the ledger, and every node dials it."""
+    """An invited provider can put any text in the ledger as its address, and all nodes dial it."""
     with pytest.raises(OSError, match="is no address"):
         await peer_links._connect(address)
 
 
 async def test_a_peer_names_nobody_in_the_place_of_another(cluster, monkeypatch):
-    """Nor do those that it has named stay when operators have removed it."""
+    """Nodes that a peer reported are also dropped when operators remove that peer."""
     await cluster.start()
     node, liar, other = cluster.up
     links, folder = node.running.links, cluster.directory / f"node-{other.raft_id}" / "identity"
@@ -176,7 +176,7 @@ async def test_a_peer_names_nobody_in_the_place_of_another(cluster, monkeypatch)
     named = [
         replace(NodeRow.new(each, NodeRole.VOTER, keys, "127.0.0.1:1 127.0.0.1:1"), number=1000)
         for each, keys in (
-            (97, NodeKeys(b"t" * 32, bytes(32), own.cosigner_key)),  # that is no key
+            (97, NodeKeys(b"t" * 32, bytes(32), own.cosigner_key)),  # an invalid key
             (98, NodeKeys(own.transport_identity, own.ledger_key, own.cosigner_key)),
             (99, NodeKeys(stranger.transport_identity, own.cosigner_key, own.cosigner_key)),
         )
@@ -190,7 +190,7 @@ async def test_a_peer_names_nobody_in_the_place_of_another(cluster, monkeypatch)
     await links.ask_vitals(liar.raft_id)
     identify = links._open_lanes.identify
     assert identify(read_node_credentials(folder).certificate_pem) == other.raft_id
-    assert identify(stranger.certificate_pem) == 99  # it may have joined, and lead
+    assert identify(stranger.certificate_pem) == 99  # it may have joined and be leader
     left = {each: membership.members[each] for each in (node.raft_id, other.raft_id)}
     gone = {liar.raft_id: membership.members[liar.raft_id]}
     links.change_members(replace(membership, members=left, gone=gone, number=1))
@@ -199,7 +199,7 @@ async def test_a_peer_names_nobody_in_the_place_of_another(cluster, monkeypatch)
 
 
 def caller(cluster, raft_id, credentials=None):
-    """Whoever has a node's certificate, or another one."""
+    """Returns a caller with a node's certificate, or with the given one."""
     folder = cluster.directory / f"node-{raft_id}" / "identity"
     own = credentials or read_node_credentials(folder)
     return a_caller(cluster, own, raft_id)
@@ -255,8 +255,8 @@ async def test_who_is_no_peer_or_sends_what_none_sends_is_refused(cluster):
 
 @pytest.mark.parametrize("is_deferred", [True, False], ids=["system waits", "node waits"])
 async def test_crowds_at_the_port_keep_no_node_out(cluster, monkeypatch, is_deferred):
-    """From the nodes' own address: who says nothing, who begins TLS, and who imitates a link."""
-    if not is_deferred:  # as elsewhere than on Linux, or when its queue is full
+    """Floods from the nodes' own address with silent, TLS and fake direct connections."""
+    if not is_deferred:  # as on non-Linux systems, or with a full accept queue
         monkeypatch.delattr(socket, "TCP_DEFER_ACCEPT")
     for raft_id in (1, 2):
         await cluster.nodes[raft_id].start()
@@ -283,7 +283,7 @@ async def test_crowds_at_the_port_keep_no_node_out(cluster, monkeypatch, is_defe
 
 
 async def test_a_node_that_dials_without_end_leaves_the_others_their_links(cluster):
-    """Each handshake takes milliseconds, and all of them wait for one thread."""
+    """Each handshake takes milliseconds, and they all share one thread."""
     await cluster.nodes[1].start()
     proofs, host_port = caller(cluster, 3).proofs, cluster.addresses[1].peer.rpartition(":")
     crowd, answers = [], []
@@ -322,7 +322,7 @@ async def test_a_proof_is_good_once_and_for_one_node(cluster):
 
 
 async def test_no_node_has_the_proofs_of_another_forgotten(cluster, monkeypatch):
-    """Else whoever listens on the way could use up the other's links by sending them again."""
+    """Otherwise an eavesdropper could replay evicted proofs to use up a node's connections."""
     monkeypatch.setattr(handshake, "MAX_SEEN_PROOFS", 3)
     membership = Membership.from_genesis(cluster.genesis)
     proofs = {each: Handshakes(node.identity, membership) for each, node in cluster.nodes.items()}
@@ -333,7 +333,7 @@ async def test_no_node_has_the_proofs_of_another_forgotten(cluster, monkeypatch)
 
 
 async def test_handshakes_run_on_a_thread(cluster, monkeypatch):
-    """One takes milliseconds of OpenSSL's work, in which payments go on."""
+    """A handshake takes milliseconds in OpenSSL, during which payments must continue."""
     shake_hands, threads = ssl.SSLObject.do_handshake, set()
 
     def note(tls):
@@ -349,14 +349,14 @@ async def test_handshakes_run_on_a_thread(cluster, monkeypatch):
 
 
 async def test_a_silent_peer_is_given_up(cluster, monkeypatch):
-    """A process that was stopped keeps its connections open."""
+    """A suspended process keeps its connections open."""
     for raft_id in (1, 2):
         await cluster.nodes[raft_id].start()
     await cluster.commit(1)
     transport = cluster.nodes[1].running.links
     before = transport._lanes[2, False]._way
     monkeypatch.setattr(peer_links, "SILENT_LINK_S", 0.0)
-    monkeypatch.setattr(before._link, "_on_message", lambda _: None)  # no answer comes
+    monkeypatch.setattr(before._link, "_on_message", lambda _: None)  # drop all responses
     await cluster.until(lambda: transport._lanes[2, False]._way is not before, "another link")
     monkeypatch.undo()
     await cluster.commit(1)
@@ -375,7 +375,7 @@ def test_any_address_means_both_families():
 
 
 def test_a_host_may_name_addresses_that_this_machine_lacks(monkeypatch):
-    """As where /etc/hosts says that localhost is ::1, too, and IPv6 is switched off."""
+    """For example, /etc/hosts maps localhost to ::1 as well, but IPv6 is disabled."""
     here = (socket.AF_INET, socket.SOCK_STREAM, 6, "", ("127.0.0.1", 0))
     elsewhere = (socket.AF_INET, socket.SOCK_STREAM, 6, "", ("192.0.2.1", 0))
     monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: [elsewhere, here])
@@ -387,7 +387,7 @@ def test_a_host_may_name_addresses_that_this_machine_lacks(monkeypatch):
 
 
 async def test_who_hangs_up_leaves_no_trace(cluster, caplog):
-    """Before TLS begins, in its handshake, and after it."""
+    """Disconnects before, during and after the TLS handshake."""
     await cluster.nodes[1].start()
     host, _, port = cluster.addresses[1].peer.rpartition(":")
     proofs = caller(cluster, 3).proofs
@@ -408,7 +408,7 @@ async def test_who_hangs_up_leaves_no_trace(cluster, caplog):
 
 
 def client_hello():
-    """How TLS begins."""
+    """Returns a TLS ClientHello."""
     context, said = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), ssl.MemoryBIO()
     with contextlib.suppress(ssl.SSLWantReadError):
         context.wrap_bio(ssl.MemoryBIO(), said, server_hostname="node-1").do_handshake()
@@ -416,11 +416,11 @@ def client_hello():
 
 
 async def test_a_name_with_a_silent_address_is_reached_by_another(cluster, monkeypatch):
-    """As where a name has an address of IPv6, too, and a firewall drops that."""
+    """For example, the name also has an IPv6 address, which a firewall drops."""
     host, _, port = cluster.addresses[1].peer.rpartition(":")
     with socket.create_server(("127.0.0.2", int(port)), backlog=0) as deaf:
         queue = []
-        for _ in range(4):  # when its queue is full it drops what comes
+        for _ in range(4):  # a full accept queue drops new connections
             queue.append(socket.socket())
             queue[-1].setblocking(False)
             queue[-1].connect_ex(deaf.getsockname())
@@ -444,7 +444,7 @@ async def test_a_name_with_a_silent_address_is_reached_by_another(cluster, monke
 
 
 async def test_who_waits_for_tls_is_reached_by_grpc(cluster, monkeypatch):
-    """As a proxy that chooses a node by the first message of TLS."""
+    """For example, a proxy that routes by the first TLS message."""
     monkeypatch.setattr(peer_links, "LINK_ANSWER_S", 0.1)
     async with await asyncio.start_server(lambda *_: None, "127.0.0.1", 0) as silent:
         port = silent.sockets[0].getsockname()[1]
@@ -456,7 +456,7 @@ async def test_a_node_that_starts_is_dialled_as_soon_as_it_calls(cluster, monkey
     monkeypatch.setattr(transport, "RECONNECT_FIRST_S", 600.0)
     first, second = cluster.nodes[1], cluster.nodes[2]
     await first.start()
-    await asyncio.sleep(0.5)  # it has dialled in vain
+    await asyncio.sleep(0.5)  # its first dial has failed
     await second.start()
     await cluster.until(lambda: first.running.links.is_connected(2), "the first calls back")
 

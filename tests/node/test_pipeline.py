@@ -1,7 +1,7 @@
-"""The leader's write path against a real kernel; only Raft is scripted.
+"""Tests the leader's write path against a real kernel, with only Raft scripted.
 
-`ScriptedLog` takes proposals and commits them when the test says so, which makes every order of
-events reachable: group commit, lost leadership, refused proposals, repeated and bad envelopes.
+`ScriptedLog` accepts proposals and commits them when the test says so. This makes every ordering
+reachable: group commit, lost leadership, rejected proposals, and duplicate or invalid envelopes.
 """
 
 import asyncio
@@ -56,7 +56,7 @@ DAILY_BYTES = 64 << 20
 
 
 class ScriptedLog:
-    """Takes proposals like Raft; commits and applies them on command."""
+    """Accepts proposals like Raft, and commits and applies them on demand."""
 
     def __init__(self, kernel: Kernel) -> None:
         status = kernel.status()
@@ -98,7 +98,7 @@ class DuplicateLookup:
 
 
 class CountingVerifier(Verifier):
-    """Remembers how many messages each batch had."""
+    """Records the number of messages in each batch."""
 
     def __init__(self, kernel: Kernel) -> None:
         super().__init__(kernel, threads=1, entropy=os.urandom)
@@ -145,7 +145,7 @@ class Rig:
         return asyncio.get_running_loop().create_task(self.pipeline.submit(message, connection))
 
     async def proposed(self, count: int) -> None:
-        """Waits until so many blocks were proposed in all."""
+        """Waits until the given total number of blocks has been proposed."""
         async with asyncio.timeout(30):
             while len(self.log.blocks) < count:
                 await self.log.changed.wait()
@@ -213,11 +213,12 @@ async def test_what_arrives_while_a_small_block_is_uncommitted_travels_together(
 async def test_what_waits_for_company_is_verified_together(
     rig: Rig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(company_module, "UNCOMMITTED_WAIT_S", 30.0)  # not for this slow machine
+    # must not expire on a slow machine
+    monkeypatch.setattr(company_module, "UNCOMMITTED_WAIT_S", 30.0)
     envelopes = [rig.envelope() for _ in range(60)]
     company = [rig.submit(each, f"c{n % 20}") for n, each in enumerate(envelopes[:20])]
     await rig.proposed(1)
-    for number, each in enumerate(envelopes[20:]):  # one after the other, not in one turn
+    for number, each in enumerate(envelopes[20:]):  # in separate event loop iterations
         company.append(rig.submit(each, f"c{number % 20}"))
         await asyncio.sleep(0)
         await asyncio.sleep(0)
@@ -226,9 +227,9 @@ async def test_what_waits_for_company_is_verified_together(
         index += 1
         await rig.proposed(index)
         rig.commit(index)
-        for _ in range(10):  # turns in which the answers arrive
+        for _ in range(10):  # let the responses arrive
             await asyncio.sleep(0)
-    # Two, unless this machine slept for longer than they may wait.
+    # Normally two, unless the machine stalled for longer than the group-commit wait.
     assert len(rig.verifier.batches) <= 6
 
 
@@ -270,12 +271,12 @@ async def test_bulk_is_pipelined_but_bounded(rig: Rig) -> None:
 
 def message_of(rig: Rig) -> bytes:
     message = b"".join(rig.envelope() for _ in range(2_000))
-    rig.now_ns = time.time_ns()  # making so many takes seconds, and their ids have the time
+    rig.now_ns = time.time_ns()  # building them takes seconds, and ids carry a timestamp
     return message
 
 
 async def test_nobody_uses_up_what_a_block_may_cite(rig: Rig) -> None:
-    """One signer corrects thousands of records; another's refund has its turn all the same."""
+    """One signer corrects thousands of records, and another's refund still gets its turn."""
     greedy, modest = rig.world.traffic.parties[:2]
     paid = rig.submit(message_of(rig))
     await rig.proposed(1)
@@ -315,7 +316,7 @@ def refunds(rig: Rig, party: Party, numbers: range) -> bytes:
 
 
 def payment(rig: Rig, payer: Party, *, late: bool = False) -> bytes:
-    """One transfer; `late` if its time has passed, so that nobody looks at its signature."""
+    """Builds a transfer. If `late`, it has expired, so its signature is not verified."""
     made_ns = rig.now_ns - (2 * 10**9 if late else 0)
     payee = next(each for each in rig.world.traffic.parties if each.account != payer.account)
     record = encoded([Transfer(payer.account, payee.account, Amount(1))])
@@ -358,7 +359,7 @@ async def test_who_has_written_enough_in_a_day_waits_and_others_do_not(rig: Rig)
     rig.commit(2)
     answer = await task
     assert codes(answer) == [Code.OVERLOADED, Code.OK]
-    assert 0 < answer.retry_after_ms < 2_000  # 384 bytes of 64 MiB a day are half a second
+    assert 0 < answer.retry_after_ms < 2_000  # 384 bytes at 64 MiB a day take half a second
     rig.now_s += answer.retry_after_ms / 1000
     again = rig.submit(payment(rig, greedy))
     await rig.proposed(3)
@@ -366,7 +367,7 @@ async def test_who_has_written_enough_in_a_day_waits_and_others_do_not(rig: Rig)
 
 
 async def test_an_owner_may_still_write_after_a_thief_used_up_the_day(rig: Rig) -> None:
-    """Else nobody could revoke the stolen key."""
+    """Otherwise the stolen key could not be revoked."""
     victim = rig.world.traffic.parties[0]
     first = rig.submit(payment(rig, victim))
     await rig.proposed(1)

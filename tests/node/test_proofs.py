@@ -48,13 +48,13 @@ from tallystick_proto.v1 import ledger_pb2 as pb
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 NO_HOLD: Final = HoldId(bytes(16))
-# Past one subtree of 256 leaves, by blocks of one envelope each.
+# More than one subtree of 256 leaves, with one envelope per block.
 PAYMENTS: Final = 300
 
 
 @dataclass
 class World:
-    """A node of one that has seen some things, and a client of it."""
+    """A single node with some history, and a client for it."""
 
     layout: ClusterLayout
     node: Node
@@ -173,7 +173,7 @@ async def test_checkpoints_of_all_sizes_agree(world: World) -> None:
         assert last is None or seen.size > last.size
         last = seen
         await pay(client, world.market, 2)
-        world.node.proofs._newest_at_s -= 10  # more than its interval ago
+        world.node.proofs._newest_at_s -= 10  # older than the checkpoint interval
     assert last is not None
     size = world.node.kernel.status().tree_size
     sizes = random.Random(1).sample(range(1, size), 40)
@@ -221,7 +221,7 @@ async def test_questions_without_an_answer(world: World) -> None:
     drafts = [world.client.draft(world.market.alice) for _ in range(2)]
     for draft in drafts:
         draft.add(Transfer(alice, bob, 1))
-    # One message, one block: the log never ended between the two.
+    # One message makes one block, so no tree size falls between the two.
     receipts = await world.client.submit_many([draft.seal() for draft in drafts])
     leaves = {world.node.store.first_leaf_of(receipt.sequence) for receipt in paid(receipts)}
     (first_leaf,) = leaves
@@ -238,7 +238,7 @@ async def test_only_so_many_notes_are_kept(world: World) -> None:
     assert len(world.node.proofs._notes) == CHECKPOINTS_REMEMBERED
 
 
-# -- over restarts; each has a ledger of its own --------------------------------------------------
+# -- across restarts, each test with its own ledger -----------------------------------------------
 
 
 async def signed_before(directory: Path) -> tuple[ClusterLayout, Market, Note]:
@@ -320,7 +320,7 @@ async def test_a_node_whose_log_is_not_what_it_signed_ends(
 
 
 def leaves_of(hashes: list[bytes], first: int, end: int) -> Leaves:
-    """What a block of these leaves adds to the tree, by its definition."""
+    """Computes from the definition what a block of these leaves adds to the tree."""
     subtrees = b""
     for level in (1, 2):
         width = tiles.LEVEL_WIDTH**level
@@ -353,7 +353,7 @@ async def test_rows_of_any_blocks_are_one_tree(tmp_path: Path) -> None:
     half = len(sizes) // 2
     written(store, sizes[:half], hashes)
     store = reopen(store, tmp_path)
-    back = half - 5  # a replay goes over some blocks again
+    back = half - 5  # a replay repeats some blocks
     written(store, sizes[back:], hashes, sum(sizes[:back]))
     assert store.tree_leaf_count() == count
     for size in [*chance.sample(range(1, count), 30), count]:

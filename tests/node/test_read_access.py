@@ -1,4 +1,4 @@
-"""Who may read what, on a whole node with TLS, called by hand."""
+"""Read access control, tested with raw calls to a full node with TLS."""
 
 import time
 from collections.abc import AsyncIterator
@@ -34,7 +34,7 @@ NEVER: Final = pb.GetEnvelopeResponse.NEVER
 NOT_YOURS: Final = pb.GetEnvelopeResponse.NOT_YOURS
 FOUND: Final = pb.GetEnvelopeResponse.FOUND
 OWN_SCOPES: Final = (Scope.OWNER, Scope.SPEND, Scope.METER, Scope.READ)
-# An envelope id made in 1970: log time is past any `valid_until` that it may carry.
+# An envelope id from 1970, so log time is past any `valid_until` that it can have.
 OLD_ID: Final = b"\x07" * 10 + bytes(6)
 
 
@@ -45,7 +45,7 @@ async def world(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[World
 
 
 def fresh_id() -> bytes:
-    """An envelope id made now, which nobody has used."""
+    """Returns an unused envelope id with the current time."""
     return b"\x08" * 10 + (time.time_ns() // 1_000_000).to_bytes(6, "little")
 
 
@@ -87,7 +87,7 @@ async def test_the_issuance_account_is_the_issuers(world: World) -> None:
 
 
 async def test_operators_nodes_and_channels_read_no_accounts(world: World) -> None:
-    """Also not by asking for ids that are not there: the scope alone decides."""
+    """The scope alone decides, even for ids that do not exist."""
     channel = world.alice.keys[Scope.CHANNEL]
     for key in (world.operator, world.node.identity.ledger_key, channel):
         for account in (world.alice.account, NOBODY):
@@ -129,7 +129,7 @@ async def test_channels_are_for_payer_and_payee(world: World) -> None:
     channel = await world.client.open_channel(
         alice.account, bob.account, 9, alice.keys[Scope.CHANNEL], signer=alice.owner
     )
-    await world.client.close_channel(channel.id, signer=bob.owner)  # its money goes back
+    await world.client.close_channel(channel.id, signer=bob.owner)  # returns the deposit
     for scope in OWN_SCOPES:
         for key in (alice.keys[scope], bob.keys[scope]):
             rows = await world.channels(key, NOBODY, channel.id)
@@ -170,7 +170,7 @@ async def test_limits_are_for_their_principal(world: World) -> None:
     with pytest.raises(Refused) as caught:
         await limits(alice.keys[Scope.CHANNEL], alice.principal)
     assert caught.value.code is DENIED
-    # Zones are for everybody who has a key.
+    # Any key may read zones.
     answer = pb.GetLimitsResponse.FromString(await limits(alice.keys[Scope.CHANNEL], b""))
     assert (answer.rows, answer.zones) == (b"", b"")
     await world.client.end_limit(of, row.unit, signer=alice.owner)
@@ -310,7 +310,7 @@ async def test_a_foreign_number_answers_as_one_that_is_not_there(world: World) -
 async def test_an_id_under_another_principal_is_refused_whatever_the_ledger_holds(
     world: World,
 ) -> None:
-    """Never NEVER: that would tell somebody that paying again is safe."""
+    """The response must not be NEVER, which would imply that paying again is safe."""
     key, principals = world.bob.owner.key, (world.alice.principal, NOBODY)
     refusals = set()
     for principal in principals:
@@ -327,7 +327,7 @@ async def test_the_owner_is_told_what_became_of_an_id(world: World) -> None:
     key, principal = world.bob.owner.key, world.bob.principal
     assert (await world.envelope_by_id(key, principal, fresh_id())).presence == NOT_YET
     assert (await world.envelope_by_id(key, principal, OLD_ID)).presence == NEVER
-    # Under one's own principal the id of somebody else's envelope is just an id.
+    # Under the caller's own principal, another principal's envelope id is just an unused id.
     taken = await world.envelope_by_id(key, principal, world.payment[80:96])
     assert taken.presence == NOT_YET
 
@@ -376,7 +376,7 @@ async def test_an_auditor_sees_everybodys_envelopes(world: World) -> None:
 async def test_an_id_without_a_principal_is_looked_up_in_the_whole_ledger(
     world: World, scope: Scope
 ) -> None:
-    """So NEVER is true for everybody, and others learn no more than that the id is taken."""
+    """NEVER is then true for everyone, and others learn only that the id is in use."""
     paid = world.payment[80:96]
     own = await world.envelope_by_id(world.alice.keys[scope], b"", paid)
     assert (own.presence, own.envelope) == (FOUND, world.payment)
@@ -418,7 +418,7 @@ async def test_the_status_is_for_anybody_and_its_digest_for_any_key(world: World
 
 
 async def test_the_status_counts_open_holds_only(world: World) -> None:
-    """Not those that have ended and are still remembered."""
+    """Holds that have ended but are still retained do not count."""
     alice, bob = world.alice, world.bob
     before = (await world.client.status(linearizable=True)).open_hold_count
     hold = await world.client.reserve(alice.account, bob.account, 1, signer=alice.owner)
@@ -442,7 +442,7 @@ async def test_a_key_that_is_not_registered_is_nobody(world: World) -> None:
 
 
 async def test_a_key_reads_until_it_is_revoked(world: World) -> None:
-    """From the very next linearizable read on."""
+    """The revocation applies from the next linearizable read."""
     key = SigningKey(b"\xfd" * 32)
     bob = world.bob
     await world.client.add_key(key, Scope.SPEND, signer=bob.owner)
@@ -458,7 +458,7 @@ async def test_a_key_reads_until_it_is_revoked(world: World) -> None:
 
 
 async def test_a_key_reads_until_its_time_is_over(world: World) -> None:
-    """By the node's clock: log time stands still while nothing happens."""
+    """Expiry uses the node's clock, because log time stands still on an idle ledger."""
     key, bob = SigningKey(b"\xfc" * 32), world.bob
     until_ns = TimestampNs(time.time_ns() + 20_000_000_000)
     await world.client.add_key(key, Scope.SPEND, until_ns=until_ns, signer=bob.owner)
@@ -496,7 +496,7 @@ async def test_a_key_that_only_reads_pays_nobody(world: World, name: str) -> Non
     assert await world.accounts(world.auditor, alice.account) == before
 
 
-# --- the trail of what auditors read -------------------------------------------------------------
+# --- the audit log of auditors' reads ------------------------------------------------------------
 
 
 async def trail(world: World, asker: SigningKey, **wanted: object) -> list[pb.AuditRead]:
@@ -508,11 +508,11 @@ async def trail(world: World, asker: SigningKey, **wanted: object) -> list[pb.Au
 
 
 async def test_what_an_auditor_reads_leaves_a_trail(world: World) -> None:
-    """By the account that was asked for, and by whoever owns it."""
+    """The entry can be found by the requested account and by its owner."""
     alice, bob, stranger = world.alice, world.bob, world.stranger
     before = await trail(world, world.operator, page_size=1)
     behind = before[0].number if before else 0
-    await world.accounts(alice.owner.key, alice.account)  # its own: that is nobody's business
+    await world.accounts(alice.owner.key, alice.account)  # an owner's own reads are not logged
     await world.accounts(world.auditor, alice.account)
     await world.holds(world.auditor, world.hold)
     await world.rows(world.auditor, table=Table.HOLD, keys=world.hold)

@@ -11,7 +11,7 @@ from tallystick_node.errors import NoQuorumError
 
 
 async def turn() -> None:
-    """Let everything that is ready to run do so."""
+    """Lets all ready tasks run."""
     for _ in range(10):
         await asyncio.sleep(0)
 
@@ -27,7 +27,7 @@ async def test_reads_of_one_moment_share_a_request() -> None:
 
 
 async def test_who_comes_later_waits_for_the_next_request() -> None:
-    """The one under way may have been answered before the later read began."""
+    """The in-flight request may have been answered before the later read began."""
     asked: list[bytes] = []
     reads = ReadBatcher(asked.append)
     early = asyncio.create_task(reads.read_index())
@@ -40,7 +40,7 @@ async def test_who_comes_later_waits_for_the_next_request() -> None:
     assert early.result() == 7
     assert not late.done()
     assert len(asked) == 2
-    reads.answered(asked[0], 8)  # an old answer is nobody's
+    reads.answered(asked[0], 8)  # a stale response is ignored
     await turn()
     assert not late.done()
     reads.answered(asked[1], 9)

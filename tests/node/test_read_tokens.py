@@ -1,4 +1,4 @@
-"""Hostile read tokens and requests, on a whole node with TLS, called by hand."""
+"""Hostile read tokens and requests, sent as raw calls to a full node with TLS."""
 
 import hashlib
 import time
@@ -67,7 +67,7 @@ def _for_ever(world: World, request: bytes) -> bytes:
 
 
 def _wrong_key(world: World, request: bytes) -> bytes:
-    """Bob signs, and names alice."""
+    """Returns a token that bob signs but that names alice."""
     expiry = time.time_ns() + 10**10
     alice = world.alice.owner.public_key
     signed = signed_bytes(world.ledger_id, alice, PATH + METHOD, request, expiry)
@@ -153,7 +153,7 @@ async def test_a_hostile_token(world: World, spoil: Spoil, complaint: str) -> No
 
 
 async def test_a_signature_with_a_non_canonical_r_is_refused(world: World) -> None:
-    """The bare equation holds for it, so that only the rule for new bytes stands in its way."""
+    """The signature equation holds, so only the canonical encoding rule rejects it."""
     request = pb.GetAccountsRequest(ids=world.alice.account).SerializeToString()
     expiry = time.time_ns() + 10**10
     secret = 12_345
@@ -180,10 +180,10 @@ async def test_no_token_and_two_tokens(world: World) -> None:
 
 
 async def test_the_bytes_that_came_are_what_counts(world: World) -> None:
-    """Another encoding of the same message is another request: nothing is encoded again."""
+    """The token covers the received bytes, so another encoding is a different request."""
     ids = world.alice.account
     plain = pb.GetAccountsRequest(ids=ids).SerializeToString()
-    longer = plain[:1] + bytes([plain[1] | 0x80, 0]) + plain[2:]  # the length with one byte more
+    longer = plain[:1] + bytes([plain[1] | 0x80, 0]) + plain[2:]  # the length as a two-byte varint
     assert pb.GetAccountsRequest.FromString(longer) == pb.GetAccountsRequest.FromString(plain)
     key = world.alice.owner.key
     assert await world.call(METHOD, longer, world.token(key, METHOD, longer))

@@ -1,4 +1,4 @@
-"""Rows and the sequence number that an answer names are of one state."""
+"""A response's rows and its sequence number come from the same state."""
 
 import asyncio
 from types import SimpleNamespace
@@ -10,7 +10,7 @@ from tallystick_node.reading.reads import Reads, ReadTimeoutError
 
 
 class Kernel:
-    """Applies a block whenever it is read, so many times."""
+    """A fake kernel that applies a block on each read, a limited number of times."""
 
     def __init__(self, blocks: int) -> None:
         self.blocks = blocks

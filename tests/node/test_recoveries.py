@@ -1,7 +1,7 @@
-"""Who may bring a node back with an empty directory, and who may not.
+"""Tests who may recover a node with an empty directory.
 
-Each misuse is a test: by a stranger, by the thief of a node's keys, by one node's operator, by one
-ledger operator of several, by whoever kept an old word.
+The attackers are an outsider, a thief of a node's keys, one node's operator, one of several ledger
+operators, and someone who replays an old signed recovery.
 """
 
 import asyncio
@@ -67,7 +67,7 @@ def genesis_of(nodes: int) -> Genesis:
 
 
 class Node:
-    """Node 1, with what it knows of the others."""
+    """A fake node 1 and its view of its peers."""
 
     raft_id = 1
     incarnation = INCARNATIONS[1]
@@ -110,11 +110,11 @@ class Node:
         self.start()
 
     async def listen(self, seconds: float) -> None:
-        """Stands for `asyncio.sleep`: who lives says something meanwhile."""
+        """Replaces `asyncio.sleep`. Live peers are heard from during the sleep."""
         self.now_ns += int(seconds * 1e9)
         self.heard |= dict.fromkeys(self.speaking, self.now_ns)
 
-    # As a witness.
+    # The witness interface.
 
     def is_original(self) -> bool:
         return not self.forgetful
@@ -179,7 +179,7 @@ async def test_a_peer_comes_back_with_the_incarnation_that_operators_signed(node
 
 
 async def test_the_same_word_may_be_brought_again_until_the_peer_is_back(node: Node) -> None:
-    """Its first announcement may have reached this node only. Later it would be a replay."""
+    """The first announcement may have reached only this node. Later it would be a replay."""
     word = signed(recovery_of(node))
     await node.recoveries.answer(2, word)
     node.restart()
@@ -190,7 +190,7 @@ async def test_the_same_word_may_be_brought_again_until_the_peer_is_back(node: N
 
 
 async def test_an_old_word_is_worth_nothing(node: Node) -> None:
-    """Also for whoever has all keys, and the disk that was thought to be lost."""
+    """This is true even for someone with all the keys and the supposedly lost disk."""
     old = signed(recovery_of(node, number=1, new=b"a" * 16))
     await node.recoveries.answer(2, old)
     await node.recoveries.answer(2, signed(recovery_of(node, number=2, new=b"b" * 16)))
@@ -201,7 +201,7 @@ async def test_an_old_word_is_worth_nothing(node: Node) -> None:
 
 
 async def test_a_living_node_keeps_its_place(node: Node) -> None:
-    """Even if all operators have signed, and whoever asks has its keys."""
+    """This is true even if all operators have signed and the caller has the node's keys."""
     node.speaking = {2}
     node.heard = {2: node.now_ns}
     await refused(node.recoveries.answer(2, signed(recovery_of(node))), "node 2 runs")
@@ -218,7 +218,7 @@ async def test_a_node_that_has_just_started_listens_first(node: Node) -> None:
 
 
 async def test_nobody_makes_a_node_forget_itself(node: Node) -> None:
-    """One node's operator brings a word about this one, or with another incarnation for it."""
+    """A peer presents a recovery of this node, or one that changes this node's incarnation."""
     await refused(node.recoveries.answer(2, signed(recovery_of(node, raft_id=1))), "another node")
     about_both = replace(recovery_of(node, raft_id=1), raft_id=2)
     about_both = replace(
@@ -265,7 +265,7 @@ async def test_a_word_for_something_else_is_refused(
 
 
 async def test_it_takes_the_quorum_of_the_operators_in_office(node: Node) -> None:
-    """Not one of two, not a stranger, and nobody whose key was revoked."""
+    """One operator of two is not enough, and outsiders and revoked keys do not count."""
     recovery, why = recovery_of(node), "signatures of 2 operators"
     for operators in ((FIRST,), (FIRST, STRANGER), (STRANGER,)):
         await refused(node.recoveries.answer(2, signed(recovery, *operators)), why)
@@ -277,14 +277,14 @@ async def test_it_takes_the_quorum_of_the_operators_in_office(node: Node) -> Non
     await refused(node.recoveries.answer(2, b"anything"), "no signed recovery|no recovery")
     node.quorum = 3
     await refused(node.recoveries.answer(2, signed(recovery)), "signatures of 3 operators")
-    node.quorum = 1  # an order has lowered it since the genesis
+    node.quorum = 1  # lowered by a proposal since the genesis
     await node.recoveries.answer(2, signed(recovery, FIRST))
 
 
 async def at_first_contact(
     node: Node, incarnation: bytes, *words: tuple[int, bytes]
 ) -> list[bytes | BaseException]:
-    """Has words of peers come while the disk is still noting that node 3 was met."""
+    """Delivers peers' recoveries while node 3's incarnation is still being written to disk."""
     pin, may_end = node.store.pin_incarnation, threading.Event()
 
     def pin_slowly(raft_id: int, shown: bytes) -> bytes:
@@ -303,7 +303,7 @@ async def at_first_contact(
 
 
 async def test_of_two_words_at_a_time_one_counts(node: Node) -> None:
-    """Both were drawn up before either was used."""
+    """Both recoveries were drafted before either was used."""
     first, second = (signed(recovery_of(node, new=new)) for new in (NEW, b"m" * 16))
     taken, refused = await at_first_contact(node, INCARNATIONS[3], (2, first), (2, second))
     assert isinstance(taken, bytes)
@@ -317,14 +317,14 @@ async def test_a_peer_is_met_while_a_word_takes_it_for_somebody_else(node: Node)
 
 
 async def test_a_node_that_has_forgotten_something_itself_lets_nobody_back(node: Node) -> None:
-    """So two nodes of three that were emptied never make a majority out of nothing."""
+    """Two emptied nodes out of three therefore never form a majority without data."""
     node.forgetful = True
     for request in (b"", signed(recovery_of(node))):
         await refused(node.recoveries.answer(2, request), "tallystick restore")
 
 
 async def test_a_stranger_has_no_say(node: Node) -> None:
-    """The keys of a node are needed besides: operators alone bring nobody back."""
+    """Recovery also needs the node's keys. Operator signatures alone are not enough."""
     lineage = SimpleNamespace(hello=Hello(node.ledger_id, 1, INCARNATIONS[1]))
     others = node.membership.others(1).values()
     lanes = InboundStreams(others, lineage, node.pins)  # type: ignore[arg-type]
@@ -336,7 +336,7 @@ async def test_a_stranger_has_no_say(node: Node) -> None:
 async def test_two_of_five_may_be_lost_together(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Three still have everything. Nobody waits for the other lost one, or hears it again."""
+    """Three nodes still have all data. The other lost node is not awaited or accepted again."""
     node = Node(tmp_path / "db", nodes=5)
     monkeypatch.setattr(module, "asyncio", SimpleNamespace(sleep=node.listen))
     assert await node.pins.accepts(3, INCARNATIONS[3])
@@ -354,7 +354,7 @@ async def test_two_of_five_may_be_lost_together(
 
 
 async def test_what_is_drawn_up_is_kept_while_it_is_good(node: Node) -> None:
-    """Operators need not sign again because a command was interrupted."""
+    """Operators need not sign again after an interrupted command."""
     standings = {1: Standing(0, bytes(32), fingerprint(INCARNATIONS[1]), 5, 70)}
     standings[3] = replace(standings[1], incarnation=fingerprint(INCARNATIONS[3]), term=8)
 
@@ -364,7 +364,7 @@ async def test_what_is_drawn_up_is_kept_while_it_is_good(node: Node) -> None:
     lost = replace(OWNER, ledger_id=node.ledger_id, raft_id=2, incarnation=NEW)
     first, _ = await draw_up(lost, (1, 3), ask, NOW_NS)  # type: ignore[arg-type]
     assert first == recovery_of(node)
-    standings[1] = replace(standings[1], number=1, digest=first.digest)  # it has taken this one
+    standings[1] = replace(standings[1], number=1, digest=first.digest)  # node 1 has accepted it
     again = await draw_up(lost, (1, 3), ask, NOW_NS + 1, first)  # type: ignore[arg-type]
     assert again == (first, 1)
     late, _ = await draw_up(lost, (1, 3), ask, NOW_NS + VALID_NS, first)  # type: ignore[arg-type]
@@ -376,7 +376,7 @@ async def test_what_is_drawn_up_is_kept_while_it_is_good(node: Node) -> None:
 
 
 async def test_a_word_that_another_one_has_overtaken_is_drawn_up_anew(node: Node) -> None:
-    """Two were drawn up before either was used, so they have the same number."""
+    """Both recoveries were drafted before either was used, so they have the same number."""
     overtaken, other = recovery_of(node), recovery_of(node, new=b"m" * 16)
     await node.recoveries.answer(2, signed(other))
 
@@ -391,7 +391,7 @@ async def test_a_word_that_another_one_has_overtaken_is_drawn_up_anew(node: Node
 
 
 def test_the_new_directory_knows_what_the_others_have_lived_through(tmp_path: Path) -> None:
-    """The latest term, the restorations of the ledger, and that it has forgotten everything."""
+    """It records the latest term, the ledger's restorations, and that its data was lost."""
     lost = replace(OWNER, raft_id=2, incarnation=NEW)
     recovery = Recovery(LedgerId(OWNER.ledger_id), TimestampNs(1), 1, 2, {2: fingerprint(NEW)})
     standing = Standing(1, bytes(32), bytes(16), 8, 70, "restored once")
@@ -408,13 +408,13 @@ def test_the_new_directory_knows_what_the_others_have_lived_through(tmp_path: Pa
 
 
 def with_fourth(node: Node) -> Membership:
-    """The nodes after 4 has joined."""
+    """Returns the membership after node 4 has joined."""
     keys = NodeKeys(bytes([4]) * 32, *(SigningKey(bytes([9, 4]) * 16).public_key,) * 2)
     return node.membership.after(Members(NodeRole.VOTER, 4, node.membership.number + 1, keys))
 
 
 async def test_a_recovery_names_all_nodes_of_today(node: Node) -> None:
-    """Who left one out, or knows it from before somebody joined, could do without that node."""
+    """A recovery that omits a node, or predates its joining, could bypass that node."""
     before = recovery_of(node)
     node.recoveries.change_members(with_fourth(node))
     await refused(node.recoveries.answer(2, signed(before)), "other nodes by now")
@@ -431,7 +431,7 @@ async def test_who_joins_after_a_recovery_is_taken_with_its_first_incarnation(no
 
 
 async def test_a_lost_node_finds_those_that_came_later(node: Node) -> None:
-    """It kept the genesis only. One of the first nodes has gone, and another one is silent."""
+    """The node has only the genesis. One original node has left, and another is silent."""
     fourth = with_fourth(node)
     member = fourth.members[3]
     keys = NodeKeys(member.transport_identity, member.ledger_key, member.cosigner_key)

@@ -1,4 +1,4 @@
-"""Reflection on the port of a real node: what it tells, and to whom it stops talking."""
+"""gRPC reflection on a real node: what it returns, and which callers it cuts off."""
 
 import asyncio
 from collections.abc import AsyncIterator

@@ -1,4 +1,4 @@
-"""Damaged entries are put back from other nodes: the very bytes that were written, no others."""
+"""Damaged entries are repaired from other nodes, with exactly the original bytes."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
@@ -34,7 +34,7 @@ def has_all(index: int) -> bytes:
 
 
 def peers_with(*answers: Callable[[int], bytes]) -> Callable[[int, int], Awaitable[bytes]]:
-    """Peers 1, 2, … that answer by these functions."""
+    """Returns peers 1, 2, … that respond with these functions."""
 
     async def ask(peer: int, index: int) -> bytes:
         return answers[peer - 1](index)
@@ -84,7 +84,7 @@ async def test_what_is_damaged_is_put_back_and_nothing_else(damaged: Path) -> No
     )
     store.close()
     assert put_back == dict.fromkeys(asked, 2)
-    # RocksDB gives nothing of a block of its own in which one bit is wrong.
+    # One flipped bit makes a whole RocksDB block unreadable.
     assert {3, 4, 9} <= set(asked) <= {3, 4, *range(7, LAST + 1)}
     assert told[-1] == (LAST, LAST)
     store = Store.open(damaged, OWNER)
@@ -108,7 +108,7 @@ async def test_other_bytes_are_never_taken(damaged: Path) -> None:
 
 
 async def test_a_damaged_segment_is_put_back(tmp_path: Path) -> None:
-    """All that its file has lost comes from one node, and only if it is what the file had."""
+    """The lost data comes from one node, and is accepted only if it matches the original."""
     store = new_store(tmp_path)
     append(store, [entry(index, size=100 * index) for index in range(1, LAST + 1)], commit=LAST)
     cutter = Cutter(store, segment_entries=5)
@@ -149,7 +149,7 @@ async def test_a_node_gets_its_log_back_from_the_others(cluster: Cluster) -> Non
     broken, other = cluster.followers()
     last = broken.running.status().last_index
     with pytest.raises(StartRefusedError):
-        await repair(broken.config, broken.identity, ignore)  # it runs
+        await repair(broken.config, broken.identity, ignore)  # the node is running
     await broken.stop(graceful=True)
     store = Store.open(broken.directory / "db", broken.identity)
     for index in (last - 3, last):
@@ -195,7 +195,7 @@ async def test_only_the_node_itself_may_ask(cluster: Cluster) -> None:
 
 
 async def _ask(target: Node, asks: Node, key: bytes, *, raft_id: int) -> aio.AioRpcError:
-    """How a question ends, asked with the certificate of one node and the name of another."""
+    """Returns the outcome of a request with one node's certificate and another's name."""
     identity = asks.identity
     hello = Hello(identity.ledger_id, raft_id, identity.incarnation)
     async with channel_to(identity, target.raft_id, target.config.listen_peer) as channel:

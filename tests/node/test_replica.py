@@ -41,7 +41,7 @@ async def test_blocks_reach_all_nodes_and_their_disks(cluster: Cluster) -> None:
     await cluster.until_all_have(blocks)
     leader = await cluster.leader()
     assert sum(node.running.signatures_verified for node in cluster.up) >= 2 * 20
-    # Each block was on two disks before the next was proposed; the third may take several at once.
+    # Each block was on two disks before the next was proposed. The third may sync several at once.
     syncs = [node.store.sync_count for node in cluster.up if node.store is not None]
     assert len(syncs) == 3
     assert sum(syncs) >= 2 * 20
@@ -107,7 +107,7 @@ async def test_a_returning_follower_is_fed_from_disk(cluster: Cluster) -> None:
     late = cluster.followers()[0]
     await late.stop()
     blocks += await cluster.commit(30, records=50)
-    # After a restart the leader's memory holds none of them.
+    # After a restart, the leader has none of them in memory.
     await cluster.stop()
     present = [node for node in cluster.nodes.values() if node is not late]
     for node in present:
@@ -153,7 +153,8 @@ async def test_reads_see_all_that_was_committed_before(cluster: Cluster) -> None
 async def test_a_read_survives_the_loss_of_the_leader(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(read_index, "READ_INDEX_TIMEOUT_S", WAIT_S)  # of any number of elections
+    # covers any number of elections
+    monkeypatch.setattr(read_index, "READ_INDEX_TIMEOUT_S", WAIT_S)
     await cluster.start()
     await cluster.commit(3)
     lost = await cluster.leader()
@@ -184,7 +185,7 @@ async def test_a_stopping_leader_hands_over(cluster: Cluster) -> None:
 async def test_a_leader_that_has_just_counted_its_followers_hands_over(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """In that moment it knows of nobody who follows."""
+    """At that moment the leader knows of no active follower."""
     await cluster.start()
     await cluster.until_all_have(await cluster.commit(1))
     leader = await cluster.leader()
@@ -215,7 +216,7 @@ async def test_everybody_stops_at_once_and_nothing_is_lost(cluster: Cluster) -> 
 
 
 async def test_a_follower_without_room_goes_on_voting(cluster):
-    """It takes no blocks, and must not hold back what it says in an election behind them."""
+    """It stores no blocks, and its votes must not queue behind them."""
     await cluster.start()
     await cluster.leader()
     full, other = cluster.followers()
@@ -229,7 +230,7 @@ async def test_a_follower_without_room_goes_on_voting(cluster):
 
 
 async def test_small_disks_take_blocks_until_they_are_full(cluster, monkeypatch):
-    """A node stores what its leader still orders, or nothing commits and nobody says why."""
+    """A follower stores all that its leader still accepts, or commits would stall silently."""
     small = SimpleNamespace(f_blocks=300 << 8, f_frsize=4096, f_bavail=31 << 8)
     monkeypatch.setattr(
         disk_space, "os", SimpleNamespace(**vars(os) | {"statvfs": lambda _: small})
@@ -240,7 +241,7 @@ async def test_small_disks_take_blocks_until_they_are_full(cluster, monkeypatch)
 
 
 async def test_a_leader_among_full_disks_can_say_that_they_are_full(cluster):
-    """It has to commit what its term begins with before it answers anybody."""
+    """The leader must commit its term's first entry before it can respond to anyone."""
     await cluster.start()
     first = await cluster.leader()
     for node in cluster.up:

@@ -1,4 +1,4 @@
-"""Replicas against lying leaders, forgotten promises, forged senders and wrong clocks."""
+"""Tests replicas against dishonest leaders, lost state, forged senders and wrong clocks."""
 
 import json
 import os
@@ -54,7 +54,7 @@ def tampered(block: bytes, at: int) -> bytes:
 async def test_a_forged_block_commits_nothing(cluster: Cluster, at: int, code: int) -> None:
     await cluster.start()
     blocks = await cluster.commit(2)
-    await cluster.until_all_have(blocks)  # the ways to both followers are open
+    await cluster.until_all_have(blocks)  # both followers are connected
     liar = await cluster.leader()
     forged = tampered(cluster.block(liar.running.tip)[0], at)
     force_propose(liar, forged)
@@ -63,7 +63,7 @@ async def test_a_forged_block_commits_nothing(cluster: Cluster, at: int, code: i
         lambda: all(node.count("tallystick_alarms_total", "bad_block") >= 1 for node in honest),
         "alarms",
     )
-    # Its heartbeats are ignored, too: the others elect one of theirs, who goes on.
+    # Its heartbeats are ignored too, so the others elect a new leader and continue.
     await cluster.other_leader(liar)
     blocks += await cluster.commit(2)
     await cluster.until_all_have(blocks)
@@ -158,7 +158,7 @@ async def test_a_follower_with_a_slow_clock_still_learns_what_is_committed(
     await cluster.until_all_have(blocks)
 
 
-# -- nodes that forgot -----------------------------------------------------------------------------
+# -- nodes that lost their state -------------------------------------------------------------------
 
 
 async def test_an_emptied_store_does_not_start(cluster: Cluster) -> None:
@@ -199,7 +199,7 @@ async def test_a_node_made_anew_under_its_old_id_is_refused(cluster: Cluster) ->
 
 
 async def test_two_remaining_nodes_need_no_word_of_the_one_that_forgot(cluster: Cluster) -> None:
-    """With the leader gone, its vote would make a majority: it must not be taken."""
+    """With the leader gone, the emptied node's vote would make a majority and must not count."""
     await cluster.start()
     blocks = await cluster.commit(2)
     await cluster.until_all_have(blocks)
@@ -298,7 +298,7 @@ async def test_a_frame_in_anothers_name_is_refused(cluster: Cluster) -> None:
 
 
 async def test_a_node_whose_stream_was_taken_over_dials_again(cluster: Cluster) -> None:
-    """Somebody else with its key ends its streams, and would leave it writing to nobody."""
+    """An impostor with its key displaces its streams, so its writes would go nowhere."""
     await cluster.start()
     blocks = await cluster.commit(1)
     leader = await cluster.leader()
@@ -359,7 +359,7 @@ async def test_random_bytes_to_the_port_change_nothing(cluster: Cluster) -> None
 
 
 async def test_who_is_not_in_the_genesis_is_refused(cluster: Cluster) -> None:
-    """A stolen authority can sign a certificate, but not change the genesis."""
+    """A stolen CA key can sign a certificate, but cannot change the genesis."""
     node = cluster.nodes[1]
     await node.start()
     stranger = pki.issue_node_certificate(cluster.ca, 3, now_ns=time.time_ns())

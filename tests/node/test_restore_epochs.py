@@ -1,4 +1,4 @@
-"""Which nodes end when a peer shows them that the ledger has gone on without them."""
+"""Which nodes shut down when a peer shows that the ledger was restored without them."""
 
 import time
 from dataclasses import replace
@@ -67,8 +67,8 @@ def test_an_old_node_ends_and_stays_down(layout: ClusterLayout, identity: NodeId
 @pytest.mark.parametrize(
     "living",
     [
-        replace(LATE, clock_ns=DECIDED),  # it runs since before the decision
-        replace(LATE, log_time_ns=DECIDED + 1),  # its ledger has gone on after the decision
+        replace(LATE, clock_ns=DECIDED),  # running since before the decision
+        replace(LATE, log_time_ns=DECIDED + 1),  # its log continued after the decision
     ],
 )
 def test_a_ledger_that_lives_does_not_end_by_somebodys_trial(
@@ -89,7 +89,7 @@ def test_a_ledger_that_lives_does_not_end_by_somebodys_trial(
 def test_who_decided_once_does_not_decide_today(
     layout: ClusterLayout, identity: NodeIdentity, operators: Operators
 ) -> None:
-    """A node that was away does not end by it, and none begins by it."""
+    """A decision by former operators neither stops an old node nor starts a restored one."""
     note = decision(identity, layout.operator_key)
     lineage = lineage_of(identity, operators=operators)
     assert not lineage.is_replaced(note.encode())
@@ -99,13 +99,13 @@ def test_who_decided_once_does_not_decide_today(
         replace(identity, restorations=(note,)),
     )
     check_decided(restored, membership, EVERYBODY, 9)
-    check_decided(restored, membership, operators, 10)  # it has begun: others may decide since
+    check_decided(restored, membership, operators, 10)  # once started, operators may change
     with pytest.raises(WrongStoreError, match="operators in office: 1"):
         check_decided(restored, membership, operators, 9)
 
 
 def test_former_keys_of_all_nodes_end_nobody(layout: ClusterLayout, identity: NodeIdentity) -> None:
-    """They were stolen, say, and operators have given the nodes others."""
+    """For example, the keys were stolen and the operators have replaced them."""
     text = decision(identity, layout.operator_key).text
     shown = restore.sign_end(text, identity.genesis, 1, identity.ledger_key).encode()
     nobody = Operators(lambda _: None, lambda: 1)

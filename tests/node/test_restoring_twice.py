@@ -1,4 +1,4 @@
-"""What a restoration must not take away: what a ledger acknowledged after it was decided."""
+"""A restore must not lose anything that the ledger acknowledged after the restore decision."""
 
 import shutil
 import time
@@ -43,7 +43,7 @@ def layout(tmp_path: Path) -> ClusterLayout:
 async def test_nodes_that_start_again_have_not_ended(
     layout: ClusterLayout, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Somebody starts the node while its log is checked: what it acknowledges then must not go."""
+    """If the node is started while its log is checked, what it acknowledges must not be lost."""
     home, directory = layout.node_directory(1), tmp_path / "backup"
     async with node_at(home), client_of(layout) as client:
         market = await new_market(client)
@@ -75,7 +75,7 @@ async def test_nodes_that_start_again_have_not_ended(
 async def test_nodes_that_the_back_up_does_not_know_yet_may_have_more(
     layout: ClusterLayout, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """They joined after its last run, so the nodes of the genesis cannot sign for them."""
+    """They joined after the last backup, so the genesis nodes cannot sign for them."""
     home, directory = layout.node_directory(1), tmp_path / "backup"
     backup = Backup.create(directory, NodeIdentity.load(home, 1).genesis)
 
@@ -88,16 +88,16 @@ async def test_nodes_that_the_back_up_does_not_know_yet_may_have_more(
 
 
 def after_an_order(*args: Any, **more: Any) -> Audited:
-    """As if operators had raised their quorum since the genesis."""
+    """Runs an audit that reports a quorum raised since the genesis."""
     return replace(audit(*args, **more), operator_quorum=2)
 
 
 async def test_a_decision_is_for_one_time(
     layout: ClusterLayout, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The ledger has gone on from it since: two new nodes would be a majority without that.
+    """Reusing a decision would let two new nodes form a majority without the later history.
 
-    And one that was begun for a shorter log, and never decided, is in nobody's way.
+    An undecided draft for a shorter log does not block a new decision.
     """
     home, directory, new = layout.node_directory(1), tmp_path / "backup", tmp_path / "node-1"
     async with node_at(home), client_of(layout) as client:
@@ -132,6 +132,6 @@ async def test_a_decision_is_for_one_time(
     assert NodeIdentity.load(new, 1).restorations[0] == first
     both = Backup(directory).restorations
     assert len(both) == 2
-    # A back-up that begins with this node knows them, too: the next decision names the last one.
+    # A new backup of this node includes them too, since the next decision refers to the last.
     add(Options(), tmp_path / "another", node=new)
     assert Backup(tmp_path / "another").restorations == both

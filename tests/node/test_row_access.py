@@ -1,6 +1,6 @@
-"""Who gets which state rows: all tables, all scopes, and what the kernel makes of the declaration.
+"""Row visibility for all tables and scopes, and the kernel's enforcement of it.
 
-A new table has to enter `SEES`. Without a line in `READERS` nobody reads it.
+A new table must be added to `SEES`. Without an entry in `READERS`, nobody can read it.
 """
 
 import json
@@ -42,16 +42,16 @@ ALICE: Final = PrincipalId(b"\x01" * 16)
 NOBODY: Final = bytes(16)
 STRANGER: Final = b"a stranger.....!"
 VECTORS: Final = Path(__file__).parents[1] / "vectors" / "execution.json"
-# Blocks of the vectors behind which, taken together, each of these tables has rows.
+# Block counts in the vectors at which, taken together, each of these tables has rows.
 MOMENTS: Final = (105, 164, 199, 254, 268, 333)
 
 
 class Sees(Enum):
-    """What a key gets of a table."""
+    """The rows of a table that a key may read."""
 
-    OWN = auto()  # rows that concern its principal, and what is for everybody
-    PUBLIC = auto()  # what is for everybody
-    NOTHING = auto()  # a refusal
+    OWN = auto()  # its principal's rows and public rows
+    PUBLIC = auto()  # public rows only
+    NOTHING = auto()  # access denied
 
 
 NOT_READ: Final = (Sees.NOTHING, Sees.NOTHING, Sees.NOTHING)
@@ -104,12 +104,12 @@ SEES: Final[dict[Table, tuple[Sees, Sees, Sees]]] = {
     Table.AUTHORITY: NOT_READ,
     Table.DESTINATION: OF_ACCOUNTS,
 }
-"""By table: for OWNER, SPEND, METER and READ keys; for other scopes; for AUDIT keys, of all."""
+"""Visibility per table for OWNER/SPEND/METER/READ keys, other scopes, and AUDIT keys."""
 
 
 @cache
 def ledgers() -> list[tuple[Kernel, SpecRows, dict[Table, list[bytes]]]]:
-    """Kernels out of checkpoints, what judges them, and the keys of all their rows."""
+    """Returns kernels restored from snapshots, their reference models, and all row keys."""
     content = json.loads(VECTORS.read_text("utf-8"))
     genesis, postings = bytes.fromhex(content["genesis"]), Postings()
     kernel, found = Kernel(genesis), []
@@ -135,7 +135,7 @@ def test_each_table_says_who_sees_it() -> None:
 
 @pytest.mark.parametrize("table", Table)
 def test_each_scope_sees_what_the_table_says(table: Table) -> None:
-    """What the kernel is asked for: nothing else goes from it to a client."""
+    """Checks the reader passed to the kernel, which determines all that a client gets."""
     kernel = SimpleNamespace(rows=lambda _table, _keys, reader, **_: reader)
     of_accounts = {Scope.OWNER, Scope.SPEND, Scope.METER, Scope.READ}
     for scope in Scope:
@@ -160,7 +160,7 @@ def test_the_kernel_follows_the_declaration(table: Table) -> None:
                 answer = kernel.rows(table, joined, reader, in_part=in_part)
                 assert answer == rows.rows(table, joined, reader, in_part=in_part)
                 answers.add(answer)
-    assert any(map(any, answers))  # some rows are there, and not for everybody
+    assert any(map(any, answers))  # some rows exist and are not public
     assert any(not any(answer) for answer in answers if answer) != bool(READERS[table].everybody)
 
 
@@ -214,7 +214,7 @@ def test_issuers_see_the_accounts_of_their_unit_without_amounts() -> None:
 
 @pytest.mark.parametrize("scope", set(Scope) - {Scope.AUDIT})
 def test_strangers_cannot_tell_what_exists(scope: Scope) -> None:
-    """Whatever the key: the same answer, the same refusal, and no key to go on behind."""
+    """Existing and missing rows give the same response, error and page cursor."""
 
     def answer(ask: Callable[[], object]) -> object:
         try:
@@ -237,7 +237,7 @@ def test_strangers_cannot_tell_what_exists(scope: Scope) -> None:
 
 
 def test_lists_go_on_behind_own_accounts_only() -> None:
-    """Where a page ends would tell a holder of a unit who else has an account there."""
+    """Otherwise the page cursor would reveal other principals' accounts in the unit."""
     kernel, _, keys = ledgers()[-1]
     found = 0
     for unit in keys[Table.UNIT]:
@@ -257,7 +257,7 @@ def test_lists_go_on_behind_own_accounts_only() -> None:
 
 
 def traced(kernel: Kernel, request: pb.GetRowsRequest) -> AuditRead:
-    """What is noted of such a call of an AUDIT key."""
+    """Returns the audit log entry for this request by an AUDIT key."""
     noted: list[AuditRead] = []
     answer = pb.GetRowsResponse(rows=kernel.rows(request.table, request.keys))
     AuditedCalls(kernel, noted.append).saw(PublicKey(bytes(32)), "GetRows", request, answer)
@@ -273,7 +273,7 @@ def test_an_auditor_cannot_hide_whose_rows_it_reads() -> None:
                 asked = pb.GetRowsRequest(table=Table.LIMIT, keys=row[: LimitRow.key_size()])
                 assert principal in traced(kernel, asked).concerned
                 found.add(Table.LIMIT)
-        for hold in keys[Table.HOLD]:  # behind a crowd of others, as far as is searched
+        for hold in keys[Table.HOLD]:  # placed after the search limit
             crowd = pb.GetRowsRequest(table=Table.HOLD, keys=999 * keys[Table.HOLD][0] + hold)
             assert traced(kernel, crowd).concerns_more, "so that a search for anybody finds it"
             found.add(Table.HOLD)

@@ -1,4 +1,4 @@
-"""Who may call what: each RPC of the .proto files has a rule, and none is served without."""
+"""Each RPC in the .proto files has an access rule, and none is served without one."""
 
 from typing import Any
 

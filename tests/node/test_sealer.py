@@ -1,4 +1,4 @@
-"""The sealer follows what is applied, rests, and never ends its node."""
+"""The sealer follows the applied log, throttles itself, and never crashes its node."""
 
 import asyncio
 from collections.abc import Callable
@@ -46,7 +46,7 @@ async def test_it_leaves_the_processor_to_payments_that_it_cannot_keep_up_with(
     store: Store,
 ) -> None:
     running = Sealer(store, 0, THIS_MACHINE)
-    running._is_busy = True  # nothing begins
+    running._is_busy = True  # no new work starts
     running._started_s, running._took_s = 100.0, 0.02  # for a MiB
     running.applied(1, 4 << 20)
     assert running._share(101.0) == SEALING_SHARE

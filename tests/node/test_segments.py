@@ -1,4 +1,4 @@
-"""Segment files: what goes in comes out, equal everywhere, and no damaged byte passes."""
+"""Segment files round-trip, are identical on all nodes, and detect any damaged byte."""
 
 from pathlib import Path
 
@@ -15,7 +15,7 @@ from tallystick_node.storage.segments import (
 )
 
 LEDGER = b"L" * 32
-# Three chunks, Raft's own entries at the ends, two terms.
+# Three chunks and two terms, with Raft's internal entries at both ends.
 ENTRIES = [
     LogEntry(8, 2, b""),
     *(entry(index, term=2 if index < 200 else 5, size=1500) for index in range(9, 400)),
@@ -74,7 +74,7 @@ def test_a_damaged_chunk_names_its_entries(segment: Segment) -> None:
 
 
 def test_no_byte_behind_the_chunks_can_change(segment: Segment) -> None:
-    """The table, the places and the foot: each change is found before an entry is given out."""
+    """Any change to the table, offsets or footer is detected before an entry is returned."""
     whole = segment.path.read_bytes()
     for at in range(len(whole) - 300, len(whole), 7):
         segment.path.write_bytes(whole[:at] + bytes([whole[at] ^ 1]) + whole[at + 1 :])

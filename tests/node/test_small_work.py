@@ -1,4 +1,4 @@
-"""Small blocks are written and applied on the event loop; all others, and all in doubt, are not."""
+"""Only blocks known to be small are written and applied on the event loop."""
 
 import asyncio
 import os
@@ -43,7 +43,7 @@ def store(tmp_path: Path) -> Iterator[Store]:
 
 
 def noting(threads: list[bool], work: Callable[..., object]) -> Callable[..., object]:
-    """Does work, and notes whether the event loop's thread did it."""
+    """Wraps `work` to record whether it runs on the event loop's thread."""
 
     def do(*arguments: object, **options: object) -> object:
         threads.append(threading.current_thread() is threading.main_thread())
@@ -53,7 +53,7 @@ def noting(threads: list[bool], work: Callable[..., object]) -> Callable[..., ob
 
 
 def let_finish(worker: Worker) -> None:
-    """Returns when the worker has nothing to do. The event loop stands still meanwhile."""
+    """Blocks the event loop until the worker is idle."""
     until_s = time.monotonic() + 10
     while worker._put_count != worker._done_count:
         assert time.monotonic() < until_s
@@ -81,7 +81,7 @@ async def test_small_work_is_heard_of_at_once_and_behind_all_that_was_told_befor
 
 
 class Writer:
-    """A persister, and what it reports."""
+    """A persister and the results that it reports."""
 
     def __init__(self, store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
         self.on_loop: list[bool] = []
@@ -99,7 +99,7 @@ class Writer:
         """Writes an entry; returns whether the event loop's thread did it."""
         self.persist.put(Persist(index, (entry(index, size=size),), None), has_sent=True)
         assert True not in self.on_loop, "what was sent before has to leave first"
-        assert await asyncio.wait_for(self.durable.get(), 10) == (index, index)  # synced before
+        assert await asyncio.wait_for(self.durable.get(), 10) == (index, index)  # after the sync
         return self.on_loop.pop()
 
 
@@ -140,7 +140,7 @@ async def test_what_waited_for_room_is_not_written_on_the_loop(
         writer.persist.put(Persist(1, (entry(1, size=SMALL_WORK_BYTES + 1),), None))
         let_finish(writer.persist._worker)
     writer.persist.put(Persist(2, (entry(2),), None))
-    assert await asyncio.wait_for(writer.durable.get(), 10) == (2, 1)  # both, by one sync
+    assert await asyncio.wait_for(writer.durable.get(), 10) == (2, 1)  # one sync for both
     assert writer.on_loop == [False]
     monkeypatch.undo()
     await writer.persist.stop()
@@ -150,7 +150,8 @@ async def test_a_proposal_is_not_reported_before_it_returns_however_quick_the_wo
     store: Store, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     writer = Writer(store, monkeypatch)
-    monkeypatch.setattr(writer.persist, "_is_small", lambda: True)  # the large one has just gone
+    # the large one was just dequeued
+    monkeypatch.setattr(writer.persist, "_is_small", lambda: True)
     writer.persist.put(Persist(1, (entry(1, size=SMALL_WORK_BYTES + 1),), None), has_sent=True)
     assert writer.durable.empty()
     monkeypatch.undo()
@@ -159,7 +160,7 @@ async def test_a_proposal_is_not_reported_before_it_returns_however_quick_the_wo
 
 
 class Applying:
-    """An applier, small blocks for it, and what it reports."""
+    """An applier, small blocks for it, and the indexes that it reports."""
 
     def __init__(self, store: Store, monkeypatch: pytest.MonkeyPatch, count: int) -> None:
         kernel = Kernel(world.GENESIS.encode())
@@ -194,7 +195,7 @@ class Applying:
         monkeypatch.setattr(apply, "is_light", lambda block: block not in self.heavy)
 
     async def hear(self, first: int, last: int) -> None:
-        """Returns when these were applied, in order."""
+        """Waits until these indexes are applied, in order."""
         for index in range(first, last + 1):
             assert await asyncio.wait_for(self.heard.get(), 10) == index
 
@@ -250,7 +251,7 @@ async def test_a_heavy_block_does_not_take_the_place_of_a_small_one_on_the_loop(
     applying = Applying(store, monkeypatch, 2)
     applying.heavy = {applying.entries[1].payload}
     applying.applier.put(applying.entries)
-    let_finish(applying.applier._worker)  # with the first, before the loop comes to it
+    let_finish(applying.applier._worker)  # it applies the first before the loop can
     await applying.hear(1, 2)
     await applying.applier.stop()
     assert applying.on_loop == [False, False]
@@ -272,7 +273,7 @@ async def test_blocks_that_nobody_waits_for_gather(
         assert applier.applied_index == before
 
     await gather(GATHERED_BLOCKS - 1)
-    applier.put([next(entries)])  # no more than so many
+    applier.put([next(entries)])  # reaches the batch limit
     await applying.hear(1, GATHERED_BLOCKS)
     assert all(applying.on_loop)
     await gather(2)

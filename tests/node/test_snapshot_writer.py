@@ -1,4 +1,4 @@
-"""Checkpoints are written while blocks are applied, and hold the state of their own place."""
+"""Snapshots are written while blocks are applied, and hold the state at their own index."""
 
 import asyncio
 import threading
@@ -20,7 +20,7 @@ NEVER_BYTES = 1 << 60
 
 
 class Node:
-    """A kernel that applies ticks, and its saver."""
+    """A kernel that applies ticks, and its snapshot writer."""
 
     def __init__(self, directory: Path, checkpoint_every_bytes: int) -> None:
         self.store = new_store(directory)
@@ -36,7 +36,7 @@ class Node:
         )
 
     def tick(self, log_bytes: int) -> bytes:
-        """Applies one block; returns the digest of the state behind it."""
+        """Applies one block and returns the resulting state digest."""
         self.index += 1
         status = self.kernel.status()
         block = world.build(
@@ -54,7 +54,7 @@ class Node:
 
 
 def saved(store: Store) -> tuple[int, bytes]:
-    """Place and digest of the newest checkpoint."""
+    """Returns the index and digest of the newest snapshot."""
     found = store.load_checkpoint()
     assert found is not None
     return found[0], Kernel.restore(GENESIS, found[1]).state_digest()
@@ -88,7 +88,7 @@ def test_a_stop_saves_what_would_take_long_to_replay(tmp_path: Path) -> None:
     node.stop()
     assert saved(node.store) == (1, digest)
     node.start()
-    node.tick(100)  # less than its state has
+    node.tick(100)  # less than the state's size
     node.stop()
     assert saved(node.store) == (1, digest)
     node.start()

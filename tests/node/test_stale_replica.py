@@ -1,4 +1,4 @@
-"""Elections in which a node takes part that may have forgotten what it acknowledged."""
+"""Elections with a stale replica, which may have lost entries that it acknowledged."""
 
 import pytest
 from tests.node.consensus_tools import NODES, Net
@@ -14,7 +14,7 @@ def net() -> Net:
 
 
 def test_a_node_in_doubt_elects_nobody_who_may_lack_what_it_has_forgotten(net: Net) -> None:
-    """Node 1 has what 2 acknowledged; 2 was restored, and 3 was away."""
+    """Node 1 has what node 2 acknowledged. Node 2 was restored, and node 3 was unreachable."""
     doubt = StaleReplicaGuard({1, 3})
     net[2].shell.set_doubt(doubt)
     net.cut_off = {1}
@@ -26,7 +26,7 @@ def test_a_node_in_doubt_elects_nobody_who_may_lack_what_it_has_forgotten(net: N
 
 
 def test_a_ledger_that_was_restored_as_a_whole_goes_on(net: Net) -> None:
-    """All nodes are copies; the one with the longest log has not reached the latest term."""
+    """All nodes are copies, and the one with the longest log is not at the latest term."""
     first = net.elect()
     rest = net.others(first)
     net.cut_off = {rest[0].raft_id}
@@ -44,13 +44,13 @@ def test_a_ledger_that_was_restored_as_a_whole_goes_on(net: Net) -> None:
             doubt.heard(peer, *ends[peer])
         shell.shell.set_doubt(doubt)
         shell.shell.unreachable(first.raft_id)
-    net.tick(40)  # whoever led has stepped down
+    net.tick(40)  # the former leader has stepped down
     net.cut_off = set()
     assert net.elect().raft_id != rest[0].raft_id
 
 
 def test_a_follower_that_must_not_lead_votes_for_the_next_leader(net):
-    """It says nothing of its own, but its lease on the lost leader runs out like any other."""
+    """It never campaigns, but its lease on the lost leader expires normally."""
     leader = net.elect()
     quiet, other = net.others(leader)
     net.cut_off = {leader.raft_id}

@@ -1,4 +1,4 @@
-"""The row beside each log entry: old rows stay good, and no kind of digest misses damage."""
+"""The row stored with each log entry: old formats stay valid, and all digests detect damage."""
 
 import hashlib
 import struct

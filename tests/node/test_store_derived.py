@@ -1,4 +1,4 @@
-"""Derived rows, checkpoints and pins on a real RocksDB."""
+"""Derived rows, snapshots and pinned incarnations on a real RocksDB."""
 
 import random
 import subprocess
@@ -18,7 +18,7 @@ ALICE, BOB = b"A" * 16, b"B" * 16
 
 
 def envelope_id(time_ms: int, tail: int) -> bytes:
-    """As in a header: u128 little-endian."""
+    """Encodes an id as in a header: u128 little-endian."""
     return (time_ms << 80 | tail).to_bytes(16, "little")
 
 
@@ -52,7 +52,7 @@ def test_rows_are_kept_only_for_blocks_that_were_not_plain(tmp_path: Path) -> No
 
 
 def test_a_replay_does_not_forget_what_was_committed(tmp_path: Path) -> None:
-    """Raft's own entries write no rows, so only the checkpoint has said that they are applied."""
+    """Raft's internal entries write no rows, so only the snapshot shows they were applied."""
     store = new_store(tmp_path)
     append(store, [entry(1), entry(2), entry(3)], commit=1)
     store.note_applied(3)
@@ -79,7 +79,7 @@ def test_ids_are_found_by_principal_and_id(tmp_path: Path) -> None:
 
 
 def test_an_id_is_found_whoevers_it_is(tmp_path: Path) -> None:
-    """That of the first envelope, although others have used the id since."""
+    """The lookup returns the first envelope, even if others have reused the id."""
     store = new_store(tmp_path)
     repeated, other = envelope_id(1000, 5), envelope_id(1001, 0)
     store.write_applied(
@@ -95,7 +95,7 @@ def test_an_id_is_found_whoevers_it_is(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("is_older", [False, True])
 def test_envelopes_of_operators_are_found(tmp_path: Path, *, is_older: bool) -> None:
-    """Also in a store that was written before there was an index of them."""
+    """This includes a store written before the index of operator envelopes existed."""
     store, (first, second) = new_store(tmp_path), (b"1" * 16, b"2" * 16)
     append(store, [entry(index) for index in range(1, 7)], commit=6)
     if not is_older:
@@ -121,7 +121,7 @@ def test_envelopes_of_operators_are_found(tmp_path: Path, *, is_older: bool) -> 
     assert found(1, 99, newest_first=True) == [(50, 2), (30, 1), (10, 2)]
     assert found(11, 50) == found(11, 50, newest_first=True) == [(30, 1)]
     assert found(1, 99, 1, newest_first=True) == [(50, 2)]
-    store.operators_are(first + stranger + second)  # one has joined
+    store.operators_are(first + stranger + second)  # a new operator
     ids = no_id + stranger + (60).to_bytes(8, "big")
     store.write_applied(6, first_sequence=60, timestamp_ns=6, rows=b"", ids=ids)
     assert found(31, 99) == [(50, 2), (60, 0)]
@@ -129,7 +129,7 @@ def test_envelopes_of_operators_are_found(tmp_path: Path, *, is_older: bool) -> 
 
 
 def test_ids_agree_with_a_dictionary(tmp_path: Path) -> None:
-    """Overlapping blocks, ids minutes old and fresh, spans crossed within one block."""
+    """Covers overlapping blocks, old and new ids, and blocks that cross a span boundary."""
     rng = random.Random(7)
     store = new_store(tmp_path)
     known: dict[tuple[bytes, bytes], int] = {}
@@ -176,7 +176,7 @@ def test_a_lookup_does_not_read_runs_that_cannot_match(
     store.close()
 
 
-# -- checkpoints -----------------------------------------------------------------------------------
+# -- snapshots -------------------------------------------------------------------------------------
 
 
 def test_the_newest_checkpoint_is_loaded_and_two_are_kept(tmp_path: Path) -> None:
@@ -239,7 +239,7 @@ checkpoints.write(5, b"newer state" * 100)
 def test_a_checkpoint_makes_the_rows_before_it_durable(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Replay starts behind it, so nothing would write them again."""
+    """Replay starts after the snapshot, so nothing would rewrite these rows."""
     store = new_store(tmp_path)
     append(store, [entry(1), entry(2)])
     store.write_applied(2, first_sequence=1, timestamp_ns=1, rows=b"rows", ids=b"")

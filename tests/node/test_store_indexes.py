@@ -1,4 +1,4 @@
-"""An index that the disk has damaged: never an answer, and built anew by the next start."""
+"""A corrupt index never produces a response, and is rebuilt on the next start."""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -16,7 +16,7 @@ ALICE = b"A" * 16
 ID = (1000 << 80 | 5).to_bytes(16, "little")
 NAME = b"N" * 16
 RUN = Run(1, 1, 9, is_complete=True)
-# What stands in each family, and every read of it.
+# The content of each column family, and every function that reads it.
 READS: dict[str, tuple[bytes, tuple[Callable[[Store], object], ...]]] = {
     "applied": (b"what applying made", (lambda store: store.applied_rows(2),)),
     "sequence": (
@@ -56,7 +56,7 @@ READS: dict[str, tuple[bytes, tuple[Callable[[Store], object], ...]]] = {
 
 
 class Ended(BaseException):
-    """The process would have ended."""
+    """Raised in place of exiting the process."""
 
 
 @pytest.fixture
@@ -80,7 +80,7 @@ def store(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Store:
     )
     store.write_pages(RUN, [(b"K" * 24, b"a page", 1)])
     store.publish(Catalogue(8, (RUN,)))
-    return reopen(store, tmp_path)  # which writes the files of all families
+    return reopen(store, tmp_path)  # flushes all column families
 
 
 @pytest.mark.parametrize("family", READS)
@@ -113,7 +113,7 @@ def test_damage_in_an_index_ends_the_node_and_the_next_start_empties_all(
 def test_damage_that_a_merge_of_files_meets_is_mended_by_the_next_start(
     tmp_path: Path, store: Store, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """RocksDB then refuses all writes, and would again after a start with the same files."""
+    """RocksDB then rejects all writes, and would do so again after a restart on the same files."""
 
     class Refusing:
         def write(self, batch: object) -> None:

@@ -1,4 +1,4 @@
-"""The log on a real RocksDB: what is written stays, what is replaced goes, loss is never silent."""
+"""The log on a real RocksDB: writes persist, replaced entries vanish, and loss is detected."""
 
 import subprocess
 import sys
@@ -150,7 +150,7 @@ def test_two_processes_cannot_share_a_store(tmp_path: Path) -> None:
 def test_a_store_of_any_size_opens_with_few_files(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The log has a file for each write buffer, and none is ever merged with others."""
+    """The log has one file per write buffer, and these files are never merged."""
     monkeypatch.setattr(database, "MAX_STORE_FILES", 74)
     store = new_store(tmp_path)
     for index in range(1, 101):
@@ -168,7 +168,7 @@ def test_a_store_of_any_size_opens_with_few_files(
 
 
 def test_a_torn_tail_that_was_never_synced_is_dropped(tmp_path: Path) -> None:
-    """The process died while writing entry 3: nobody was told of it."""
+    """The process died while writing entry 3, which was never acknowledged."""
     code = """
         append(store, [entry(1), entry(2)], commit=1)
         store.write([([entry(3, size=5000)], HardState(1, 1, 2))])
@@ -186,7 +186,7 @@ def test_a_torn_tail_that_was_never_synced_is_dropped(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("synced", [True, False])
 def test_a_power_cut_may_take_any_page_that_was_not_synced(tmp_path: Path, synced: bool) -> None:
-    """File systems write pages in any order: later ones may be there and an earlier one not."""
+    """File systems write pages in any order, so later pages may survive an earlier one."""
     write = "append(store, [entry(index, size=9000)])" if synced else "store.write(group)"
     code = f"""
         append(store, [entry(1)], commit=1)
@@ -200,7 +200,7 @@ def test_a_power_cut_may_take_any_page_that_was_not_synced(tmp_path: Path, synce
     page = content.index(entry(3, size=60).payload) // 4096 * 4096 + 4096
     log.write_bytes(content[:page] + bytes(4096) + content[page + 4096 :])
     if synced:
-        for _ in range(2):  # and the damaged log stays as it is, for whoever can mend it
+        for _ in range(2):  # the damaged log is left unchanged for repair
             with pytest.raises(DamagedLogError, match="synced writes are missing"):
                 Store.open(tmp_path, OWNER)
         log.write_bytes(content)
@@ -217,7 +217,7 @@ def test_a_power_cut_may_take_any_page_that_was_not_synced(tmp_path: Path, synce
 
 
 def test_a_tail_that_was_synced_may_not_be_missing(tmp_path: Path) -> None:
-    """The same cut, but entry 3 was synced and may have been acknowledged."""
+    """The same truncation, but entry 3 was synced and may have been acknowledged."""
     code = """
         append(store, [entry(1), entry(2)], commit=1)
         append(store, [entry(3, size=5000)], commit=2)
@@ -249,7 +249,7 @@ def test_damage_inside_the_write_ahead_log_is_refused(tmp_path: Path) -> None:
 
 
 def test_unsynced_writes_may_survive_a_kill(tmp_path: Path) -> None:
-    """SIGKILL between write and sync: whatever is found is whole, and what was synced is found."""
+    """After SIGKILL between write and sync, synced entries survive and none is partial."""
     code = """
         append(store, [entry(1), entry(2)], commit=1)
         store.write([([entry(3)], HardState(2, 2, 2))])
@@ -336,7 +336,7 @@ def test_a_failed_sync_ends_the_process(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("wrong", ["entry(3)", "entry(1)"])
 def test_a_write_that_breaks_the_log_ends_the_process(tmp_path: Path, wrong: str) -> None:
-    """A gap, and a committed entry that would be rewritten."""
+    """Covers a gap in the log and the rewrite of a committed entry."""
     code = f"""
         append(store, [entry(1)], commit=1)
         append(store, [{wrong}], commit=1)
@@ -357,7 +357,7 @@ store = new_store(Path(sys.argv[1]))
 
 
 def _run(directory: Path, code: str) -> subprocess.CompletedProcess[str]:
-    """Run code on a new store in a process of its own."""
+    """Runs code on a new store in a separate process."""
     lines = "\n".join(line.removeprefix("        ") for line in code.splitlines())
     return subprocess.run(
         [sys.executable, "-c", _PRELUDE + lines, str(directory)],
@@ -369,6 +369,6 @@ def _run(directory: Path, code: str) -> subprocess.CompletedProcess[str]:
 
 
 def _run_and_kill(directory: Path, code: str) -> None:
-    """The same, ended by SIGKILL: nothing is closed or flushed."""
+    """Like `_run`, but ends with SIGKILL, so nothing is closed or flushed."""
     done = _run(directory, code + "\n        os.kill(os.getpid(), signal.SIGKILL)")
     assert done.returncode == -9, done.stderr

@@ -1,4 +1,4 @@
-"""Old log in segments: read like the rest, whole after any crash, and found when it is damaged."""
+"""Log segments read like the rest of the log, survive crashes, and detect damage."""
 
 import os
 import subprocess
@@ -29,7 +29,7 @@ TERMS = ((1, 1), (8, 2), (25, 3))
 
 
 def each_entry() -> list[LogEntry]:
-    """What the stores of these tests have: terms change inside of segments and between them."""
+    """The entries in these tests' stores. Terms change within and between segments."""
     terms = dict(TERMS)
     found, term = [], 1
     for index in range(1, LAST + 1):
@@ -48,7 +48,7 @@ def filled(directory: Path) -> Store:
 
 
 def write_next(store: Store, last: int) -> Segment:
-    """The segment file that would follow."""
+    """Writes the next segment file."""
     writer = store.segments.begin()
     for one in store.entries(store.open_from, last + 1, max_bytes=1 << 40):
         writer.add(one)
@@ -103,7 +103,7 @@ def test_segments_that_do_not_count_are_ignored(tmp_path: Path) -> None:
 
 
 def test_sealed_entries_are_committed(tmp_path: Path) -> None:
-    """Raft's own entries leave no row when they are applied."""
+    """Applying Raft's internal entries leaves no row."""
     store = filled(tmp_path)
     seal(store, 29)
     store = reopen(store, tmp_path)
@@ -158,7 +158,7 @@ store = filled(Path(sys.argv[1]))
 seal(store, 9)
 rows = store._database.log
 """
-# When the process dies, and from where on the rows are open then.
+# Each crash point, and the first unsealed index after it.
 CRASHES = {
     "in the middle of the file": ("store.segments.begin().add(store.entries(10, 11)[0])", 10),
     "before the file has its name": ("Path.rename = die; write_next(store, 24)", 10),
@@ -254,7 +254,7 @@ def test_the_row_of_the_sealed_log_is_checked(tmp_path: Path) -> None:
 
 
 def test_releases_without_segments_refuse_the_store(tmp_path: Path) -> None:
-    """They read the mark first, and know no other version than 1."""
+    """Those releases read the marker first, and accept only version 1."""
     store = filled(tmp_path)
     assert (tmp_path / "SYNCED").read_bytes()[:4] == b"TSM1"
     seal(store, 9)

@@ -1,4 +1,4 @@
-"""How much disk payments take, and that compression keeps no release from reading a store."""
+"""The disk usage of payments, and that every release can read a compressed store."""
 
 import random
 import time
@@ -21,7 +21,7 @@ def tables_bytes(directory: Path) -> int:
 
 
 def test_a_small_payment_takes_little_disk(tmp_path: Path) -> None:
-    """The log, ids and hashes of transfers that are signed one by one, 64 in a block."""
+    """Measures the log, ids and hashes of individually signed transfers, 64 per block."""
     world, store, generator = make_world(), new_store(tmp_path), random.Random(1)
     store.write_out()
     before = tables_bytes(tmp_path)
@@ -46,7 +46,7 @@ def test_releases_with_and_without_compression_read_each_others_stores(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def write(store: Store, first: int) -> int:
-        """Adds ten entries, and says how much disk they take."""
+        """Adds ten entries and returns their disk usage."""
         before = tables_bytes(tmp_path)
         append(store, [entry(index, size=10_000) for index in range(first, first + 10)])
         store.write_out()

@@ -1,4 +1,4 @@
-"""Submits above a connection's share of open calls: answered, not only ended with a status."""
+"""Submits above a connection's open call limit get a response, not just a gRPC status."""
 
 from collections.abc import AsyncIterator
 from typing import Any, Final
@@ -32,7 +32,7 @@ ORDERED: Final = wire.SubmitResponse(bytes(OUTCOME_BYTES) * ENVELOPES, b"")
 
 
 class Book(ConnectionTable):
-    """Has room, or none."""
+    """A fake connection table that is either full or not."""
 
     is_full = False
 
@@ -41,7 +41,7 @@ class Book(ConnectionTable):
 
 
 class Port:
-    """A client port whose Submit notes what it gets, and a channel to it."""
+    """A client port whose Submit records its requests, and a channel to it."""
 
     def __init__(self, channel: aio.Channel, book: Book, taken: list[bytes]) -> None:
         self.book = book
@@ -105,7 +105,7 @@ async def test_only_so_many_are_read_for_that(port: Port, monkeypatch: pytest.Mo
 
 async def test_what_is_no_message_is_turned_away_as_such(port: Port) -> None:
     port.book.is_full = True
-    for _ in range(2 * MAX_TURNED_AWAY):  # each gives its place back
+    for _ in range(2 * MAX_TURNED_AWAY):  # each releases its slot
         with pytest.raises(aio.AioRpcError) as caught:
             await port.submit(b"\xff\xff")
         assert caught.value.code() is grpc.StatusCode.INVALID_ARGUMENT

@@ -1,4 +1,4 @@
-"""Who asks for much waits for itself: threads in turns, places in shares, one digest at a time."""
+"""A heavy caller delays only itself: fair threads, shared slots, and one digest at a time."""
 
 import asyncio
 import hashlib
@@ -78,7 +78,7 @@ async def test_digests_are_made_one_at_a_time(monkeypatch: pytest.MonkeyPatch) -
     assert counted.snapshots <= 2
     assert {answer.state_digest for answer in answers} == {kernel.state_digest()}
     assert answers[0].next_sequence == kernel.status().next_sequence
-    for _ in range(5):  # other keys get the last one
+    for _ in range(5):  # other keys get the cached digest
         await digests.status(is_new=False)
     assert counted.snapshots <= 2
     await digests.status(is_new=True)

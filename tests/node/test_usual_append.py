@@ -1,4 +1,4 @@
-"""The usual append skips the queue. Anything else has no effect there, and goes the long way."""
+"""A fast-path append skips the queue. Any other frame takes the general path untouched."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -27,7 +27,7 @@ class World:
         terms_ahead: int = 0,
         previous: tuple[int, int] | None = None,
     ) -> bytes:
-        """The usual append, but for what is named."""
+        """Builds a fast-path append frame, with the given overrides."""
         term = self.leader.shell.term
         entries = [(term, each) for each in blocks or [self.block()]]
         sender, previous = sender or self.leader, previous or (1, term)

@@ -1,4 +1,4 @@
-"""What the leader verifies on its event loop, which stands still meanwhile."""
+"""Tests which messages the leader verifies on its event loop, blocking it."""
 
 import asyncio
 import os
@@ -25,7 +25,7 @@ async def test_a_group_is_verified_on_the_loop_only_if_known_and_nobody_waits(
     monkeypatch.setattr(rig.verifier, "_verify", noting(on_loop, rig.verifier._verify))
 
     async def verified(*connections: str, count: int = 8) -> list[bool]:
-        """Where the batches were verified. The ids are far ahead, so nothing is ordered."""
+        """Returns whether each batch was verified on the loop. Future ids prevent sequencing."""
         messages = [b"".join(rig.envelope() for _ in range(count)) for _ in connections]
         await asyncio.gather(*map(rig.submit, messages, connections))
         return [on_loop.pop(0) for _ in tuple(on_loop)]
@@ -40,7 +40,7 @@ async def test_a_group_is_verified_on_the_loop_only_if_known_and_nobody_waits(
 
 
 async def is_ordered_at_once(rig: Rig, message: bytes, connection: str) -> bool:
-    """Takes a message as a link does, through to its answer."""
+    """Submits as a direct connection does, and returns whether the fast path was taken."""
     before = len(rig.log.blocks)
     taken = rig.pipeline.take(message, connection, at_once=True)
     is_ordered = len(rig.log.blocks) > before
@@ -51,7 +51,7 @@ async def is_ordered_at_once(rig: Rig, message: bytes, connection: str) -> bool:
 
 
 async def test_only_a_small_message_that_is_known_and_alone_is_ordered_at_once(rig: Rig) -> None:
-    assert not await is_ordered_at_once(rig, rig.envelope(), "c1")  # a stranger so far
+    assert not await is_ordered_at_once(rig, rig.envelope(), "c1")  # a new connection
     assert await is_ordered_at_once(rig, rig.envelope(), "c1")
     large = b"".join(rig.envelope() for _ in range(SMALL_VERIFY_BYTES // 384 + 1))
     assert not await is_ordered_at_once(rig, large, "c1")
@@ -59,7 +59,7 @@ async def test_only_a_small_message_that_is_known_and_alone_is_ordered_at_once(r
     await rig.proposed(4)
     rig.commit(4)
     await asyncio.gather(*two)
-    assert not await is_ordered_at_once(rig, rig.envelope(), "c1")  # the other may come again
+    assert not await is_ordered_at_once(rig, rig.envelope(), "c1")  # the other sender may return
     assert await is_ordered_at_once(rig, rig.envelope(), "c1")
 
 

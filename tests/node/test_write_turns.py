@@ -1,4 +1,4 @@
-"""Nodes with the same log do their large writes at different moments, and store the same."""
+"""Nodes with the same log stagger their large writes, and store the same data."""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -20,7 +20,7 @@ GENESIS = world.GENESIS.encode()
 
 
 class AtOnce:
-    """A worker that does everything as it is put."""
+    """A worker that runs each job immediately."""
 
     def __init__(self, *_: object, **__: object) -> None:
         self.stop = None

@@ -1,7 +1,7 @@
-"""A directory of programs that stand in for cargo, rustc and a C compiler.
+"""Fake cargo, rustc and C compiler programs.
 
-Packaging is tested with them in seconds: they answer setuptools-rust as the real ones do, and what
-they "compile" is a file of a few bytes.
+They let packaging be tested in seconds. They respond to setuptools-rust like the real tools, but
+"compile" a file of a few bytes.
 """
 
 import sys
@@ -34,7 +34,7 @@ print('target_os="linux"' if "cfg" in sys.argv else "rustc 1.95.0 (0)\\nhost: li
 
 
 def install(directory: Path, *, failure: str = "", version: str = "1.95.0") -> Path:
-    """Writes the programs and returns the directory; with a failure, compiling ends by it."""
+    """Writes the programs and returns their directory. With a failure, compiling fails."""
     directory.mkdir()
     failing = f"sys.exit({failure!r})" if failure else ""
     for name, text in {

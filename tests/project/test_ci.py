@@ -1,4 +1,4 @@
-"""The merge check does not take a suite for passed that did not run."""
+"""The merge check does not count a suite that never ran as passed."""
 
 import os
 import re
@@ -26,7 +26,7 @@ def test_only_a_suite_that_ran_is_complete(
     subprocess.run(
         [sys.executable, "-m", "pytest", "-q", str(tmp_path), f"--junitxml={report}"],
         cwd=tmp_path,
-        env=os.environ | {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"},  # they take seconds to load
+        env=os.environ | {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"},  # plugins take seconds to load
         check=False,
         capture_output=True,
     )
@@ -82,7 +82,7 @@ def test_the_summary_names_steps_and_the_slowest_tests(repository_root, tmp_path
 
 
 def test_no_test_of_the_project_can_be_skipped(repository_root: Path) -> None:
-    """A test that skips where something is missing looks like one that passed."""
+    """A test that skips when something is missing looks as if it passed."""
     skipping = re.compile(
         r"^[^\"'#\n]*\b(mark\.skip|skipif|pytest\.skip|importorskip|xfail)\b", re.MULTILINE
     )

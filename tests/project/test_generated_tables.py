@@ -1,4 +1,4 @@
-"""What `make layouts` writes into the documents and the SDK is current, and nothing is left out."""
+"""The docs and SDK code that `make layouts` generates are current and complete."""
 
 import importlib.util
 from pathlib import Path
@@ -8,7 +8,7 @@ import pytest
 
 
 def load(script: Path) -> ModuleType:
-    """A script that is no part of a package."""
+    """Imports a script that is not part of a package."""
     spec = importlib.util.spec_from_file_location("script", script)
     assert spec
     assert spec.loader
@@ -39,7 +39,7 @@ def test_tables_are_current(generator: ModuleType) -> None:
 
 
 def test_each_table_has_its_place(generator: ModuleType) -> None:
-    """A table whose comments were damaged would stay as it is for ever."""
+    """A table whose marker comments were damaged would never be updated again."""
     pages = "".join(page.read_text("utf-8") for page in generator.PAGES)
     assert sorted(generator.TABLES) == sorted(found[1] for found in generator.MARKED.findall(pages))
 

@@ -1,4 +1,4 @@
-"""No Python module needs itself through others: they form layers, and can be read one by one."""
+"""The Python modules have no import cycles."""
 
 import ast
 from collections.abc import Iterator
@@ -11,7 +11,7 @@ PACKAGES = ("ledger", "client", "node", "cluster", "loadtests", "core/python", "
 
 
 def modules_in(root: Path) -> dict[str, Path]:
-    """The file of each module, by its full name."""
+    """Returns each module's file, keyed by its full name."""
     return {
         ".".join(path.relative_to(root).with_suffix("").parts).removesuffix(".__init__"): path
         for path in root.rglob("*.py")
@@ -19,10 +19,10 @@ def modules_in(root: Path) -> dict[str, Path]:
 
 
 def imported(tree: ast.AST) -> Iterator[str]:
-    """What a module names of others, as names of modules or of what is in them.
+    """Returns the modules, or names within modules, that a module imports.
 
-    Imports for type checkers alone and those in functions count: whoever reads one module needs the
-    other to understand it.
+    Imports inside functions and for type checkers count too, because a reader still needs the other
+    module.
     """
     for node in ast.walk(tree):
         if isinstance(node, ast.Import):
@@ -32,7 +32,7 @@ def imported(tree: ast.AST) -> Iterator[str]:
 
 
 def graph_of(files: dict[str, Path]) -> dict[str, set[str]]:
-    """Which modules each one imports."""
+    """Returns the modules that each module imports."""
     graph = {}
     for name, path in files.items():
         names = set(imported(ast.parse(path.read_text(encoding="utf-8"))))

@@ -1,6 +1,6 @@
-"""In an empty environment outside the checkout, the project installs and everything runs.
+"""The project installs and runs in an empty environment outside the checkout.
 
-Once from the wheel, and once from a git URL, which means the last commit.
+It is installed once from the wheel and once from a git URL, which uses the last commit.
 """
 
 import json
@@ -20,16 +20,16 @@ pytestmark = [pytest.mark.install, pytest.mark.cluster, pytest.mark.timeout(1200
 
 
 class Place:
-    """An empty directory with an environment of its own, where commands run as users type them."""
+    """An empty directory with its own virtual environment, for running commands as a user would."""
 
     def __init__(self, directory: Path, repository_root: Path) -> None:
-        """Makes the environment."""
+        """Creates the virtual environment."""
         self.directory = directory
         venv.create(directory / "environment")
         programs = directory / "environment/bin"
         self.pip = (sys.executable, "-m", "pip", "--python", str(programs / "python"))
         self.variables = os.environ | {
-            # Where `make build` has compiled all crates but the project's own.
+            # `make build` has already compiled the dependencies here.
             "CARGO_TARGET_DIR": str(repository_root / "core/target"),
             "SETUPTOOLS_RUST_CARGO_PROFILE": "dev",
             "PIP_CONSTRAINT": str(repository_root / "constraints.txt"),
@@ -39,7 +39,7 @@ class Place:
             self.variables.pop(name, None)
 
     def run(self, *command: str) -> str:
-        """Returns what the command prints; it has to end well."""
+        """Runs a command, which must succeed, and returns its output."""
         ran = subprocess.run(
             command,
             cwd=self.directory,
@@ -56,7 +56,7 @@ class Place:
 def place(
     request: pytest.FixtureRequest, repository_root: Path, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Place]:
-    """Where the project is installed, with what runs nodes."""
+    """An environment with the project installed, including the node's dependencies."""
     made = Place(tmp_path_factory.mktemp(request.param), repository_root)
     if request.param == "git":
         source = f"git+{repository_root.as_uri()}"
@@ -66,7 +66,7 @@ def place(
         (wheel,) = made.directory.glob("tallystick-*-cp311-abi3-manylinux_*.whl")
         source = wheel.as_uri()
     made.run(*made.pip, "install", "--quiet", "--no-compile", f"tallystick[cluster] @ {source}")
-    if request.param == "git":  # or cargo takes the commit's core for that of the working tree
+    if request.param == "git":  # or cargo confuses the commit's core with the working tree's
         manifest = str(repository_root / "core/Cargo.toml")
         made.run("cargo", "clean", "--manifest-path", manifest, "--package", "tallystick_core")
     yield made

@@ -1,4 +1,4 @@
-"""The kernel's folders import each other in one direction, and its files in no circle."""
+"""The kernel's folders import each other in one direction, and its files have no cycles."""
 
 import re
 from collections.abc import Iterator
@@ -20,7 +20,7 @@ Module = tuple[str, ...]
 
 
 def paths_in(text: str) -> Iterator[str]:
-    """All paths that a file imports or calls, without those of its tests."""
+    """Returns all paths that a file imports or calls, excluding its tests."""
     code = _COMMENT_OR_TESTS.sub("", text)
     yield from _INLINE.findall(_USE.sub("", code))
     for tree in _USE.findall(code):
@@ -28,7 +28,7 @@ def paths_in(text: str) -> Iterator[str]:
 
 
 def _without_groups(tree: str) -> str:
-    """`a::{b, c}` as `a::b,a::c`, the innermost group first."""
+    """Expands `a::{b, c}` to `a::b,a::c`, innermost group first."""
     group = _GROUP.search(tree)
     if not group:
         return tree
@@ -37,7 +37,7 @@ def _without_groups(tree: str) -> str:
 
 
 def graph_of(kernel: Path) -> dict[Module, set[Module]]:
-    """Which modules of the kernel each one imports; the kernel itself is the empty name."""
+    """Returns the kernel modules that each one imports. The kernel root has the empty name."""
     files = {}
     for path in kernel.rglob("*.rs"):
         name = path.relative_to(kernel).with_suffix("").parts
@@ -50,7 +50,7 @@ def graph_of(kernel: Path) -> dict[Module, set[Module]]:
 
 
 def _module_of(path: str, importer: Module, files: dict[Module, Path]) -> Module | None:
-    """The module that has what a path names; None outside of the kernel."""
+    """Returns the module that defines a path's target, or None outside the kernel."""
     names = tuple(path.split("::"))
     if names[:2] == ("crate", "kernel"):
         names = names[2:]
@@ -68,7 +68,7 @@ def _module_of(path: str, importer: Module, files: dict[Module, Path]) -> Module
 
 
 def wrong_ways(graph: dict[Module, set[Module]]) -> list[str]:
-    """Imports of a folder from one that comes after it."""
+    """Returns the imports in which a folder depends on a later folder."""
     place = {folder: number for number, folder in enumerate(FOLDERS)}
     return [
         f"{'/'.join(module)} imports {'/'.join(other)}"

@@ -1,4 +1,4 @@
-"""Two LiteLLM proxies without Redis share one budget, in an environment of their own."""
+"""Two LiteLLM proxies without Redis share one budget, in a separate virtual environment."""
 
 import asyncio
 import os
@@ -27,14 +27,14 @@ from tallystick_gateway import Settings
 pytestmark = [pytest.mark.install, pytest.mark.cluster, pytest.mark.timeout(1200)]
 
 BUDGET = 2_500_000  # 0.0025 USD
-INPUT, OUTPUT = 1_000, 2_000  # for a token
+INPUT, OUTPUT = 1_000, 2_000  # per token
 HELLO = [{"role": "user", "content": "Hello!"}]
 REQUIREMENTS = Path(__file__).with_name("litellm-requirements.txt")
 
 
 @pytest.fixture(scope="module")
 def programs(tmp_path_factory: pytest.TempPathFactory, repository_root: Path) -> Iterator[Path]:
-    """Where LiteLLM is installed, with this checkout beside it."""
+    """An environment with LiteLLM and this checkout installed."""
     directory = tmp_path_factory.mktemp("litellm")
     venv.create(directory / "environment")
     pip = [sys.executable, "-m", "pip", "--quiet", "--python", directory / "environment/bin/python"]
@@ -52,20 +52,20 @@ def programs(tmp_path_factory: pytest.TempPathFactory, repository_root: Path) ->
 
 
 class Proxy:
-    """A proxy with LiteLLM's settings in a directory, and the gateway's directory of its name.
+    """A LiteLLM proxy process, with its settings and the gateway directory of the same name.
 
     Attributes:
-        read_tokens: How many tokens of streams have come.
+        read_tokens: The number of streamed tokens received.
     """
 
     read_tokens = 0
 
     def __init__(self, programs: Path, home: Path, name: str, api_key: str) -> None:
-        """Starts it; its log stands beside the settings."""
+        """Starts the proxy, with its log file next to the settings."""
         (address,) = free_addresses(1)
         host, _, port = address.partition(":")
         own = {
-            "LITELLM_OFFLINE_MODE": "true",  # it asks the model server only
+            "LITELLM_OFFLINE_MODE": "true",  # it contacts only the model server
             "LITELLM_MASTER_KEY": "sk-" + os.urandom(16).hex(),
             "TALLYSTICK_GATEWAY": name,
             "PYTHONDONTWRITEBYTECODE": "",  # or each start compiles LiteLLM again
@@ -85,7 +85,7 @@ class Proxy:
         )
 
     async def ready(self) -> None:
-        """Waits until it answers."""
+        """Waits until the proxy responds."""
         async with aiohttp.ClientSession() as session:
             while True:
                 assert self._process.poll() is None, self._log.read_text()
@@ -95,33 +95,33 @@ class Proxy:
                 await asyncio.sleep(0.2)
 
     def __enter__(self) -> Self:
-        """Returns it; the end of the block kills it."""
+        """Returns the proxy, which is killed when the block exits."""
         return self
 
     def __exit__(self, *_: object) -> None:
-        """Kills it."""
+        """Kills the proxy."""
         self.kill()
 
     def kill(self) -> None:
-        """Ends it without a chance to tidy up."""
+        """Kills the proxy without letting it clean up."""
         self._process.kill()
         self._process.wait()
 
     async def call(self, most: int = 200) -> int:
-        """Makes a plain call for so many tokens; returns its status."""
+        """Makes a non-streaming call for the given number of tokens and returns its status."""
         try:
             await self._client.chat.completions.create(
                 model="m",
                 messages=HELLO,
                 max_tokens=most,
-                extra_body={"no-log": True},  # turns LiteLLM's own accounts off
+                extra_body={"no-log": True},  # turns off LiteLLM's own accounting
             )
         except openai.APIStatusError as error:
             return error.status_code
         return 200
 
     async def read(self, most: int) -> None:
-        """Reads a stream of so many tokens until its end, or that of the proxy."""
+        """Streams the given number of tokens until the stream ends or the proxy dies."""
         with suppress(openai.APIError):
             parts = await self._client.chat.completions.create(
                 model="m", messages=HELLO, max_tokens=most, stream=True
@@ -132,7 +132,7 @@ class Proxy:
 
 @asynccontextmanager
 async def selling(home: Path, manual: str) -> AsyncIterator[tuple[FakeModel, AsyncClient, str]]:
-    """A ledger of three nodes, on which acme has the budget, and an API key for two proxies."""
+    """A three-node ledger on which acme has the budget, and an API key for two proxies."""
     async with fake_model.running() as model:
         with ExitStack() as stack:
             await asyncio.to_thread(stack.enter_context, ledger(home, 3))
@@ -153,12 +153,12 @@ async def selling(home: Path, manual: str) -> AsyncIterator[tuple[FakeModel, Asy
 async def test_two_proxies_never_spend_more_than_there_is(
     tmp_path: Path, programs: Path, repository_root: Path
 ) -> None:
-    """LiteLLM alone lets ten of the sixteen through, for 0.0054 USD. Here five cost 0.002035."""
+    """LiteLLM alone admits ten of sixteen calls, for 0.0054 USD. Here five cost 0.002035."""
     home, manual = tmp_path / "ledger", repository_root / "docs/guides/gateway.md"
     async with selling(home, manual.read_text(encoding="utf-8")) as (model, acme, key):
         with ExitStack() as stack:
             a = stack.enter_context(Proxy(programs, home, "a", key))
-            await a.ready()  # it has compiled LiteLLM, for both
+            await a.ready()  # LiteLLM is now byte-compiled for both
             b = stack.enter_context(Proxy(programs, home, "b", key))
             await b.ready()
 
@@ -170,11 +170,12 @@ async def test_two_proxies_never_spend_more_than_there_is(
             left = BUDGET - 5 * cost(200)
             assert await acme.accounts.balance("acme.usd") == left
 
-            # The rest is there at once, for a shorter one.
+            # The remainder is available immediately for a shorter call.
             assert await a.call(100) == 200
             left -= cost(100)
 
-            # A proxy dies during a stream that has the money, and ends it when it is back.
+            # A proxy dies during a stream that holds the funds, and ends the hold after its
+            # restart.
             model.stops_at = 20
             reading = asyncio.create_task(a.read(40))
             await until(lambda: a.read_tokens == 20)
@@ -196,5 +197,5 @@ async def test_two_proxies_never_spend_more_than_there_is(
 
 
 def cost(tokens: int) -> int:
-    """What an answer of so many tokens costs."""
+    """Returns the cost of a response with the given number of tokens."""
     return PROMPT_TOKENS * INPUT + tokens * OUTPUT

@@ -1,4 +1,4 @@
-"""The pages name only commands, options, SDK methods and files that exist."""
+"""The docs mention only commands, options, SDK methods and files that exist."""
 
 import re
 import shlex
@@ -25,7 +25,7 @@ def _pages(root):
 
 
 def _named(text):
-    """Every command line of the text, in words; what a node says of itself is none."""
+    """Returns each command line in the text as words, skipping a node's own output."""
     fenced = [
         line.removeprefix("$ ")
         for block in FENCE.findall(text)
@@ -37,7 +37,7 @@ def _named(text):
 
 
 def _wrong(words, commands=None):
-    """What of a command line does not exist; empty if all of it does."""
+    """Returns the part of a command line that does not exist, or nothing if it is valid."""
     commands = entries() if commands is None else commands
     if not words or words[0].startswith("-") or PLACEHOLDER.fullmatch(words[0]):
         return ""

@@ -1,4 +1,4 @@
-"""What is installed: all packages, their data and types, and the Rust part where it was built."""
+"""The wheel contains all packages, their data and types, and the Rust core if it was built."""
 
 import os
 import shutil
@@ -38,15 +38,14 @@ Build = Callable[..., subprocess.CompletedProcess[str]]
 
 @pytest.fixture(scope="module")
 def source(repository_root: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A copy, so that the checkout is left as it was."""
+    """A copy of the source, so that the checkout stays unchanged."""
     source = tmp_path_factory.mktemp("source")
     for name in FILES:
         shutil.copy(repository_root / name, source)
     ignored = shutil.ignore_patterns("__pycache__", "*.egg-info", "*.so", "target", "fuzz")
     for name in (*COPIED, "core"):
         shutil.copytree(repository_root / name, source / name, ignore=ignored)
-    # In each package one file of each kind of data, so that their patterns are tested before
-    # the first real one exists.
+    # Add one data file of each kind to each package, to test the patterns before real files exist.
     for package in source.glob("*/tallystick*/__init__.py"):
         for suffix in DATA_SUFFIXES:
             (package.parent / f"sample{suffix}").touch()
@@ -55,7 +54,7 @@ def source(repository_root: Path, tmp_path_factory: pytest.TempPathFactory) -> P
 
 @pytest.fixture(scope="module")
 def build(source: Path) -> Build:
-    """Calls a function of the build backend as pip does, with no other programs than given."""
+    """Calls a build backend function as pip does, with only the given programs available."""
 
     def run(
         function: str, programs: Path, core: str = "", before: str = ""
@@ -76,7 +75,9 @@ def build(source: Path) -> Build:
 
 @pytest.fixture(scope="module")
 def wheels(build: Build, tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
-    """The names of two wheels out of one source: with cargo and a C compiler, then without."""
+    """The names of two wheels from one source, built with and then without cargo and a C
+    compiler.
+    """
     programs = fake_cargo.install(tmp_path_factory.mktemp("rust") / "bin")
     names = {}
     for case in ("core", "plain"):
@@ -115,7 +116,7 @@ def test_a_core_that_does_not_compile_ends_the_installation(build: Build, tmp_pa
 
 
 def test_python_without_the_gil_gets_a_wheel_of_its_own(build: Build, tmp_path: Path) -> None:
-    """It has no limited API, which a wheel for all later versions needs."""
+    """Free-threaded Python lacks the limited API that a forward-compatible wheel needs."""
     pretend = "import sysconfig; sysconfig.get_config_vars()['Py_GIL_DISABLED'] = 1; "
     built = build("build_wheel", fake_cargo.install(tmp_path / "bin"), before=pretend)
     assert built.returncode == 0, built.stderr

@@ -1,4 +1,4 @@
-"""The pages on load tools and nodes name everything that there is to name."""
+"""The docs on load tools and nodes are complete."""
 
 import re
 from collections.abc import Iterable
@@ -24,7 +24,7 @@ from tallystick_node.metrics import ReplicaMetrics, WritePathMetrics
 
 
 def _quoted(page: Path) -> set[str]:
-    """All words within backticks."""
+    """Returns all words within backticks."""
     return {
         word
         for code in re.findall(r"`([^`\n]+)`", page.read_text(encoding="utf-8"))

@@ -1,4 +1,4 @@
-"""The committed code is what `make proto` makes of the committed sources, and it can be used."""
+"""The committed protobuf code matches the output of `make proto`, and works."""
 
 import shutil
 import subprocess

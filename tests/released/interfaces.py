@@ -32,7 +32,7 @@ Entries = Iterator[tuple[str, str]]
 
 
 def entries() -> Entries:
-    """Everything that can be read from the loaded code."""
+    """Returns all entries that can be read from the loaded code."""
     root = typer.main.get_command(pkgutil.resolve_name("tallystick.cli:app"))
     yield "command tallystick", _parameters(root)
     for name in sorted(root.commands):

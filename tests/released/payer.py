@@ -1,13 +1,13 @@
-"""A program that was written against release 0.1.0: it pays without end, under any release's SDK.
+"""A program written for release 0.1.0 that pays continuously, under any release's SDK.
 
     python payer.py CLUSTER RECEIPT
 
-It writes a line for each payment, until its standard input ends. Then it asks the ledger for all
-that it has paid, and ends with a line that begins with `end` and names what is wrong, as JSON. The
-receipt of the first payment goes to the file RECEIPT.
+It prints a line for each payment until its standard input closes. It then checks all its payments
+against the ledger, and prints a final line that starts with `end` and lists any problems as JSON.
+The first payment's receipt is written to the file RECEIPT.
 
-Nothing here may be brought up to date, because the programs of others are not either. So it imports
-the SDK alone, and calls each method by its old name.
+Do not update this file, because users' programs are not updated either. It imports only the SDK and
+calls each method by its old name.
 """
 
 import asyncio
@@ -26,7 +26,7 @@ MONEY = 1_000_000_000
 
 
 async def main(cluster: str, receipt: Path) -> None:
-    """Pay, then compare the answers with the ledger."""
+    """Pays, then compares the responses with the ledger."""
     key, told, failed = SigningKey(os.urandom(32)), {}, 0
     async with AsyncClient.from_profile(cluster) as client:
         me = Signer(key, (await client.register_principal(key)).id)

@@ -1,4 +1,4 @@
-"""Programs of released commits, built from this repository's history."""
+"""Builds released versions of Tallystick from this repository's history."""
 
 import io
 import os
@@ -11,10 +11,10 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 # Kept between runs: a build takes minutes.
 BUILDS = ROOT / ".build" / "released"
-# The program runs here for some minutes, and is built once: quick to compile, not quick to run.
+# The build runs for only a few minutes, so optimise for compile time, not speed.
 QUICK_BUILD = {
     "CARGO_PROFILE": "dev",
-    "CARGO_PROFILE_RELEASE_LTO": "off",  # of 0.1.0, which knows no other profile
+    "CARGO_PROFILE_RELEASE_LTO": "off",  # for 0.1.0, which has no other profile
     "CARGO_PROFILE_RELEASE_OPT_LEVEL": "1",
     "CARGO_PROFILE_RELEASE_CODEGEN_UNITS": "16",
 }
@@ -32,14 +32,14 @@ class Program:
 
     @property
     def python(self) -> Path:
-        """Python with its SDK."""
+        """The Python interpreter that has this version's SDK."""
         return self.binaries / "python"
 
     def run(self, *arguments: object) -> str:
-        """Run `tallystick`; return what it prints.
+        """Runs `tallystick` and returns its output.
 
         Raises:
-            AssertionError: It failed.
+            AssertionError: The command failed.
         """
         command = [self.binaries / "tallystick", *map(str, arguments)]
         done = subprocess.run(command, capture_output=True, text=True, check=False)
@@ -58,10 +58,10 @@ def extract(commit: str, directory: Path) -> None:
 
 
 def build(commit: str) -> Program:
-    """Build the program of a commit, unless it is there.
+    """Builds a commit, unless it is already built.
 
     Raises:
-        subprocess.CalledProcessError: This clone does not have the commit, or it cannot be built.
+        subprocess.CalledProcessError: This clone does not have the commit, or the build failed.
     """
     git = ["git", "-C", ROOT]
     name = subprocess.run(

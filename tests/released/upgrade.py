@@ -1,17 +1,16 @@
-"""Three nodes of a released commit become four of today's, while two programs pay all the time.
+"""Upgrades three nodes from a release to the current code while two programs keep paying.
 
     python -m tests.released.upgrade 958846b        # 0.1.0, with version 1 of the rules
     python -m tests.released.upgrade ba0f914e       # with version 2
 
-The first run builds the release, which takes minutes. One of the two programs has the SDK of the
-release, and the other one today's (payer.py). Meanwhile each node is stopped, and started with
-today's code on the same directory, the leader last. Then the operator changes the rules over, up to
-the newest version, and a fourth node joins, and leads. After each step both programs have to go on
-paying.
+The first run builds the release, which takes minutes. One program (payer.py) uses the release's
+SDK, and the other the current one. Each node is restarted with the current code on the same
+directory, the leader last. The operator then upgrades the rules to the newest version, and a fourth
+node joins and becomes leader. Both programs must keep paying after each step.
 
-It prints what was paid in each step, and the longest time without an answer. It ends with 1 if a
-payment failed, is missing or is there twice, if nodes differ, or if a receipt from before does not
-verify any more.
+It prints the payments in each step and the longest wait for a response. It exits with 1 if a
+payment failed, is missing or is duplicated, if nodes differ, or if an earlier receipt no longer
+verifies.
 """
 
 import argparse
@@ -37,20 +36,20 @@ from tallystick_demo.acknowledgements import AcknowledgementLog
 from tallystick_demo.stores import compare, read_holdings
 from tallystick_ledger import rules
 
-# Payments of each program after each step.
+# Payments per program after each step.
 PAYMENTS = 200
 WAIT_S = 120.0
 
 
 class Payer:
-    """A process that pays (payer.py).
+    """A running payer.py process.
 
     Attributes:
-        name: Whose SDK it has.
+        name: The version whose SDK it uses.
         receipt: The file with its first receipt.
         paid: Acknowledged payments.
-        failed: What it was told instead, each with a line.
-        longest_s: The longest time between two answers since `begin_step`.
+        failed: One line for each failed payment.
+        longest_s: The longest time between two responses since `begin_step`.
     """
 
     def __init__(self, name: str, program: Program, cluster: Path) -> None:
@@ -87,37 +86,37 @@ class Payer:
                 self._heard.notify_all()
 
     def begin_step(self) -> None:
-        """Count the longest silence anew."""
+        """Resets the longest time between responses."""
         self.longest_s = 0.0
 
     def more(self, count: int) -> None:
-        """Wait until so many more payments are acknowledged."""
+        """Waits until the given number of further payments are acknowledged."""
         with self._heard:
             wanted = self.paid + count
             is_there = self._heard.wait_for(lambda: self.paid >= wanted, WAIT_S)
         assert is_there, f"{self.name}: {self.paid} of {wanted} payments; {self.failed[-3:]}"
 
     def finish(self) -> list[str]:
-        """Let it stop paying and look at the ledger; return what is wrong."""
+        """Tells the payer to stop and check the ledger, and returns any problems."""
         self._process.stdin.close()
         self._listener.join(WAIT_S)
         assert self._process.wait(WAIT_S) == 0, f"{self.name} has failed"
         return [f"{self.name}: {fault}" for fault in (*self.failed, *json.loads(self._end))]
 
     def put_away(self) -> None:
-        """End it, whatever it does."""
+        """Ends the process unconditionally."""
         self._process.kill()
         self._process.wait()
 
 
 @dataclass
 class Upgrade:
-    """A cluster on its way from one release to another.
+    """A cluster that is being upgraded from a release to the current code.
 
     Attributes:
-        release: The program that its nodes run at first.
-        directory: The cluster's.
-        payers: Programs that pay meanwhile.
+        release: The program that the nodes run at first.
+        directory: The cluster's directory.
+        payers: The programs that pay during the upgrade.
     """
 
     release: Program
@@ -126,12 +125,12 @@ class Upgrade:
 
     @property
     def layout(self) -> ClusterLayout:
-        """The cluster as it is now."""
+        """The cluster's current layout."""
         return ClusterLayout.open(self.directory)
 
     @contextmanager
     def step(self, what: str) -> Iterator[None]:
-        """Do something to the cluster; then both programs have to go on paying."""
+        """Runs an action on the cluster, then checks that both programs keep paying."""
         before, began_s = [each.paid for each in self.payers], time.monotonic()
         for each in self.payers:
             each.begin_step()
@@ -145,9 +144,10 @@ class Upgrade:
         print(f"{what:36} {time.monotonic() - began_s:5.0f} s  {'; '.join(figures)}", flush=True)
 
     def replace_code(self) -> None:
-        """Run today's code on one node after the other, the leader last.
+        """Restarts each node with the current code, the leader last.
 
-        Before that one, another node leads it: so each code leads the other one for a while.
+        Leadership is transferred before the last restart, so each version leads the other for a
+        while.
         """
         leader = wait_ready(self.layout)
         for node in self.layout.nodes:
@@ -166,12 +166,12 @@ class Upgrade:
             self._caught_up(raft_id)
 
     def put_away(self) -> None:
-        """End the programs that pay."""
+        """Ends the payer processes."""
         for each in self.payers:
             each.put_away()
 
     def _caught_up(self, raft_id: int) -> None:
-        """Wait until a node has all that was committed when it came back."""
+        """Waits until a node has everything that was committed when it restarted."""
         wait_ready(self.layout, WAIT_S)
         statuses = {each.raft_id: each.status for each in node_states(self.layout)}
         committed = max(each.commit_index for each in statuses.values() if each is not None)
@@ -183,7 +183,7 @@ class Upgrade:
         until(has_all, f"node {raft_id} catches up", WAIT_S)
 
     def change_rules(self) -> None:
-        """Change the rules over, version by version."""
+        """Upgrades the rules one version at a time."""
         where = ("--profile", self.directory)
         while (version := json.loads(TODAY.run("rules", "show", "--json", *where))["version"]) < (
             rules.NEWEST
@@ -192,7 +192,7 @@ class Upgrade:
                 TODAY.run("rules", "upgrade", *where)
 
     def join(self) -> None:
-        """Add a node, and let it lead."""
+        """Adds a node and makes it the leader."""
         with self.step("a fourth node joins"):
             TODAY.run("cluster", "add", "--dir", self.directory)
         newest = self.layout.nodes[-1].raft_id
@@ -204,7 +204,7 @@ class Upgrade:
 
 
 def play(release: Program, directory: Path) -> list[str]:
-    """Upgrade a cluster in a directory; return what is wrong at the end."""
+    """Upgrades a cluster in a directory and returns any problems found at the end."""
     cluster = directory / "cluster"
     with ExitStack() as stack:
         release.run("cluster", "up", "--dir", cluster)
@@ -230,7 +230,7 @@ def play(release: Program, directory: Path) -> list[str]:
 
 
 def main() -> int:
-    """Upgrade a cluster of the given commit; the exit code is 1 if anything is wrong."""
+    """Upgrades a cluster from the given commit. The exit code is 1 on any problem."""
     parser = argparse.ArgumentParser(prog="python -m tests.released.upgrade")
     parser.add_argument("commit", help="a released one, of this repository's history")
     release = build(parser.parse_args().commit)

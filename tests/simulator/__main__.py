@@ -1,10 +1,10 @@
-"""Random trouble by the hundred, and which planted faults it finds.
+"""Runs many random fault simulations, and reports which planted faults they find.
 
 python -m tests.simulator --seeds 2000
 python -m tests.simulator --seed 7 --trace
-python -m tests.simulator --scenes         # the written scenes, and the fault that each finds
-python -m tests.simulator --faults 50      # each fault with up to so many seeds
-python -m tests.simulator --power-cuts 200 # of all nodes, while nodes join and leave
+python -m tests.simulator --scenes         # the scripted scenes, and the fault that each finds
+python -m tests.simulator --faults 50      # try each fault with up to 50 seeds
+python -m tests.simulator --power-cuts 200 # on all nodes, while nodes join and leave
 """
 
 import argparse
@@ -30,7 +30,7 @@ _SEEDS_A_PROCESS: Final = 50
 
 
 def play(seed: int, nodes: int, seconds: float) -> tuple[Simulation, str]:
-    """Plays a seed; returns what was violated, or nothing."""
+    """Runs a seed and returns the violation, if any."""
     founded = found(nodes)
     simulation = Simulation(seed, founded.ledger, founded)
     try:
@@ -41,7 +41,7 @@ def play(seed: int, nodes: int, seconds: float) -> tuple[Simulation, str]:
 
 
 def play_many(seeds: range, nodes: int, seconds: float, *, traces: bool) -> int:
-    """Plays seeds and prints a table; returns how many failed."""
+    """Runs seeds, prints a table, and returns the number that failed."""
     seen, simulated_s, spent_s, failed = Counter[str](), 0.0, 0.0, 0
     for played in _played(seeds, partial(_play_one, nodes=nodes, seconds=seconds, trace=traces)):
         seen += played.seen
@@ -62,7 +62,7 @@ def play_many(seeds: range, nodes: int, seconds: float, *, traces: bool) -> int:
 
 
 class _Played(NamedTuple):
-    """What became of a seed."""
+    """The result of running one seed."""
 
     seed: int
     violation: str
@@ -82,17 +82,17 @@ def _play_one(seed: int, nodes: int, seconds: float, *, trace: bool) -> _Played:
 
 
 def _played(seeds: range, play_one: "partial[_Played]") -> Iterator[_Played]:
-    """Plays them on all cores, in order of their numbers."""
+    """Runs the seeds on all cores, in numerical order."""
     if len(seeds) == 1:
         yield play_one(seeds[0])
         return
-    # What a simulated node had open when it died stays open until the process ends.
+    # Resources of a crashed simulated node stay open until the process exits.
     with get_context("fork").Pool(os.cpu_count(), maxtasksperchild=_SEEDS_A_PROCESS) as pool:
         yield from pool.imap(play_one, seeds)
 
 
 def cut_power(count: int) -> int:
-    """Plays so many power cuts, and prints which seeds failed; returns whether any did."""
+    """Runs power cut simulations, prints the failed seeds, and returns whether any failed."""
     seen, failed, seed = Counter[str](), 0, 0
     founded = found(3, PowerCuts.newcomers)
     while seen["power cuts"] < count:
@@ -111,7 +111,7 @@ def cut_power(count: int) -> int:
 
 
 def seeds_to_find(fault: Fault, at_most: int, nodes: int, seconds: float) -> str:
-    """How many seeds random trouble needs for a fault."""
+    """Returns how many random seeds it takes to find a fault."""
     with pytest.MonkeyPatch.context() as patch:
         fault.plant(patch)
         for seed in range(1, at_most + 1):
@@ -122,7 +122,7 @@ def seeds_to_find(fault: Fault, at_most: int, nodes: int, seconds: float) -> str
 
 
 def print_scenes() -> None:
-    """Prints what is written, and what it is there for."""
+    """Prints each scripted scene and its purpose."""
     for scene in SCENES:
         story = " ".join((scene.__doc__ or "").split())
         print(f"{scene.__name__.replace('_', ' ')}\n    {story}")
@@ -132,7 +132,7 @@ def print_scenes() -> None:
 
 
 def main() -> int:
-    """Returns the exit code."""
+    """Runs the simulations and returns the exit code."""
     parser = argparse.ArgumentParser(prog="python -m tests.simulator", description=__doc__)
     parser.add_argument("--seeds", type=int, default=24, help="how many, from 1 on")
     parser.add_argument("--seed", type=int, help="this one only")

@@ -1,11 +1,9 @@
-"""gRPC without a port: what the SDK dials and what a node serves, joined by the simulated network.
+"""A gRPC client and server that communicate over the simulated network.
 
-Theory of operation
--------------------
-`Server` stands in for `grpc.aio.server` and runs a node's own handlers, through its interceptor.
-`Channel` stands in for what the SDK dials. Between them go the messages' bytes, so both ends encode
-and decode as they do otherwise. A call breaks when the node's process ends; one whose messages get
-lost hears nothing, and ends by its own deadline.
+`Server` replaces `grpc.aio.server` and runs a node's real handlers through its interceptor.
+`Channel` replaces the SDK's channel. They exchange serialised messages, so both ends encode and
+decode as usual. A call fails when the node's process exits. A call whose messages are lost gets no
+response and ends at its deadline.
 """
 
 import asyncio
@@ -26,13 +24,13 @@ _OK: Final[Status] = (grpc.StatusCode.OK, "", ())
 
 
 def rpc_error(code: grpc.StatusCode, details: str, trailing: Any = ()) -> grpc.aio.AioRpcError:
-    """As gRPC raises it."""
+    """Builds an error as gRPC would raise it."""
     metadata = grpc.aio.Metadata(*trailing)
     return grpc.aio.AioRpcError(code, grpc.aio.Metadata(), metadata, details)
 
 
 class _AbortError(Exception):
-    """Ends a handler whose call has its status."""
+    """Unwinds a handler after it has set its call's status."""
 
 
 @dataclass(frozen=True)
@@ -42,10 +40,10 @@ class _Details:
 
 
 class _Inbox:
-    """What has come and was not read yet, ended by a status.
+    """Received messages that have not been read yet, followed by a status.
 
     Attributes:
-        metadata: What came before it.
+        metadata: The call's initial metadata.
     """
 
     metadata: Any = ()
@@ -74,7 +72,7 @@ class _Inbox:
             self._reader.set_result(None)
 
     async def get(self) -> bytes | None:
-        """The next message; None behind the last."""
+        """Returns the next message, or None after the last."""
         while not self._messages:
             if self._status is not None:
                 return None
@@ -84,7 +82,7 @@ class _Inbox:
 
 
 class Call:
-    """A call as its client has it; also what one with a single answer is awaited as."""
+    """The client's side of a call, also used for calls with a single response."""
 
     def __init__(
         self,
@@ -109,7 +107,6 @@ class Call:
         self._way.carry(served.begin, served.context)
 
     def send(self, request: Any) -> None:
-        """Sends a message."""
         if (served := self._there) is not None:
             message = self._encode(request)
             self._way.carry(lambda: served.requests.put(message), served.context)
@@ -127,7 +124,7 @@ class Call:
         return self._inbox.metadata
 
     async def read(self) -> Any:
-        """The next answer; EOF behind the last.
+        """Returns the next response, or EOF after the last.
 
         Raises:
             AioRpcError: The call has failed.
@@ -141,7 +138,7 @@ class Call:
         return EOF
 
     async def answer(self, timeout_s: float | None) -> Any:
-        """The one answer of a call that has one."""
+        """Returns the response of a unary call."""
         try:
             async with asyncio.timeout(timeout_s):
                 found = await self.read()
@@ -161,7 +158,7 @@ class Call:
         return self._inbox.status is not None
 
     def cancel(self) -> bool:
-        """Ends it; what the node does with what it has is its business."""
+        """Cancels the call. The node may still process what it has received."""
         if self.done():
             return False
         self._inbox.end((grpc.StatusCode.CANCELLED, "cancelled", ()))
@@ -171,7 +168,7 @@ class Call:
 
 
 class _Answered:
-    """What a single call returns: can be awaited once."""
+    """The result of a unary call, which can be awaited once."""
 
     def __init__(self, work: Coroutine[Any, Any, Any]) -> None:
         self._work = work
@@ -181,7 +178,7 @@ class _Answered:
 
 
 class _Served:
-    """The same call at the node. Its server's context."""
+    """The node's side of a call, which also serves as the servicer context."""
 
     def __init__(
         self, server: "Server", path: str, metadata: Any, answers: _Inbox, client: Context
@@ -195,7 +192,7 @@ class _Served:
         self._task: asyncio.Task[None] | None = None
         self.requests = _Inbox()
         self.context = server.process.context
-        server.calls[self] = False  # it may break off before the node hears of it
+        server.calls[self] = False  # it may fail before it reaches the node
 
     def begin(self) -> None:
         self._server.calls[self] = True
@@ -206,12 +203,12 @@ class _Served:
             self._task.cancel()
 
     def end(self, status: Status) -> None:
-        """Tells the client that it is over."""
+        """Sends the call's final status to the client."""
         self._server.calls.pop(self, None)
         self._way.carry(lambda: self._answers.end(status), self._client)
 
     def break_off(self) -> None:
-        """The process has ended, and the connection with it."""
+        """Fails the call because the node's process has exited."""
         self.end((grpc.StatusCode.UNAVAILABLE, "connection reset", ()))
 
     async def _run(self) -> None:
@@ -263,7 +260,7 @@ class Server:
         self.place = place
         self._interceptors = interceptors
         self._services: list[grpc.GenericRpcHandler[Any, Any]] = []
-        self.calls: dict[_Served, bool] = {}  # whether they have begun here
+        self.calls: dict[_Served, bool] = {}  # whether each has started here
         process = Process.current()
         if process is None:
             raise RuntimeError("a server belongs to a process")
@@ -274,7 +271,7 @@ class Server:
         self._services += handlers
 
     def add_registered_method_handlers(self, name: str, handlers: object) -> None:
-        """The same again, for a quicker look-up."""
+        """Registers the same handlers again, as gRPC does for faster lookup."""
 
     def add_secure_port(self, address: str, credentials: object) -> int:
         del credentials
@@ -291,13 +288,13 @@ class Server:
             call.cancel()
 
     def break_off(self) -> None:
-        """The process has ended."""
+        """Fails all open calls because the process has exited."""
         self.serves = False
         for call in list(self.calls):
             call.break_off()
 
     async def handler(self, details: _Details) -> Any:
-        """As gRPC finds one."""
+        """Looks up a method's handler as gRPC does."""
 
         async def find(details: Any) -> Any:
             found = (service.service(details) for service in self._services)
@@ -317,7 +314,7 @@ class Channel:
 
     @property
     def network_server(self) -> Server | None:
-        """Who answers at the address now."""
+        """Returns the server that currently listens at the address."""
         server = self._find()
         return server if server is not None and server.serves else None
 
@@ -360,4 +357,4 @@ class Channel:
             await asyncio.sleep(0.05)
 
     async def close(self, grace: float | None = None) -> None:
-        """Nothing is open but calls."""
+        """Does nothing, because only calls hold resources."""

@@ -1,4 +1,4 @@
-"""For scenes in which nodes join and leave."""
+"""Helpers for scenes in which nodes join and leave."""
 
 from collections.abc import Callable
 from typing import Final
@@ -15,13 +15,13 @@ NEWCOMERS: Final = 3
 
 
 def with_newcomers(scene: Scene) -> Scene:
-    """Marks a scene: three nodes vote at first, and others can join, which are numbered on."""
+    """Marks a scene that starts with three voters and lets higher-numbered nodes join."""
     scene.newcomers = NEWCOMERS  # type: ignore[attr-defined]
     return scene
 
 
 async def join(simulation: Simulation, raft_id: int, *, votes: bool = True) -> None:
-    """Starts a new node, which learns the log and then votes."""
+    """Starts a new node, which catches up as a learner and then becomes a voter."""
     simulation[raft_id].start()
     await change(simulation, NodeRole.LEARNER, raft_id)
     await simulation.until(simulation[raft_id].has_caught_up, f"node {raft_id} has the log")
@@ -30,7 +30,7 @@ async def join(simulation: Simulation, raft_id: int, *, votes: bool = True) -> N
 
 
 async def leave(simulation: Simulation, raft_id: int) -> None:
-    """Removes a node, and switches it off once nobody can need its vote."""
+    """Removes a node, and stops it once its vote is no longer needed."""
     node = simulation[raft_id]
     await change(simulation, NodeRole.GONE, raft_id)
     await simulation.until(may_leave(node), f"{node} may be switched off")
@@ -38,18 +38,18 @@ async def leave(simulation: Simulation, raft_id: int) -> None:
 
 
 def may_leave(node: SimNode) -> Callable[[], bool]:
-    """Whether a node has heard that it can be switched off."""
+    """Whether a node knows that it can be stopped."""
     return node.running.replica.fitness.may_leave
 
 
 async def change(simulation: Simulation, role: NodeRole, raft_id: int, *, number: int = 0) -> None:
-    """Has whoever leads write MEMBERS, as soon as it may; returns when a leader has applied it.
+    """Has the current leader write a MEMBERS record, and waits until a leader has applied it.
 
     Args:
-        simulation: This one.
-        role: What the node is from then on.
-        raft_id: Which.
-        number: Of the configuration; the next one for 0.
+        simulation: The running simulation.
+        role: The node's new role.
+        raft_id: The node to change.
+        number: The configuration's number, or 0 for the next one.
     """
     wanted = number or max(node.membership.newest.number for node in simulation.nodes.values()) + 1
     while (leader := await simulation.leader()).membership.newest.number < wanted:
@@ -60,7 +60,7 @@ async def change(simulation: Simulation, role: NodeRole, raft_id: int, *, number
 async def propose_change(
     simulation: Simulation, leader: SimNode, role: NodeRole, raft_id: int, number: int
 ) -> bool:
-    """Has a leader write MEMBERS; returns whether it did."""
+    """Asks a leader to write a MEMBERS record and returns whether it did."""
     draft = simulation.client(simulation.ledger.operator).draft()
     draft.add_encoded(members_record(simulation[raft_id].identity.member, role, number))
     envelope, done = draft.seal().envelope, list[bool]()
@@ -81,7 +81,7 @@ async def propose_change(
 
 
 async def lead(simulation: Simulation, raft_id: int) -> SimNode:
-    """Has a certain node lead."""
+    """Makes the given node the leader."""
     while (leader := await simulation.leader()).raft_id != raft_id:
         leader.do(lambda leader=leader: _transfer(leader, raft_id))
         await simulation.sleep(0.5)

@@ -1,13 +1,13 @@
-"""What must hold in every simulation, looked at while it happens.
+"""Invariants that are checked continuously in every simulation.
 
-* When a node has synced its log: it has voted for one node in a term, and neither its term nor its
-  commit index goes back.
-* When a node has applied an entry: all nodes apply the same one there, and a majority has had it
-  durably since it was first applied.
-* Who is elected goes by the newest members that it knows to be committed.
-* Nobody accuses another node, and none ends itself, unless the scene has said that it may.
+* After a node syncs its log: it has voted at most once per term, and its term and commit index
+  never decrease.
+* After a node applies an entry: all nodes apply the same entry at that index, and it has been
+  durable on a majority since it was first applied.
+* An elected leader uses the newest membership that it knows to be committed.
+* No node accuses another or exits unless the scene allows it.
 
-What must hold at the end is in customers.py and `Simulation.recover`.
+The final checks are in customers.py and `Simulation.recover`.
 """
 
 import hashlib
@@ -27,17 +27,17 @@ _ACCUSATIONS: Final = frozenset({AlarmKind.BAD_BLOCK.value, "refused frame"})
 
 
 def _sealed(node: "SimNode") -> int:
-    """The last entry that a crash now would surely leave in segments."""
+    """Returns the last entry that is certain to be in segments after a crash now."""
     row = node.disk.durable("default", SEALED_KEY)
     return 0 if row is None else SealedRow.decode(row).last
 
 
 class Violation(AssertionError):  # noqa: N818 - what was found, not what went wrong
-    """Something that must hold does not."""
+    """An invariant was violated."""
 
 
 class Checks:
-    """Those of one simulation."""
+    """The invariant checks of one simulation."""
 
     def __init__(self, simulation: "Simulation") -> None:
         self._simulation = simulation
@@ -46,14 +46,14 @@ class Checks:
         self._states: dict[int, StateRow] = {}
 
     def fail(self, what: str) -> NoReturn:
-        """Ends the simulation, whatever the node does with the error."""
+        """Fails the simulation, even if the node catches the error."""
         error = Violation(what)
         self._simulation.trace.say("", f"VIOLATION: {what}")
         self._simulation.loop.fail(error)
         raise error
 
     def applied(self, node: "SimNode", index: int, term: int) -> None:
-        """A node has applied an entry."""
+        """Checks an entry that a node has applied."""
         row = EntryMeta.of(node.running.store.entries(index, index + 1)[0]).encode()
         meta = EntryMeta.decode(row)
         if meta.term != term:
@@ -84,19 +84,19 @@ class Checks:
             self.fail(f"{node} leads by members that it knows to be replaced")
 
     def logged(self, who: str, event: Mapping[str, object]) -> None:
-        """A node has logged something."""
+        """Checks an event that a node has logged."""
         if event["event"] == "leadership" and event["leading"]:
             self._elected(who)
         if event["event"] == "alarm" and event["kind"] in _ACCUSATIONS:
             self.complained(f"{who} accuses an honest node: {event['detail']}")
 
     def complained(self, what: str) -> None:
-        """A node has ended itself or accused another; only some scenes allow that."""
+        """Fails if a node exits or accuses another, unless the scene allows it."""
         if not any(each in what for each in self._simulation.may_complain):
             self.fail(what)
 
     def synced(self, node: "SimNode", state: StateRow) -> None:
-        """What a node has made durable."""
+        """Checks the state that a node has made durable."""
         before = self._states.get(node.raft_id)
         self._states[node.raft_id] = state
         now = state.hard_state
@@ -111,20 +111,20 @@ class Checks:
                 self.fail(f"{node} voted for {vote} and for {now.vote} in term {now.term}")
 
     def was_put_back(self, node: "SimNode") -> None:
-        """A node has an older disk: it may go on from there."""
+        """Notes that a node's disk was rolled back, so its state may go backwards."""
         self._states.pop(node.raft_id, None)
 
     def was_restored(self) -> None:
-        """New nodes go on from a back-up: the log has other indexes and terms."""
+        """Notes a restore from backup, after which the log has different indexes and terms."""
         self._history.clear()
         self._votes.clear()
         self._states.clear()
 
     def digest(self) -> bytes:
-        """Of all that was applied."""
+        """A digest of all applied entries."""
         return hashlib.sha256(repr(sorted(self._history.items())).encode()).digest()
 
     @property
     def last_index(self) -> int:
-        """The last entry that anybody has applied."""
+        """The index of the last entry that any node has applied."""
         return max(self._history, default=0)

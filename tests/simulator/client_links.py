@@ -1,7 +1,7 @@
-"""Links of the SDK without a port: what it opens and what a node takes, joined by the network.
+"""The SDK's direct connections to nodes, over the simulated network.
 
-Both ends run their own code, but for TLS. A `Socket` is a connection as both have it: a socket
-until `secure` is given it, and a transport from then on.
+Both ends run their real code, except for TLS. A `Socket` acts as a socket until it is passed to
+`secure`, and as a transport afterwards.
 """
 
 import asyncio
@@ -23,10 +23,10 @@ class Socket:
     """One end of a connection.
 
     Attributes:
-        way: From here to the other end.
-        context: Of whose end it is.
+        way: The network path to the other end.
+        context: The context of the process that owns this end.
         other: The other end.
-        above: Who uses it.
+        above: The protocol that uses this end.
     """
 
     other: "Socket"
@@ -35,11 +35,11 @@ class Socket:
     def __init__(self, way: Way, context: Context) -> None:
         self.way = way
         self.context = context
-        self._kept: deque[bytes] | None = None  # while nobody reads
+        self._kept: deque[bytes] | None = None  # while reading is paused
         self._is_over = False
 
     def tell(self, hear: Callable[[], None]) -> None:
-        """Has the other end do something, as soon as this has come there."""
+        """Runs a callback at the other end after the network delay."""
         self.way.carry(hear, self.other.context)
 
     def write(self, data: bytes) -> None:
@@ -68,7 +68,7 @@ class Socket:
     abort = close
 
     def break_off(self) -> None:
-        """The other end is gone."""
+        """Resets the connection because the other end is gone."""
         if not self._is_over:
             self._end(ConnectionResetError("connection reset"))
 
@@ -108,7 +108,7 @@ class Listener:
         self.is_open = False
 
     def take(self, connection: Socket) -> None:
-        """Somebody has come."""
+        """Accepts an incoming connection, or closes it if the port is closed."""
         if self.is_open:
             self._taken.append(connection)
             self._take(connection, "192.0.2.1")
@@ -116,21 +116,21 @@ class Listener:
             connection.close()
 
     def break_off(self) -> None:
-        """The process has ended."""
+        """Resets all connections because the process has exited."""
         self.is_open = False
         for connection in self._taken:
             connection.tell(connection.other.break_off)
 
 
 async def secure(connection: Socket, above: asyncio.Protocol, *_: object, **__: object) -> None:
-    """Stands in for that of `tallystick_node.peers.tls`."""
+    """Stands in for `tallystick_node.peers.tls.secure`."""
     connection.above = above
     above.connection_made(connection)  # type: ignore[arg-type]
     connection.tell(connection.other.above.begin)  # type: ignore[attr-defined]
 
 
 class _Opening(DirectConnection):
-    """The SDK's end, which begins once the node has taken it."""
+    """The SDK's end of a connection, which starts once the node has accepted it."""
 
     def __init__(self, connection: Socket) -> None:
         super().__init__()
@@ -144,15 +144,15 @@ class _Opening(DirectConnection):
 
 
 async def open_link(network: Network, place: int, listener: Listener | None) -> DirectConnection:
-    """Stands in for that of the SDK.
+    """Opens a simulated direct connection in place of the SDK's real one.
 
     Args:
-        network: Of the simulation.
-        place: Where the node is.
-        listener: Its port.
+        network: The simulated network.
+        place: The node's network address.
+        listener: The node's listener.
 
     Raises:
-        OSError: Nobody takes it.
+        OSError: The node is not listening.
     """
     if listener is None or not listener.is_open:
         raise ConnectionRefusedError("connection refused")

@@ -1,4 +1,4 @@
-"""All written scenes and planted faults: whatever stands in a file of their folders."""
+"""Collects all scripted scenes and planted faults from their folders."""
 
 import importlib
 import inspect
@@ -23,4 +23,4 @@ SCENES: Final[list[Scene]] = [
     for name, scene in inspect.getmembers(module, inspect.iscoroutinefunction)
     if scene.__module__ == module.__name__ and not name.startswith("_")
 ]
-_modules("faults")  # each adds its own to the list
+_modules("faults")  # each module registers its faults

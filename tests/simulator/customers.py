@@ -1,15 +1,13 @@
-"""People who pay each other through the SDK, and remember what they were told.
+"""Simulated customers that pay each other through the SDK and record the outcomes.
 
-Theory of operation
--------------------
-Each payment is sealed first, so that its bytes can be sent again, and sent until it has an outcome.
-Some look at their account meanwhile: whoever asks sees at least what had been acknowledged before.
+Each payment is sealed first, so that the same bytes can be resent until it has an outcome. Some
+customers also read their accounts, and must see at least what was already acknowledged.
 
-When all is well again, `settle_up` finds out what became of payments of which nobody knew. Then:
+After all faults are repaired, `settle_up` resolves the payments with unknown outcomes and checks:
 
-* each receipt names the place in the ledger where these very bytes stand, and no other's;
-* what was refused for good is not there;
-* each account has got what the executed payments say, and not a token more.
+* each receipt points to the ledger position of exactly these bytes;
+* permanently rejected payments are not in the ledger;
+* each account has received exactly the sum of the executed payments.
 """
 
 import asyncio
@@ -32,10 +30,10 @@ VALID_S: Final = 500.0
 
 @dataclass(slots=True, eq=False)
 class Payment:
-    """An envelope, and what its payer was told.
+    """An envelope and the outcome that its payer received.
 
     Attributes:
-        told: Its receipt, or why there is none; None while nobody has said.
+        told: The receipt or the error, or None while the outcome is unknown.
     """
 
     stored: Stored
@@ -53,13 +51,13 @@ class Payment:
 
 
 class Customers:
-    """All of them.
+    """All customers of a simulation.
 
     Attributes:
-        parties: Who they are; payers and payees are named by their place here.
-        got: What payees have got for certain.
-        sent: What they may have got at most.
-        payments: All.
+        parties: The customers. Payers and payees are identified by their index here.
+        got: The amount that each payee has certainly received.
+        sent: The maximum that each payee may have received.
+        payments: All payments.
     """
 
     def __init__(self, simulation: "Simulation", parties: tuple[Party, ...]) -> None:
@@ -72,12 +70,12 @@ class Customers:
         self.payments: list[Payment] = []
 
     def meet_members(self) -> None:
-        """All get new clients, which know the nodes of today."""
+        """Gives all customers new clients that know the current membership."""
         client = self._simulation.client
         self._clients = {id(party): client(party.signer) for party in self.parties}
 
     def client_of(self, party: Party) -> AsyncClient:
-        """Whose key signs."""
+        """Returns the client that signs with a customer's key."""
         return self._clients[id(party)]
 
     async def pay(
@@ -100,7 +98,7 @@ class Customers:
         return payment
 
     async def pay_within(self, seconds: float, payer: int = 0) -> None:
-        """Pays, and has the simulation fail if that is refused or takes longer."""
+        """Pays, and fails the simulation if the payment is rejected or takes too long."""
         began_s = self._simulation.loop.time()
         payment = await self.pay(payer, (payer + 1) % len(self.parties))
         if not payment.is_done:
@@ -110,7 +108,7 @@ class Customers:
             self._simulation.checks.fail(f"a payment took {took_s:.1f} s, not {seconds:g}")
 
     async def send(self, payment: Payment, deadline_s: float | None = None) -> None:
-        """Sends a payment, maybe again."""
+        """Sends or resends a payment."""
         try:
             told: Receipt | Exception = await self.client_of(payment.payer).submit(
                 payment.stored, deadline_s=deadline_s
@@ -123,11 +121,11 @@ class Customers:
         payment.told = told
 
     async def look(self, who: int = 1, at: "SimNode | None" = None) -> None:
-        """Reads an account, which must have all that was acknowledged before.
+        """Reads an account, which must reflect all earlier acknowledged payments.
 
         Args:
-            who: Whose.
-            at: Which node is asked; any for None.
+            who: The account's owner.
+            at: The node to ask, or None for any.
         """
         party, least = self.parties[who], self.got[who]
         client = self.client_of(party)
@@ -149,7 +147,7 @@ class Customers:
     # -- the end -----------------------------------------------------------------------------------
 
     async def settle_up(self) -> None:
-        """Finds out about every payment, and compares them with the ledger."""
+        """Resolves every payment's outcome and compares it with the ledger."""
         unknown = [
             payment
             for payment in self.payments
@@ -172,7 +170,7 @@ class Customers:
                 fail(f"party {who} has got {got}, and {self.got[who]} was acknowledged")
 
     def compare_with_log(self) -> None:
-        """Looks for each payment at each node, where its receipt says that it is."""
+        """Checks that each node has each payment at the position in its receipt."""
         fail = self._simulation.checks.fail
         for node in self._simulation.members:
             for sequence, payment in self._places.items():

@@ -1,13 +1,11 @@
-"""A disk under a store: it forgets what was not synced, fills up, and can be put back.
+"""A simulated disk that loses unsynced writes, fills up, and can be rolled back.
 
-Theory of operation
--------------------
-`SimDisk` has the methods of RocksDB that storage/database.py uses, over sorted keys in memory. What
-is written is there at once for who reads. A crash keeps all that was synced, and of the batches
-written since then a prefix, as a write-ahead log does. How long a sync takes is drawn by the
-machine; until that time has passed nothing of it counts as synced.
+`SimDisk` implements the RocksDB methods that storage/database.py uses, over sorted keys in memory.
+Writes are visible to readers immediately. A crash keeps everything that was synced and a prefix of
+the later batches, as a write-ahead log does. The machine draws each sync's duration, and nothing
+counts as synced until it has passed.
 
-Batches are atomic. Torn and damaged files are for tests/faults, which have a real RocksDB.
+Batches are atomic. tests/faults covers torn and damaged files with a real RocksDB.
 """
 
 import errno
@@ -19,11 +17,11 @@ from typing import Any, Final
 DEFAULT: Final = "default"
 SIZE_BYTES: Final = 1 << 34
 _Old = tuple["Family", bytes, bytes | None]
-"""A row before it was changed."""
+"""A row's value before it was changed."""
 
 
 class Family:
-    """Rows of one column family, for reading."""
+    """A read view of one column family."""
 
     def __init__(self, disk: "SimDisk") -> None:
         self._disk = disk
@@ -31,7 +29,7 @@ class Family:
         self.values: dict[bytes, bytes] = {}
 
     def get(self, key: bytes | list[bytes]) -> Any:
-        """The value of a key, or those of several."""
+        """Returns the value of one key, or the values of several."""
         if isinstance(key, list):
             return [self.values.get(each) for each in key]
         return self.values.get(key)
@@ -40,18 +38,18 @@ class Family:
         return Cursor(self)
 
     def property_int_value(self, name: str) -> int:
-        """Nothing waits in memory."""
+        """Reports that no data is buffered in memory."""
         del name
         return 0
 
     def flush(self, _: bool = True) -> None:
-        """All is where it belongs."""
+        """Does nothing, because no data is buffered."""
 
     def close(self) -> None:
-        """Nothing to release."""
+        """Does nothing, because there is nothing to release."""
 
     def put(self, key: bytes, value: bytes | None) -> bytes | None:
-        """Writes or removes a row; returns what was there."""
+        """Writes or removes a row and returns its previous value."""
         old = self.values.get(key)
         if value is None:
             if old is not None:
@@ -64,7 +62,7 @@ class Family:
 
 
 class Cursor:
-    """A place among the rows of a family."""
+    """An iterator position within a column family."""
 
     def __init__(self, family: Family) -> None:
         self._family = family
@@ -96,7 +94,7 @@ class Cursor:
         return self._key is not None
 
     def status(self) -> None:
-        """Whatever is there can be read."""
+        """Never fails, because simulated rows are always readable."""
 
     def key(self) -> bytes:
         if self._key is None:
@@ -108,7 +106,7 @@ class Cursor:
 
 
 class Batch:
-    """What is written at once. As rocksdict's `WriteBatch`."""
+    """An atomic batch of writes, like rocksdict's `WriteBatch`."""
 
     def __init__(self) -> None:
         self.steps: list[tuple[str, bytes, bytes | None, str]] = []
@@ -139,20 +137,20 @@ class Image:
 
 
 class SimDisk(Family):
-    """The disk of one machine; itself the default family.
+    """One machine's disk, which also acts as the default column family.
 
     Attributes:
-        used_bytes: By the store.
-        others_bytes: By other programs.
+        used_bytes: Bytes used by the store.
+        others_bytes: Bytes used by other programs.
         is_broken: Whether every sync fails.
     """
 
     def __init__(self, now_s: Callable[[], float], sync: Callable[[], float]) -> None:
-        """Makes an empty one.
+        """Creates an empty disk.
 
         Args:
-            now_s: The time.
-            sync: Lets a sync take its time; returns when it is over.
+            now_s: Returns the current time.
+            sync: Starts a sync and returns the time at which it completes.
         """
         super().__init__(self)
         self._now_s = now_s
@@ -163,7 +161,7 @@ class SimDisk(Family):
         self.others_bytes = 0
         self.is_broken = False
 
-    # -- as RocksDB --------------------------------------------------------------------------------
+    # -- the RocksDB interface ---------------------------------------------------------------------
 
     def get_column_family(self, name: str) -> Family:
         return self._families.setdefault(name, Family(self))
@@ -173,10 +171,10 @@ class SimDisk(Family):
         return name
 
     def write(self, batch: Batch) -> None:
-        """Writes a batch, all of it or nothing.
+        """Writes a batch atomically.
 
         Raises:
-            OSError: There is no room for it.
+            OSError: The disk is full.
         """
         size = sum(len(key) + len(value or b"") for _, key, value, _ in batch.steps)
         if self.free_bytes < size:
@@ -213,7 +211,7 @@ class SimDisk(Family):
             each.durable_s = min(each.durable_s, durable_s)
 
     def durable(self, family: str, key: bytes) -> bytes | None:
-        """A row as a crash now would surely leave it."""
+        """Returns the row value that is certain to survive a crash now."""
         now_s, rows = self._now_s(), self._families[family]
         for written in self._unsynced:
             if written.durable_s > now_s:
@@ -222,17 +220,17 @@ class SimDisk(Family):
                         return old
         return rows.values.get(key)
 
-    # -- what happens to it ------------------------------------------------------------------------
+    # -- faults ------------------------------------------------------------------------------------
 
     @property
     def free_bytes(self) -> int:
         return max(0, SIZE_BYTES - self.others_bytes - self.used_bytes)
 
     def lose(self, survivors: Callable[[int], int]) -> int:
-        """The power fails; returns how many batches are gone.
+        """Simulates a power failure and returns the number of lost batches.
 
         Args:
-            survivors: How many of so many batches that were not synced are on the disk.
+            survivors: Given the number of unsynced batches, returns how many survive.
         """
         now_s = self._now_s()
         unsynced = [each for each in self._unsynced if each.durable_s > now_s]
@@ -244,11 +242,11 @@ class SimDisk(Family):
         return len(lost)
 
     def copy(self) -> Image:
-        """What is on it now."""
+        """Returns an image of the disk's current contents."""
         return Image({name: dict(family.values) for name, family in self._families.items()})
 
     def put_back(self, image: Image) -> None:
-        """Has it as it was once."""
+        """Restores the disk from an image."""
         for name in image.rows:
             self.get_column_family(name)
         for name, family in self._families.items():
@@ -257,6 +255,6 @@ class SimDisk(Family):
         self._unsynced = []
 
     def rows(self, name: str) -> Iterator[tuple[bytes, bytes]]:
-        """What is on it of a family, in order."""
+        """Returns a column family's rows in order."""
         family = self._families[name]
         return ((key, family.values[key]) for key in family.keys)

@@ -1,4 +1,4 @@
-"""Makes the ledger that simulations begin with (ledger.py)."""
+"""Creates the initial ledger for simulations (see ledger.py)."""
 
 import atexit
 import shutil
@@ -13,11 +13,11 @@ from tallystick_ledger.signing.keys import SigningKey
 
 @cache
 def found(node_count: int, newcomers: int = 0) -> Founded:
-    """The same each time.
+    """Creates the initial ledger deterministically.
 
     Args:
-        node_count: How many it begins with.
-        newcomers: How many more can join it.
+        node_count: The number of initial nodes.
+        newcomers: The number of nodes that can join later.
     """
     ledger = make_ledger(node_count, newcomers)
     simulation = Simulation(0, ledger)

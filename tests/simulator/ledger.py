@@ -1,7 +1,7 @@
-"""The ledger that simulations begin with: who has which keys, accounts and money.
+"""The initial ledger for simulations, with its keys, accounts and balances.
 
-It is made once for each number of nodes, by the SDK, on simulated nodes that are well. Then their
-disks are copied, so that a simulation begins where that one ended. All keys are fixed.
+The SDK creates it once for each node count, on healthy simulated nodes. Their disks are then
+copied, so each simulation starts from that state. All keys are fixed.
 """
 
 import shutil
@@ -28,7 +28,7 @@ _MEMORY: Final = Path("/dev/shm")
 
 
 def scratch() -> Path:
-    """A new directory, in memory where there is such a thing."""
+    """Creates a temporary directory, on an in-memory file system if available."""
     return Path(tempfile.mkdtemp(dir=_MEMORY if _MEMORY.is_dir() else None))
 
 
@@ -38,7 +38,7 @@ def _seed(*name: object) -> bytes:
 
 @dataclass(frozen=True, slots=True)
 class Party:
-    """Somebody with an account."""
+    """A principal with an account."""
 
     signer: Signer
     account: AccountId
@@ -46,13 +46,13 @@ class Party:
 
 @dataclass(frozen=True, slots=True)
 class Ledger:
-    """Who is there before anything happens.
+    """A ledger's genesis, nodes and operator.
 
     Attributes:
-        genesis: Of the ledger.
+        genesis: The ledger's genesis.
         identities: The nodes, by Raft id.
-        operator: Its only one.
-        voters: Raft ids of the nodes that it begins with; the others may join later.
+        operator: The only operator's key.
+        voters: Raft ids of the initial nodes. The others may join later.
     """
 
     genesis: Genesis
@@ -66,20 +66,20 @@ class Ledger:
 
     @property
     def may_grow(self) -> bool:
-        """Whether there are nodes that can join."""
+        """Whether more nodes can join."""
         return len(self.identities) > len(self.voters)
 
 
 @dataclass(frozen=True, slots=True)
 class Founded:
-    """A ledger with money.
+    """A ledger with funded accounts.
 
     Attributes:
-        parties: Who pays whom.
-        unit: What they pay with.
+        parties: The payers and payees.
+        unit: The unit of their payments.
         images: The nodes' disks, by Raft id.
-        files: What else is in their directories.
-        ended_s: When it was made.
+        files: The other files in the nodes' directories.
+        ended_s: The simulated time at which setup finished.
     """
 
     ledger: Ledger
@@ -92,7 +92,7 @@ class Founded:
 
 @cache
 def make_ledger(node_count: int, newcomers: int = 0) -> Ledger:
-    """A genesis with fixed keys. Newcomers stand in it, too, so that their keys are known."""
+    """Creates a genesis with fixed keys. It lists future nodes too, so their keys are known."""
     operator = SigningKey(_seed("operator"))
     raft_ids = range(1, node_count + newcomers + 1)
     nodes = tuple(
@@ -131,5 +131,5 @@ def make_ledger(node_count: int, newcomers: int = 0) -> Ledger:
 
 
 def copy_files(source: Path, target: Path) -> None:
-    """Copies what is in a node's directory; what marks it as the original is made anew."""
+    """Copies a node's files and recreates the marker that identifies an original directory."""
     shutil.copytree(source, target, ignore=shutil.ignore_patterns("ORIGINAL*"))

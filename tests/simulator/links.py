@@ -1,4 +1,4 @@
-"""Links between simulated nodes, as `tallystick_node.peers.connections` has them."""
+"""Simulated peer connections, with the interface of `tallystick_node.peers.connections`."""
 
 import asyncio
 from collections.abc import Callable
@@ -21,7 +21,7 @@ ANSWER_S: Final = 2.0
 
 
 class Switch:
-    """Knows who is there."""
+    """The registry of nodes whose peer connections are open."""
 
     def __init__(self, network: Network, trace: Trace) -> None:
         self.network = network
@@ -30,7 +30,7 @@ class Switch:
 
 
 class SimLinks:
-    """Those of one run of a node."""
+    """The peer connections of one run of a node."""
 
     given_up_ns = 0
 
@@ -48,20 +48,10 @@ class SimLinks:
         vitals: Callable[[], HealthProbe],
         sign_checkpoint: object,
     ) -> None:
-        """Makes them.
+        """Creates the connections. The arguments after `switch` are those of `Connections`.
 
-        Args:
-            switch: Of the simulation.
-            config: As `Connections`, like the rest.
-            identity: Whose they are.
-            membership: All nodes.
-            store: Of this one.
-            witness: Knows who lives.
-            operators: Of the ledger.
-            inlet: Takes frames.
-            events: What the node is told.
-            vitals: What it tells.
-            sign_checkpoint: Not used: simulated peers do not ask for checkpoints.
+        `config` is unused, and so is `sign_checkpoint`, because simulated peers request no
+        checkpoints.
         """
         self._switch = switch
         self._raft_id = identity.raft_id
@@ -98,7 +88,7 @@ class SimLinks:
         self._carry(there, frame, lambda: there.take(self, frame))
 
     def take(self, sender: "SimLinks", frame: bytes) -> None:
-        """A frame has come."""
+        """Handles an incoming frame."""
         self._switch.trace.note(bytes((sender._raft_id, self._raft_id)) + frame[:64])
         if self._knows(sender):
             self._inlet.take(sender._raft_id, frame)
@@ -130,13 +120,13 @@ class SimLinks:
             return None
 
     def _knows(self, other: "SimLinks") -> bool:
-        """Whether another node is the one that this one has met, or meets for the first time."""
+        """Whether a peer's incarnation matches the pinned one. Pins it on first contact."""
         raft_id, incarnation = other._raft_id, other._incarnation
         may_count = self._pins.may_count(raft_id, incarnation)
         return may_count and self._store.pin_incarnation(raft_id, incarnation) == incarnation
 
     async def ask_note(self, peer: int, size: int) -> bytes | None:
-        """No simulated ledger has changes of its nodes in its log."""
+        """Not implemented, because simulated ledgers have no real membership changes to prove."""
         raise NotImplementedError
 
     def is_connected(self, peer: int) -> bool:

@@ -1,4 +1,4 @@
-"""Nodes whose disks are lost, and that come back as `tallystick node recover` does it."""
+"""Helpers that lose a node's disk and recover it as `tallystick node recover` does."""
 
 import asyncio
 import shutil
@@ -24,7 +24,7 @@ from tallystick_node.peers.identity import INCARNATION_BYTES
 
 
 def lose_disk(node: SimNode) -> Callable[[], None]:
-    """Its machine burns, and only the keys were kept; returns what finds the disk again."""
+    """Destroys all of a node's data except its keys. Returns a function that restores the disk."""
     node.crash(loses_all=True)
     image, identity = node.disk.copy(), node.identity
     lost = node.directory.with_suffix(f".{identity.incarnation.hex()}")
@@ -47,7 +47,7 @@ def lose_disk(node: SimNode) -> Callable[[], None]:
 
 
 async def sign(node: SimNode, lost: Collection[int] = ()) -> SignedRecovery:
-    """What the operator signs for a node that has lost its disk, and for others that have, too."""
+    """Returns the operator's signed recovery for a node. `lost` lists other lost nodes."""
     now_ns = START_NS + int(node.simulation.loop.time() * NS_PER_S)
     others, ask = _others(node, lost), partial(_ask, node)
     recovery, _ = await draw_up(node.identity, others, ask, now_ns, lost=lost)
@@ -55,7 +55,7 @@ async def sign(node: SimNode, lost: Collection[int] = ()) -> SignedRecovery:
 
 
 async def come_back(node: SimNode, lost: Collection[int] = ()) -> None:
-    """Starts it with an empty disk, once the other nodes are there."""
+    """Recovers the node with an empty disk, once the other nodes are running."""
     simulation = node.simulation
     await simulation.until(
         lambda: set(_others(node, lost)) <= simulation.switch.open.keys(), "the others"
@@ -69,7 +69,7 @@ async def come_back(node: SimNode, lost: Collection[int] = ()) -> None:
 
 
 async def until_it_votes(node: SimNode) -> None:
-    """Returns once a node has caught up that came back."""
+    """Waits until a recovered node has caught up and votes again."""
 
     def votes() -> bool:
         return hasattr(node.node, "replica") and node.running.replica.fitness.is_original()
@@ -78,7 +78,7 @@ async def until_it_votes(node: SimNode) -> None:
 
 
 async def is_refused(work: Awaitable[object], why: str) -> bool:
-    """Whether the other nodes do not let it."""
+    """Whether the other nodes reject the recovery for the reason `why`."""
     try:
         await work
     except RecoveryRefusedError as error:
@@ -92,7 +92,7 @@ def _others(node: SimNode, lost: Collection[int]) -> list[int]:
 
 
 async def _ask(node: SimNode, peer: int, request: bytes) -> bytes:
-    """Asks over the network, as `Ask` says."""
+    """Implements `Ask` over the simulated network."""
     simulation, there = node.simulation, node.simulation[peer]
     answer: asyncio.Future[bytes] = simulation.loop.create_future()
 

@@ -1,13 +1,12 @@
-"""What a simulated node takes from outside, as `tallystick_node.environment` has it.
+"""A simulated node's clocks, randomness and workers, replacing `tallystick_node.environment`.
 
-Theory of operation
--------------------
-Work of a `SimWorker` happens at one moment, in order, a little after it was put there. How long it
-took is added up meanwhile (`SimMachine.spend`): a sync takes so long, and what the work tells the
-event loop is heard after that. So a node may end between a write, its sync, and the answer.
+A `SimWorker` runs each job instantaneously and in order, shortly after it is queued. The job's
+simulated duration, such as a sync, is accumulated (`SimMachine.spent`), and its callbacks reach the
+event loop only after that time. A node can therefore crash between a write, its sync, and the
+response.
 
-On a real node the loop stands still for small work, and hears of it before anything else happens.
-Here every other piece of small work goes like that, and takes no time.
+A real node runs small jobs on the event loop, and their callbacks run before anything else. Here
+every second small job runs that way and takes no time.
 """
 
 from collections import deque
@@ -28,15 +27,15 @@ NS_PER_S: Final = 1_000_000_000
 
 
 class SimMachine:
-    """Clocks, chance and workers of one node.
+    """The clocks, randomness and workers of one node.
 
     Attributes:
-        ahead_s: How wrong the clock is.
-        work_s: What a worker takes for anything.
-        sync_s: What a sync takes on average.
-        apply_s: What the kernel takes for an entry besides.
-        has_short_ways: Whether small work is done at once, on the event loop; whether usual appends
-            skip the queue, and the SDK has links.
+        ahead_s: The clock's offset from the true time.
+        work_s: The maximum base duration of a worker job.
+        sync_s: The average duration of a sync.
+        apply_s: The extra time that the kernel takes per entry.
+        has_short_ways: Whether fast paths are on: small jobs on the event loop, appends that skip
+            the queue, and the SDK's direct connections.
     """
 
     def __init__(self, loop: VirtualLoop, chance: Random) -> None:
@@ -67,34 +66,34 @@ class SimMachine:
     def worker(
         self, name: str, *, limit: int = 0, idle: Callable[[], bool] | None = None
     ) -> "SimWorker":
-        del limit  # waiting would last for ever: there is one thread
+        del limit  # blocking would deadlock the only thread
         return SimWorker(self, self._loop, name, idle)
 
     def sync(self) -> float:
-        """Lets a sync take its time; returns when it is over. Where no worker does it: at once."""
+        """Starts a sync and returns its completion time, which is now outside a worker."""
         if self._is_working:
             self._spent_s += self.sync_s * (0.5 + self._chance.random())
         return self._loop.time() + self._spent_s
 
     def spent(self) -> float:
-        """What the work that is being done has taken so far."""
+        """Returns the simulated time that the current job has taken so far."""
         return self._spent_s
 
     def begin(self, worker: str) -> None:
-        """Other work of a worker begins."""
+        """Starts timing a worker's next job."""
         self._is_working = True
         self._spent_s = self.work_s * self._chance.random()
         self._spent_s += self.apply_s * (worker == "apply")
 
     def rest(self) -> float:
-        """It is done; returns what it took."""
+        """Finishes the current job and returns its duration."""
         self._is_working = False
         spent_s, self._spent_s = self._spent_s, 0.0
         return spent_s
 
 
 class SimWorker:
-    """Does one thing after the other."""
+    """A simulated worker that runs jobs in order."""
 
     def __init__(
         self, machine: SimMachine, loop: VirtualLoop, name: str, idle: Callable[[], bool] | None

@@ -1,12 +1,10 @@
-"""Who belongs to a simulated ledger: by MEMBERS blocks that its nodes have applied.
+"""Derives a simulated ledger's membership from the MEMBERS blocks that its nodes have applied.
 
-Theory of operation
--------------------
-Simulated ledgers have released rules, which do not know MEMBERS: the block stands in the log, and
-moves nothing. This file decides instead whether it counts, from the log alone, as the newest rules
-do, but without orders: the record names the number of its configuration, nodes learn before they
-vote, and one that is gone never returns. Each run of a node has a `MembershipLog` of its own, so a
-node whose log is another one has other members.
+Simulated ledgers use released rules, which do not support MEMBERS, so the block is in the log but
+has no effect. This module decides from the log alone whether it counts, like the newest rules but
+without proposals: the record gives its configuration's number, nodes are learners before they vote,
+and a removed node never returns. Each run of a node has its own `MembershipLog`, so a node with a
+different log has a different membership.
 """
 
 from dataclasses import replace
@@ -21,20 +19,20 @@ _NONCE: Final = bytes([1] * 16)
 
 
 def members_record(node: Member, role: NodeRole, number: int) -> bytes:
-    """The record by which a node gets another role in the configuration of that number."""
+    """Builds the record that gives a node a new role in the numbered configuration."""
     keys = NodeKeys(node.transport_identity, node.ledger_key, node.cosigner_key)
     return Members(role, node.raft_id, number, keys).encode(_NONCE)
 
 
 class MembershipLog:
-    """By the log of one node."""
+    """The membership history according to one node's log."""
 
     def __init__(self, everybody: Membership, voters: tuple[int, ...]) -> None:
-        """The ledger begins with these voters.
+        """Starts the history with the initial voters.
 
         Args:
             everybody: All nodes that can ever join, with their keys and addresses.
-            voters: Raft ids.
+            voters: The Raft ids of the initial voters.
         """
         self._everybody = everybody.members
         first = Membership({raft_id: self._everybody[raft_id] for raft_id in voters})
@@ -42,11 +40,11 @@ class MembershipLog:
 
     @property
     def newest(self) -> Membership:
-        """Who belongs to it now."""
+        """The current membership."""
         return self._memberships[-1][1]
 
     def applied(self, index: int, payload: bytes) -> Membership | None:
-        """A node has applied an entry; returns the members from then on if it changes them."""
+        """Records an applied entry and returns the new membership if it changed."""
         if not changes_members(payload):
             return None
         record, now = Members.decode(payload[_RECORD]), self.newest
@@ -67,9 +65,9 @@ class MembershipLog:
         return self.newest
 
     def deciding(self, index: int) -> list[frozenset[int]]:
-        """Whose majority may have committed an entry: voters before it, and before those.
+        """Returns the voter sets that may have committed an entry: the last two before it.
 
-        The leader may not have applied the last change when it commits the entries behind it.
+        The leader may not have applied the latest change when it commits the entries after it.
         """
         before = [membership.voters for since, membership in self._memberships if since < index]
         return before[-2:]

@@ -1,13 +1,11 @@
-"""The network between nodes, and between them and clients: late, lost, doubled, one-way.
+"""A simulated network with delays, loss, duplication and one-way partitions.
 
-Theory of operation
--------------------
-`Network.carry` takes a message from one place to another, or does not. Places are Raft ids; clients
-are at 0. Frames of peers may get lost, doubled and overtaken. Messages of a call keep their order,
-as on a connection; where one is lost, nothing comes after it either.
+`Network.carry` delivers or drops a message. Addresses are Raft ids, and clients are at 0. Peer
+frames may be lost, duplicated or reordered. A call's messages stay in order, as on a connection,
+and nothing arrives after a lost one.
 
-What arrives is done in the context that it was sent to: if that process has ended by then, nothing
-happens; if it is paused, it happens when it goes on.
+A message is handled in its receiver's context. It is dropped if that process has exited, and
+deferred while the process is paused.
 """
 
 from collections.abc import Callable
@@ -23,12 +21,12 @@ CLIENT: Final = 0
 
 @dataclass(slots=True)
 class Weather:
-    """How the network is.
+    """The network's latency, loss and duplication.
 
     Attributes:
-        late_s: What a message takes on average; at least a tenth of it.
-        lost: Share of the messages that never arrive.
-        doubled: Share of the frames that arrive twice.
+        late_s: The average latency. The minimum is a tenth of it.
+        lost: The fraction of messages that are dropped.
+        doubled: The fraction of frames that arrive twice.
     """
 
     late_s: float = 0.001
@@ -37,17 +35,17 @@ class Weather:
 
 
 Stops = Callable[[int, int, bytes], bool]
-"""Whether a frame from one node to another does not arrive."""
+"""A predicate that selects which frames between two nodes to drop."""
 
 
 class Network:
-    """One for all.
+    """The network shared by all nodes and clients.
 
     Attributes:
-        weather: How it is now.
-        cuts: From where to where nothing passes.
-        later_s: From where to where frames of peers take so much longer.
-        stops: Which frames of peers get lost besides; for scenes that need one lost.
+        weather: The current conditions.
+        cuts: The (sender, receiver) pairs that are blocked.
+        later_s: Extra latency for peer frames, by (sender, receiver).
+        stops: Selects additional peer frames to drop, for scenes that need it.
     """
 
     def __init__(self, loop: VirtualLoop, chance: Random) -> None:
@@ -59,43 +57,43 @@ class Network:
         self.stops: Stops = lambda _, __, ___: False
 
     def cut(self, sender: int, to: int) -> None:
-        """Lets nothing pass from one place to another; what is on its way arrives."""
+        """Blocks one direction between two addresses. Messages in flight still arrive."""
         self.cuts[sender, to] = None
 
     def isolate(self, place: int, others: "list[int]") -> None:
-        """Cuts a place off, both ways."""
+        """Blocks an address in both directions."""
         for other in others:
             if other != place:
                 self.cut(place, other)
                 self.cut(other, place)
 
     def mend(self) -> None:
-        """Lets everything pass again."""
+        """Removes all partitions."""
         self.cuts.clear()
         self.later_s.clear()
         self.stops = lambda _, __, ___: False
 
     def passes(self, sender: int, to: int) -> bool:
-        """Whether a message would arrive that is sent now."""
+        """Whether a message sent now would arrive."""
         lost = self.weather.lost
         return (sender, to) not in self.cuts and not (lost and self._chance.random() < lost)
 
     def delay_s(self) -> float:
-        """How long the next message takes."""
+        """Returns the latency of the next message."""
         late_s = self.weather.late_s
         return late_s / 10 + self._chance.expovariate(1 / late_s) * 0.9
 
     def carry(
         self, sender: int, to: int, frame: bytes, arrive: Callable[[], None], context: Context
     ) -> None:
-        """Carries a frame of a peer.
+        """Delivers a peer frame, unless it is dropped.
 
         Args:
-            sender: Whence.
-            to: Whither.
-            frame: What.
-            arrive: Takes it there.
-            context: Of who takes it.
+            sender: The sender's address.
+            to: The receiver's address.
+            frame: The frame.
+            arrive: The callback that handles the frame.
+            context: The receiver's context.
         """
         if self.stops(sender, to, frame) or not self.passes(sender, to):
             return
@@ -104,12 +102,12 @@ class Network:
             self._loop.call_later(self.delay_s() + later_s, arrive, context=context.copy())
 
     def way(self, sender: int, to: int) -> "Way":
-        """One direction of a connection."""
+        """Returns one direction of a connection."""
         return Way(self, self._loop, sender, to)
 
 
 class Way:
-    """Messages that keep their order."""
+    """One direction of a connection, which delivers messages in order."""
 
     def __init__(self, network: Network, loop: VirtualLoop, sender: int, to: int) -> None:
         self._network = network
@@ -119,7 +117,7 @@ class Way:
         self._is_lost = False
 
     def carry(self, arrive: Callable[[], None], context: Context) -> None:
-        """Carries the next message."""
+        """Sends the next message."""
         self._is_lost = self._is_lost or not self._network.passes(*self._places)
         if not self._is_lost:
             self._free_s = max(self._free_s, self._loop.time() + self._network.delay_s())

@@ -1,4 +1,4 @@
-"""One simulated machine with a node: starts, dies, pauses; its disk outlives it."""
+"""A simulated machine whose node can start, crash and pause. Its disk survives restarts."""
 
 import shutil
 from collections import deque
@@ -36,17 +36,17 @@ CLIENT_PORT: Final = 7401
 
 
 def address_of(raft_id: int) -> str:
-    """Where clients reach a node."""
+    """Returns a node's client address."""
     return f"node-{raft_id}:{CLIENT_PORT}"
 
 
 class _Observed(Node):
-    """A node that shows the simulation what it applies."""
+    """A node that reports each applied entry to the simulation."""
 
     sim: "SimNode"
 
     def _recovered_membership(self) -> Membership:
-        """By the whole log, where nodes can join."""
+        """Rebuilds the membership from the whole log if nodes can join."""
         ledger = self.sim.simulation.ledger
         self.sim.membership = MembershipLog(super()._recovered_membership(), ledger.voters)
         if ledger.may_grow:
@@ -72,7 +72,7 @@ class _Observed(Node):
 
 
 class SimNode:
-    """A machine."""
+    """A simulated machine that runs one node."""
 
     def __init__(self, simulation: "Simulation", identity: NodeIdentity, directory: Path) -> None:
         self.simulation = simulation
@@ -89,13 +89,13 @@ class SimNode:
             Membership.from_genesis(identity.genesis), simulation.ledger.voters
         )
         self.why_ended = ""
-        self._syncing: deque[tuple[float, StateRow]] = deque()  # until when
-        self._mark = 0  # the last group that was
+        self._syncing: deque[tuple[float, StateRow]] = deque()  # with end times
+        self._mark = 0  # the last synced group
 
     def __repr__(self) -> str:
         return self.name
 
-    # -- what is asked -----------------------------------------------------------------------------
+    # -- queries -----------------------------------------------------------------------------------
 
     @property
     def is_up(self) -> bool:
@@ -103,7 +103,7 @@ class SimNode:
 
     @property
     def leads(self) -> bool:
-        """Whether it would take a payment."""
+        """Whether the node is a leader that accepts payments."""
         node = self.node
         return (
             self.is_up
@@ -118,24 +118,24 @@ class SimNode:
         return self.node
 
     def has_caught_up(self) -> bool:
-        """Whether it has applied all that anybody has."""
+        """Whether the node has applied every entry that any node has."""
         reads = getattr(self.node, "reads", None)
         return reads is not None and reads.applied_index == self.simulation.checks.last_index
 
     def server(self) -> Server | None:
-        """Its client port, while that is open."""
+        """Returns the node's client server, or None if it is down."""
         server = getattr(self.node, "server", None)
         return server if self.is_up else None
 
     def listener(self) -> Listener | None:
-        """Its port for links of the SDK, while that is open."""
+        """Returns the node's listener for direct SDK connections, if it is open."""
         links = getattr(self.node, "links", None)
         return links._listener if self.is_up and links and self.machine.has_short_ways else None
 
-    # -- what happens to it ------------------------------------------------------------------------
+    # -- lifecycle and faults ----------------------------------------------------------------------
 
     def start(self) -> None:
-        """Switches it on, unless it is."""
+        """Starts the node, unless it is running."""
         if self.process is None:
             self.simulation.trace.say(self.name, "is started")
             self.why_ended = ""
@@ -143,52 +143,52 @@ class SimNode:
             self.process.call(self._begin)
 
     def do(self, work: Callable[[], object]) -> None:
-        """Has its process do something, if it runs."""
+        """Runs a callback in the node's process, if it is running."""
         if self.process is not None:
             self.process.call(work)
 
     def crash(self, *, loses_all: bool = False) -> None:
-        """Power fails: what was not synced is lost, but for some of it."""
+        """Simulates a power failure, which loses some or all unsynced writes."""
         if self.process is not None:
             draw = self.chance.randint
             lost = self._end("loses power", lambda count: 0 if loses_all else draw(0, count))
             self.simulation.seen["writes lost"] += lost
 
     def kill(self) -> None:
-        """Its process ends; the system writes what it was given."""
+        """Kills the process. The OS still writes out its unsynced data."""
         if self.process is not None:
             self._end("is killed")
 
     async def stop(self) -> None:
-        """Stops it in good order, as SIGTERM; returns when its process has ended."""
+        """Stops the node gracefully, like SIGTERM, and waits for its process to exit."""
         stopped = self.running.stopped
         self.do(lambda: self.simulation.loop.create_task(self.running.stop()))
         await stopped.wait()
         self._end("has stopped")
 
     def pause(self) -> None:
-        """Stops it, as SIGSTOP."""
+        """Pauses the process, like SIGSTOP."""
         if self.process is not None and not self.process.is_paused:
             self.simulation.trace.say(self.name, "is paused")
             self.process.pause()
 
     def resume(self) -> None:
-        """Lets it go on."""
+        """Resumes the paused process."""
         if self.process is not None and self.process.is_paused:
             self.simulation.trace.say(self.name, "goes on")
             self.process.resume()
 
     def hand_over(self) -> None:
-        """As leader, leaves that to another. In its process."""
+        """Transfers leadership. Must be called in the node's process."""
         self.simulation.loop.create_task(self.running.replica.hand_over())
 
     def campaign(self) -> None:
-        """Stands for election. In its process."""
+        """Starts an election. Must be called in the node's process."""
         replica = self.running.replica
         replica._input(replica._consensus._core.campaign)
 
     def ended(self, why: str) -> None:
-        """It has ended itself."""
+        """Records that the node has exited by itself."""
         self.why_ended = why
         self._end(f"ended: {why}")
 
@@ -217,14 +217,14 @@ class SimNode:
         return ends_s
 
     def _note_syncs(self) -> None:
-        """What has been synced counts from now on."""
+        """Reports completed syncs to the invariant checks."""
         while self._syncing and self._syncing[0][0] <= self.simulation.loop.time():
             state = self._syncing.popleft()[1]
             self._mark = state.group
             self.simulation.checks.synced(self, state)
 
     def _correct_mark(self) -> None:
-        """Takes back that a sync is over which was not when the process ended."""
+        """Rolls back the sync marker if a sync was unfinished when the process ended."""
         self._note_syncs()
         if self._syncing:
             path = self.directory / DATABASE_DIRECTORY / MARK_FILE
@@ -255,7 +255,7 @@ class SimNode:
 
     @cached_property
     def config(self) -> NodeConfig:
-        """Its settings."""
+        """The node's settings."""
         ids = self.simulation.ledger.raft_ids
         return NodeConfig(
             directory=self.directory,
@@ -274,18 +274,18 @@ class SimNode:
     # -- its disk ----------------------------------------------------------------------------------
 
     def initialise(self) -> None:
-        """Makes an empty store."""
+        """Creates an empty store."""
         store = self.directory / DATABASE_DIRECTORY
         Store.create(store, self.identity, database=database_on(self.disk))
 
     def back_up(self) -> tuple[Path, Image]:
-        """Copies its directory, for `put_back`."""
+        """Copies the node's directory and disk for `put_back`."""
         files = self.directory.with_suffix(".old")
         shutil.copytree(self.directory, files)
         return files, self.disk.copy()
 
     def put_back(self, files: Path, image: Image) -> None:
-        """Puts an older copy in the place of its directory."""
+        """Replaces the node's directory and disk with an older copy."""
         shutil.rmtree(self.directory)
         shutil.copytree(files, self.directory)
         self.disk.put_back(image)
@@ -293,7 +293,7 @@ class SimNode:
 
 
 def database_on(disk: SimDisk) -> type[Database]:
-    """What a store opens instead of RocksDB."""
+    """Returns a `Database` class that uses the simulated disk instead of RocksDB."""
 
     class SimDatabase(Database):
         @classmethod

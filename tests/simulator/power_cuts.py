@@ -1,7 +1,7 @@
-"""All nodes lose power at once, again and again, while nodes join and leave.
+"""All nodes repeatedly lose power at once while nodes join and leave.
 
-Each seed plays `CUTS` of them. The plan goes on where it was: what has not been written is written
-again, by whoever leads then.
+Each seed runs `CUTS` power cuts. After each, the plan resumes, and the new leader rewrites any
+change that was lost.
 """
 
 from typing import Final
@@ -12,7 +12,7 @@ from tests.simulator.simulation import Simulation
 from tallystick_ledger.records import NodeRole
 
 CUTS: Final = 5
-# What happens to whom: one node after the other is replaced, and then one more leaves.
+# The membership changes: nodes are replaced one at a time, and then one more leaves.
 _PLAN: Final = (
     (NodeRole.LEARNER, 4),
     (NodeRole.VOTER, 4),
@@ -28,13 +28,13 @@ _PLAN: Final = (
 
 
 class PowerCuts:
-    """A scene."""
+    """A scene with repeated power cuts during membership changes."""
 
     newcomers = NEWCOMERS
     __name__ = "power cuts"
 
     async def __call__(self, simulation: Simulation) -> None:
-        """Plays it, with the simulation's chance."""
+        """Runs the scene with the simulation's random generator."""
         chance = simulation.chance
         await simulation.leader()
         changing = simulation.start(self._change(simulation))
@@ -50,7 +50,7 @@ class PowerCuts:
                 await simulation.sleep(chance.choice((0.0, 0.0, 1.0)))
                 node.start()
             simulation.seen["power cuts"] += 1
-            # On with the plan, so that the next one meets another change.
+            # Advance the plan, so that the next power cut hits a different change.
             while before == max(
                 node.membership.newest.number for node in simulation.nodes.values()
             ):

@@ -1,17 +1,14 @@
-"""A whole ledger on one thread: nodes, network, customers, faults, and a trace.
+"""Simulates a whole ledger on one thread: nodes, network, customers, faults and a trace.
 
     simulation = Simulation(seed=7)
     simulation.run(scene)
 
-Theory of operation
--------------------
-A *scene* is a coroutine that is given the simulation and does things to it, on virtual time. When
-it has ended, everything is repaired, and the ledger must go on by itself: a payment goes through,
-all nodes come to one state, and everybody's books are right (customers.py). What must hold at each
-moment is in checks.py.
+A *scene* is a coroutine that acts on the simulation in virtual time. When it finishes, all faults
+are repaired and the ledger must recover by itself: a payment succeeds, all nodes converge, and all
+balances are right (customers.py). The continuous invariants are in checks.py.
 
-Chance comes from the seed alone, with a generator for each purpose, so that one more draw here
-changes nothing there.
+All randomness comes from the seed. Each purpose has its own generator, so an extra draw in one
+place does not affect the others.
 """
 
 import asyncio
@@ -53,15 +50,15 @@ RECOVERY_S: Final = 60.0
 
 
 class Simulation:
-    """One run.
+    """One simulation run.
 
     Attributes:
-        nodes: By Raft id.
-        customers: Who pays; there from the beginning of the scene.
-        chance: For whoever makes trouble.
-        seen: How often what happened.
-        may_complain: Words of which one must stand in what a node says that ends itself, or
-            accuses another.
+        nodes: The nodes, by Raft id.
+        customers: The payers, available once the scene starts.
+        chance: The random generator for injecting faults.
+        seen: Counts of events by name.
+        may_complain: A node may exit or accuse another only with a message that contains one of
+            these strings.
     """
 
     customers: Customers
@@ -92,17 +89,17 @@ class Simulation:
         return self.nodes[raft_id]
 
     async def sleep(self, seconds: float) -> None:
-        """Lets time pass."""
+        """Advances virtual time."""
         await asyncio.sleep(seconds)
 
     def start(self, work: Coroutine[Any, Any, Result]) -> "asyncio.Task[Result]":
-        """Begins something that goes on beside the scene."""
+        """Starts a task that runs alongside the scene."""
         return self.loop.create_task(work)
 
     async def until(
         self, condition: Callable[[], object], what: str, within_s: float = RECOVERY_S
     ) -> None:
-        """Returns once something holds; if that takes too long, the scene has failed."""
+        """Waits for a condition, and fails the scene on timeout."""
         until_s = self.loop.time() + within_s
         while not condition():
             if self.loop.time() > until_s:
@@ -111,36 +108,36 @@ class Simulation:
 
     @property
     def members(self) -> list[SimNode]:
-        """The nodes that belong to the ledger, as far as any has applied its log."""
+        """The ledger's members, according to the most advanced applied log."""
         newest = max(
             (node.membership for node in self.nodes.values()), key=lambda one: one.newest.number
         )
         return [self.nodes[raft_id] for raft_id in newest.newest.members]
 
     async def leader(self, but: SimNode | None = None) -> SimNode:
-        """The node that leads; waits until there is one, and not a certain one."""
+        """Waits for a leader other than `but` and returns it."""
         await self.until(lambda: self.leading() not in {None, but}, "a leader")
         found = self.leading()
         assert found is not None
         return found
 
     async def followers(self) -> list[SimNode]:
-        """The others."""
+        """Returns the nodes other than the leader."""
         leader = await self.leader()
         return [node for node in self.members if node is not leader]
 
     def leading(self) -> SimNode | None:
-        """Who leads now."""
+        """Returns the current leader, if any."""
         leaders = [node for node in self.nodes.values() if node.leads]
         return max(leaders, key=lambda node: node.running.replica.term, default=None)
 
     # -- the run -----------------------------------------------------------------------------------
 
     def run(self, scene: Scene) -> None:
-        """Plays a scene, then repairs everything and looks whether all is right.
+        """Runs a scene, repairs all faults, and runs the final checks.
 
         Raises:
-            Violation: It is not.
+            Violation: A check failed.
         """
         with self._installed():
             try:
@@ -163,7 +160,7 @@ class Simulation:
         await self.recover()
 
     async def recover(self) -> None:
-        """Repairs everything. Then the ledger must go on, and all nodes must agree."""
+        """Repairs all faults, then requires the ledger to make progress and all nodes to agree."""
         self.repair()
         if self.founded is not None:
             if self.ledger.may_grow:
@@ -176,7 +173,7 @@ class Simulation:
             self.customers.compare_with_log()
 
     def repair(self, but: SimNode | None = None) -> None:
-        """Has everything run as it should, but for one node."""
+        """Repairs all faults, except on one given node."""
         self.trace.say("", "everything is repaired")
         self.network.mend()
         self.network.weather = type(self.network.weather)()
@@ -191,14 +188,14 @@ class Simulation:
                 node.start()
 
     def _agree(self) -> bool:
-        """Whether all have applied all that there is, to the same end."""
+        """Whether all nodes have applied the whole log and reached the same state."""
         nodes = [node.node for node in self.members]
         if not all(node is not None and hasattr(node, "reads") for node in nodes):
             return False
         indexes = {node.reads.applied_index for node in nodes if node is not None}
         if len(indexes) > 1 or indexes != {self.checks.last_index}:
             return False
-        # A kernel may have applied a block of which its node has not heard yet.
+        # A kernel may have applied a block that its node has not been notified of yet.
         if len({node.kernel.status().next_sequence for node in nodes if node is not None}) > 1:
             return False
         digests = {node.kernel.state_digest() for node in nodes if node is not None}
@@ -209,7 +206,7 @@ class Simulation:
     # -- clients -----------------------------------------------------------------------------------
 
     def client(self, signer: Signer | SigningKey, *nodes: SimNode) -> AsyncClient:
-        """The SDK's own, with this time and chance; it knows these nodes, or all."""
+        """Returns a real SDK client on simulated time and randomness, for these nodes or all."""
         return AsyncClient(
             [address_of(node.raft_id) for node in nodes or self.members],
             self.ledger.genesis,
@@ -238,7 +235,7 @@ class Simulation:
     def _serve(self, *, interceptors: Any = (), **_: object) -> Server:
         return Server(self.network, self._current().raft_id, interceptors)
 
-    # -- what nodes ask the system -----------------------------------------------------------------
+    # -- system calls of nodes ---------------------------------------------------------------------
 
     def _current(self) -> SimNode:
         process = Process.current()
@@ -251,7 +248,7 @@ class Simulation:
         raise ProcessEndedError(why)
 
     def ended(self, node: SimNode, why: str) -> None:
-        """A node has ended itself; only some scenes allow that."""
+        """Handles a node that exits by itself, which only some scenes allow."""
         node.ended(why)
         self.checks.complained(f"{node} ended itself: {why}")
 

@@ -1,4 +1,4 @@
-"""Written scenes, and the planted faults that scenes or random trouble must find."""
+"""Runs the scripted scenes, and checks that each planted fault is found."""
 
 import pytest
 from tests.simulator.checks import Violation
@@ -15,7 +15,7 @@ def play(scene: Scene, seed: int = 1) -> None:
 
 
 def look_for(fault: Fault) -> None:
-    """Plays what should find a fault."""
+    """Runs the scene or seeds that should find the fault."""
     if fault.scene is not None:
         play(fault.scene)
     for seed in range(1, fault.seeds + 1):
@@ -29,13 +29,13 @@ def test_a_scene_ends_well(scene: Scene) -> None:
 
 @pytest.mark.parametrize(
     "fault",
-    [  # They test the scenes. One in eight shows that the checks notice anything at all.
+    [  # These test the scenes. One in eight runs by default, to show that the checks work.
         pytest.param(fault, id=fault.name, marks=[pytest.mark.thorough] if number % 8 else [])
         for number, fault in enumerate(FAULTS)
     ],
 )
 def test_a_planted_fault_is_found(fault: Fault, monkeypatch: pytest.MonkeyPatch) -> None:
-    found(3, getattr(fault.scene, "newcomers", 0))  # by sound nodes
+    found(3, getattr(fault.scene, "newcomers", 0))  # before planting the fault
     fault.plant(monkeypatch)
     with pytest.raises(Violation, match=fault.says):
         look_for(fault)

@@ -1,4 +1,4 @@
-"""Whole ledgers in random trouble: see README.md. `python -m tests.simulator` plays more of it."""
+"""Random fault simulations (see README.md). `python -m tests.simulator` runs more seeds."""
 
 import pytest
 from tests.simulator.founding import found
@@ -10,7 +10,7 @@ from tests.simulator.trouble import PROFILES, Trouble, profile_of
 
 
 def play(seed: int, nodes: int = 3, seconds: float = 10.0, **ways: bool) -> Simulation:
-    """Plays a seed, which must end well."""
+    """Runs a seed, which must pass all checks."""
     founded = found(nodes)
     simulation = Simulation(seed, founded.ledger, founded)
     simulation.run(Trouble(profile_of(seed), seconds, **ways))
@@ -64,7 +64,7 @@ def test_a_ledger_survives_lost_disks() -> None:
 
 
 def test_two_of_five_nodes_lose_their_disks() -> None:
-    """The first comes back although the second cannot answer, because operators say so."""
+    """The first node recovers although the second is silent, because operators declare it lost."""
 
     async def scene(simulation: Simulation) -> None:
         await simulation.customers.pay()

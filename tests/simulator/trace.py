@@ -1,8 +1,8 @@
-"""What happened, for people, and a digest of everything, for machines.
+"""A readable trace of a simulation, and a digest for checking determinism.
 
-A line has the time, who it is about, and what: the faults of the simulation, and what the nodes log
-themselves. The digest also covers each frame between nodes. Two runs of a seed have the same one,
-or something came from outside.
+Each line has a time, a subject, and an injected fault or a node's log event. The digest also covers
+each frame between nodes. Two runs of a seed must have the same digest, or some input came from
+outside the simulation.
 """
 
 import hashlib
@@ -13,21 +13,21 @@ from typing import Any, Final
 import structlog
 from tests.simulator.virtual_loop import Process
 
-# Of the nodes' log lines, what the trace has already.
+# Log fields that the trace already contains.
 _LEFT_OUT: Final = frozenset({"event", "log_level", "level", "timestamp"})
 
 
 class Trace:
-    """Of one simulation."""
+    """The trace of one simulation."""
 
     def __init__(
         self, now_s: Callable[[], float], hear: Callable[[str, Mapping[str, object]], None]
     ) -> None:
-        """Makes an empty one.
+        """Creates an empty trace.
 
         Args:
-            now_s: The time.
-            hear: Told who logs what.
+            now_s: Returns the current time.
+            hear: Called with the process name and each log event.
         """
         self._now_s = now_s
         self._hear = hear
@@ -35,13 +35,13 @@ class Trace:
         self.lines: list[str] = []
 
     def say(self, who: str, what: str, **details: object) -> None:
-        """Adds a line."""
+        """Adds a line to the trace and the digest."""
         text = " ".join([what, *(f"{name}={value}" for name, value in details.items())])
         self.lines.append(f"{self._now_s():9.3f}  {who:<8} {text}")
         self.note(self.lines[-1].encode())
 
     def note(self, content: bytes) -> None:
-        """Adds to the digest alone."""
+        """Adds data to the digest only."""
         self._hash.update(content)
 
     @property
@@ -53,7 +53,7 @@ class Trace:
 
     @contextmanager
     def hears(self) -> Iterator[None]:
-        """Has the log lines of all nodes."""
+        """Captures the log events of all nodes."""
 
         def hear(_: object, __: str, event: dict[str, Any]) -> dict[str, Any]:
             process = Process.current()

@@ -1,7 +1,7 @@
-"""Random trouble: everything that can go wrong, by the seed, while customers pay and look.
+"""Injects seeded random faults while customers pay and read their accounts.
 
-A *profile* makes some places likely: many elections, crashes around syncs, a bad network, full
-disks, wrong clocks. Each seed plays one of them (`profile_of`).
+A *profile* favours one kind of fault: frequent elections, crashes around syncs, a bad network, full
+disks or wrong clocks. Each seed runs one profile (`profile_of`).
 """
 
 import asyncio
@@ -19,15 +19,15 @@ COMMON: Final = {"crash": 2, "kill": 1, "start": 6, "pause": 1, "resume": 3, "me
 
 @dataclass(frozen=True, slots=True)
 class Profile:
-    """How likely what is.
+    """The probabilities and timing of random faults.
 
     Attributes:
-        name: For the trace.
-        steps: What happens, by weight; methods of `Trouble`.
-        rest_s: Between two steps one of these.
-        weather: Of the network, all the time.
-        pay_s: Between two payments one of these.
-        sync_s: What a sync takes.
+        name: The name shown in the trace.
+        steps: Weights for the methods of `Trouble`.
+        rest_s: Choices for the pause between two steps.
+        weather: The network conditions for the whole run.
+        pay_s: Choices for the pause between two payments.
+        sync_s: The duration of a sync.
     """
 
     name: str
@@ -63,12 +63,12 @@ PROFILES: Final = (
 
 
 def profile_of(seed: int) -> Profile:
-    """The one that a seed plays."""
+    """Returns the profile that a seed runs."""
     return PROFILES[seed % len(PROFILES)]
 
 
 class Trouble:
-    """A scene: so many seconds of a profile, with the short ways, without, or as the seed says."""
+    """A scene that runs a profile for a fixed time, with fast paths on, off or chosen by seed."""
 
     def __init__(
         self, profile: Profile, seconds: float = 30.0, *, has_short_ways: bool | None = None
@@ -79,11 +79,11 @@ class Trouble:
         self.__name__ = profile.name
 
     async def __call__(self, simulation: Simulation) -> None:
-        """Plays it."""
+        """Runs the scene."""
         self._simulation, profile = simulation, self._profile
         simulation.trace.say("", f"trouble: {profile.name}")
         simulation.network.weather = profile.weather
-        # In every other round through the profiles workers do everything.
+        # Fast paths are off in every second pass through the profiles.
         has_short_ways = self._has_short_ways
         if has_short_ways is None:
             has_short_ways = simulation.seed // len(PROFILES) % 2 == 1
@@ -143,7 +143,7 @@ class Trouble:
         self._simulation.network.mend()
 
     async def cut(self, node: SimNode) -> None:
-        """What it sends to one other, or to all clients."""
+        """Blocks the node's messages to one random peer, or to all clients."""
         others = [each for each in (CLIENT, *self._simulation.nodes) if each != node.raft_id]
         self._simulation.network.cut(node.raft_id, self._simulation.chance.choice(others))
 
@@ -162,11 +162,11 @@ class Trouble:
             leader.do(leader.hand_over)
 
     async def slow(self, node: SimNode) -> None:
-        """Its disk, for a while; or it is quick again."""
+        """Toggles the node's disk between slow and normal."""
         node.machine.sync_s = 0.3 if node.machine.sync_s < 0.3 else self._profile.sync_s
 
     async def fill(self, node: SimNode) -> None:
-        """Other programs leave it too little for new work, or for anything but votes."""
+        """Fills the node's disk, leaving no space for new work or for anything but votes."""
         share = self._simulation.chance.choice((0.05, 0.01))
         node.disk.others_bytes = int(SIZE_BYTES * (1 - share))
 

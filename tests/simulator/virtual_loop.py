@@ -1,17 +1,14 @@
-"""An event loop whose time moves when it is told to, and whose processes pause and die.
+"""A deterministic event loop with virtual time and processes that can be paused or killed.
 
-Theory of operation
--------------------
-Nothing comes from outside, so the same calls always give the same run. Timers of one moment go off
-in the order in which they were set, which asyncio does not promise. What other programs do on
-threads (`run_in_executor`) happens here too, a moment later, on the same thread.
+There is no external input, so the same calls always give the same run. Timers for the same instant
+fire in creation order, which asyncio does not guarantee. `run_in_executor` jobs run on the same
+thread after a short delay.
 
-A `Process` is everything that began in its context: tasks, timers, callbacks. One that is paused
-does nothing until it goes on; then all that was due happens at once, as after SIGSTOP. One that has
-ended never does anything again, not even clean up, as after SIGKILL.
+A `Process` is all tasks, timers and callbacks started in its context. A paused process does nothing
+until it resumes and then runs everything that was due, as after SIGSTOP. An ended process never
+runs again, not even cleanup, as after SIGKILL.
 
-An error that nobody awaits would only be logged by asyncio. Here it is raised by whoever lets time
-pass.
+asyncio would only log an error that is never awaited. Here `pass_time` raises it.
 """
 
 import asyncio
@@ -24,18 +21,18 @@ from typing import Any, Final, TypeVar
 
 Result = TypeVar("Result")
 
-# How long a thread takes for what it is asked.
+# The simulated duration of an executor job.
 _THREAD_S: Final = 0.0002
 
 _PROCESS: ContextVar["Process | None"] = ContextVar("process", default=None)
 
 
 class ProcessEndedError(BaseException):
-    """Unwinds what a process was doing when it ended itself."""
+    """Unwinds the stack of a process that exits by itself."""
 
 
 class Process:
-    """What pauses and ends together."""
+    """A group of tasks, timers and callbacks that pause and end together."""
 
     def __init__(self, loop: "VirtualLoop", name: str) -> None:
         self.name = name
@@ -49,12 +46,12 @@ class Process:
 
     @staticmethod
     def current() -> "Process | None":
-        """The one whose code runs."""
+        """Returns the process whose code is running, if any."""
         return _PROCESS.get()
 
     @property
     def context(self) -> Context:
-        """One in which something of this process can begin."""
+        """A new context for starting work in this process."""
         return self._context.copy()
 
     @property
@@ -62,50 +59,50 @@ class Process:
         return self._is_paused
 
     def call(self, work: Callable[..., object], *args: object) -> None:
-        """Has something happen in this process, now or when it goes on."""
+        """Schedules a callback in this process. A paused process runs it on resuming."""
         self._loop.call_soon(work, *args, context=self.context)
 
     def pause(self) -> None:
-        """Stops it until `resume`."""
+        """Pauses the process until `resume`."""
         self._is_paused = True
 
     def resume(self) -> None:
-        """Lets it go on; what was due meanwhile happens now."""
+        """Resumes the process and runs everything that fell due while it was paused."""
         self._is_paused = False
         self._loop.again(self._held)
         self._held = []
 
     def end(self) -> None:
-        """Ends it for good."""
+        """Ends the process permanently."""
         self.has_ended = True
         self._held = []
-        # Not now: it may be the code of this very process that ends it.
+        # Deferred, because the caller may be running in this process.
         self._loop.call_soon(self._forget, context=Context())
 
     def holds(self, handle: asyncio.Handle) -> bool:
-        """Whether this is not to happen now."""
+        """Whether a handle must not run now. Saves it for later if the process is paused."""
         if self._is_paused and not self.has_ended:
             self._held.append(handle)
         return self._is_paused or self.has_ended
 
     def began(self, task: asyncio.Task[Any]) -> None:
-        """Keeps a task, so that it ends with the process."""
+        """Tracks a task, so that it ends with the process."""
         self._tasks.append(task)
         if len(self._tasks) > 1_000:
             self._tasks = [each for each in self._tasks if not each.done()]
 
     def _forget(self) -> None:
-        """Unwinds its coroutines where nothing that they do has an effect."""
+        """Closes the process's coroutines in a context where their cleanup has no effect."""
         tasks, self._tasks = self._tasks, []
         for task in tasks:
             task._log_destroy_pending = False  # type: ignore[attr-defined]
             if not task.done():
-                with suppress(BaseException):  # the last words of a dead process
+                with suppress(BaseException):  # ignore cleanup errors
                     self._context.run(task.get_coro().close)  # type: ignore[union-attr]
 
 
 class VirtualLoop(asyncio.BaseEventLoop):
-    """Belongs to whoever lets its time pass."""
+    """An event loop whose time advances only through `pass_time` and `finish`."""
 
     def __init__(self, start_s: float = 0.0) -> None:
         super().__init__()
@@ -117,14 +114,14 @@ class VirtualLoop(asyncio.BaseEventLoop):
         self.set_exception_handler(VirtualLoop._failed)
 
     def time(self) -> float:
-        """Seconds, with those that were let pass."""
+        """Returns the virtual time in seconds."""
         return self._now_s
 
     def pass_time(self, seconds: float) -> None:
-        """Runs everything that happens within so many seconds; with 0 what happens at once.
+        """Runs everything due within `seconds`. With 0, runs only what is ready now.
 
         Raises:
-            BaseException: What a callback or a task raised that nobody awaits.
+            BaseException: An unhandled error from a callback or a task that is never awaited.
         """
         self._until_s = self._now_s + seconds
         self.run_forever()
@@ -133,7 +130,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
             raise error
 
     def finish(self, work: Coroutine[Any, Any, Result], within_s: float = 60) -> Result:
-        """Runs until `work` is done; time passes as far as it has to.
+        """Runs until `work` is done, advancing time as needed.
 
         Raises:
             TimeoutError: It takes longer than `within_s`.
@@ -147,15 +144,15 @@ class VirtualLoop(asyncio.BaseEventLoop):
         return task.result()
 
     def fail(self, error: BaseException) -> None:
-        """Ends `pass_time` with an error."""
+        """Stops the loop and makes `pass_time` raise the error."""
         self._error = self._error or error
         self.stop()
 
     def again(self, handles: list[asyncio.Handle]) -> None:
-        """Has handles run that were held back."""
+        """Reschedules handles that were held back."""
         self._ready.extend(handles)  # type: ignore[attr-defined]
 
-    # -- what asyncio asks of a loop ---------------------------------------------------------------
+    # -- the asyncio event loop interface ----------------------------------------------------------
 
     def call_at(  # type: ignore[override]
         self,
@@ -208,13 +205,13 @@ class VirtualLoop(asyncio.BaseEventLoop):
                 handle._run()
 
     def _timer_handle_cancelled(self, handle: asyncio.TimerHandle) -> None:
-        """It is left out when its time comes."""
+        """Does nothing, because cancelled timers are skipped when they fall due."""
 
     def _write_to_self(self) -> None:
-        """Nobody sleeps."""
+        """Does nothing, because this loop never blocks and needs no wake-up."""
 
     def _asyncgen_finalizer_hook(self, agen: AsyncGenerator[Any, Any]) -> None:
-        """One in which a process has ended cannot be closed any more."""
+        """Skips generators that were running when their process ended, which cannot be closed."""
         if not agen.ag_running:
             super()._asyncgen_finalizer_hook(agen)  # type: ignore[misc]
 

@@ -1,4 +1,4 @@
-"""Rules on Python source: determinism, money without floats, layers, and what is never written."""
+"""Lint rules for Python: determinism, money without floats, layering and banned constructs."""
 
 import ast
 import sys
@@ -7,7 +7,7 @@ from typing import Final
 
 from tests.tidy.source import Finding, Source, matches
 
-# These decide what the ledger says. They must give the same answer on every machine, for ever.
+# These compute the ledger's results, which must be identical on every machine, permanently.
 DETERMINISTIC: Final = (
     "ledger/tallystick_ledger/*",
     "node/tallystick_node/consensus/shell.py",
@@ -16,7 +16,7 @@ DETERMINISTIC: Final = (
     "node/tallystick_node/consensus/actions.py",
 )
 
-# Whatever brings in a clock, chance, the machine, the network, a disk or a second thread.
+# Modules that give access to clocks, randomness, the OS, the network, disks or threads.
 FORBIDDEN_IN_DETERMINISTIC: Final = frozenset(
     """
     asyncio concurrent contextvars datetime fcntl getpass glob grpc http io locale logging mmap
@@ -26,10 +26,10 @@ FORBIDDEN_IN_DETERMINISTIC: Final = frozenset(
     """.split()  # noqa: SIM905 - forty lines of one word each would hide the rules below
 )
 
-# Builtins that read or write, or whose answer differs from one process to the next.
+# Builtins that do I/O, or whose result differs between processes.
 FORBIDDEN_CALLS: Final = frozenset({"breakpoint", "hash", "id", "input", "open", "print"})
 
-# (path, module): reason, for this rule and for layers. An entry that nobody needs fails its test.
+# (path, module): reason. Exemptions from this rule and from layering. Unused entries fail a test.
 ALLOWED_IMPORTS: Final[dict[tuple[str, str], str]] = {
     ("ledger/tallystick_ledger/_aliases.py", "sys"): "installs the import hook for moved modules",
     ("ledger/tallystick_ledger/native.py", "tallystick_core"): (
@@ -46,7 +46,7 @@ MONEY_PATHS: Final = (
     "client/tallystick/prices/*",
     "client/tallystick/statements/*",
 )
-# Floats, or decimals that round by a context set elsewhere.
+# Floats, or decimals whose rounding depends on a global context.
 FLOAT_MODULES: Final = frozenset({"cmath", "decimal", "numpy", "statistics"})
 FLOAT_MATH: Final = frozenset({"comb", "factorial", "gcd", "isqrt", "lcm", "perm", "prod"})
 
@@ -66,7 +66,7 @@ FIRST_PARTY: Final = frozenset(
     }
 )
 _ABOVE_CLUSTER: Final = frozenset({"tallystick_admin", "tallystick_demo", "tallystick_loadtests"})
-# Package: what it may import of ours, besides itself.
+# Each package, and our other packages that it may import.
 LAYERS: Final[dict[str, frozenset[str]]] = {
     "tallystick_ledger": frozenset(),
     "tallystick": frozenset({"tallystick_core", "tallystick_ledger", "tallystick_proto"}),
@@ -78,7 +78,7 @@ LAYERS: Final[dict[str, frozenset[str]]] = {
     "tallystick_demo": FIRST_PARTY - _ABOVE_CLUSTER,
     "tallystick_loadtests": FIRST_PARTY,
 }
-# The node's folders from the ground up: each imports those below it, and no other.
+# The node's folders, lowest first. Each imports only earlier ones.
 NODE_FLOORS: Final = (
     "storage",
     "peers",
@@ -96,7 +96,7 @@ SDK_LAYERS: Final = """
 """.split()  # noqa: SIM905 - shorter than one name per line
 COMMAND: Final = ("client/tallystick/cli/*",)
 _COMMAND_LINE: Final = frozenset({"rich", "typer"})
-# What each package finds installed, by the names of modules: see the extras in pyproject.toml.
+# The third-party modules available to each package: see the extras in pyproject.toml.
 _SDK: Final = frozenset({"google", "grpc", "nacl", "pydantic", "pydantic_settings"})
 _NODE: Final = frozenset(
     {
@@ -115,18 +115,18 @@ THIRD_PARTY: Final[dict[str, frozenset[str]]] = {
     "tallystick_ledger": frozenset({"nacl"}),
     "tallystick": _SDK | {"h11", "pyarrow"},  # pyarrow is an extra, loaded where it is used
     "tallystick_node": _SDK | _NODE,
-    "tallystick_cluster": _SDK | _NODE | _CLUSTER | {"pytest"},  # which reads `testing` itself
+    "tallystick_cluster": _SDK | _NODE | _CLUSTER | {"pytest"},  # pytest loads `testing` itself
     "tallystick_admin": _SDK | _NODE | _CLUSTER,
     "tallystick_demo": _SDK | _NODE | _CLUSTER,
 }
 
-# What has to work in a simulation, and what in it may ask the machine itself.
+# Code that must work in a simulation, and the parts of it that may access the real system.
 ENVIRONMENT_PATHS: Final = ("client/tallystick/*",)
 OWN_CLOCK: Final = ("client/tallystick/environment.py", *COMMAND)
 MACHINE_CALLS: Final = frozenset(
     {"datetime.now", "os.urandom", "random.random", "time.time", "time.time_ns"}
 )
-# These may ask a genesis for its nodes: they show it, or make a membership or state of it.
+# These may read the genesis nodes, to display them or to build a membership or state.
 READS_FIRST_NODES: Final = (
     "cluster/tallystick_admin/commands/genesis.py",
     "ledger/tallystick_ledger/genesis.py",
@@ -144,7 +144,7 @@ BANNED_MODULES: Final[dict[str, str]] = {
 
 
 def deterministic_imports(source: Source) -> Iterator[Finding]:
-    """No clock, chance, network, disk or thread in the deterministic parts."""
+    """No clock, randomness, network, disk or thread in the deterministic code."""
     if not (source.is_python and matches(source.path, DETERMINISTIC)):
         return
     for line, module in _imports(source.nodes()):
@@ -154,7 +154,7 @@ def deterministic_imports(source: Source) -> Iterator[Finding]:
 
 
 def deterministic_calls(source: Source) -> Iterator[Finding]:
-    """No I/O, no per-process hash, no fresh keys in the deterministic parts."""
+    """No I/O, per-process hashes or key generation in the deterministic code."""
     if not (source.is_python and matches(source.path, DETERMINISTIC)):
         return
     for node in source.nodes():
@@ -190,7 +190,7 @@ def money_without_floats(source: Source) -> Iterator[Finding]:
 
 
 def no_assert(source: Source) -> Iterator[Finding]:
-    """`python -O` removes assert; a check that must hold raises."""
+    """No `assert`, because `python -O` removes it. Required checks must raise."""
     if not source.is_python or source.is_test:
         return
     for node in source.nodes():
@@ -199,7 +199,7 @@ def no_assert(source: Source) -> Iterator[Finding]:
 
 
 def never_written(source: Source) -> Iterator[Finding]:
-    """No pickle and its like, no bare except, no eval or exec."""
+    """No pickle or similar modules, bare except, eval or exec."""
     if not source.is_python:
         return
     for line, module in _imports(source.nodes()):
@@ -214,7 +214,7 @@ def never_written(source: Source) -> Iterator[Finding]:
 
 
 def nodes_by_membership(source: Source) -> Iterator[Finding]:
-    """A ledger's nodes come from a membership: those of the genesis are only the first ones."""
+    """Code gets a ledger's nodes from a membership, since the genesis has only the initial ones."""
     if not source.is_python or source.is_test or matches(source.path, READS_FIRST_NODES):
         return
     for node in source.nodes():
@@ -284,7 +284,7 @@ def _imports(nodes: tuple[ast.AST, ...]) -> Iterator[tuple[int, str]]:
 
 
 def _prefix_in(module: str, names: frozenset[str]) -> str:
-    """The shortest of a.b.c's prefixes a, a.b, a.b.c that is in `names`, or nothing."""
+    """Returns the shortest dotted prefix (a, a.b, a.b.c) that is in `names`, if any."""
     parts = module.split(".")
     for count in range(1, len(parts) + 1):
         prefix = ".".join(parts[:count])

@@ -1,4 +1,4 @@
-"""Rules on Rust source that neither the compiler nor clippy keeps for us."""
+"""Lint rules for Rust that neither the compiler nor clippy enforces."""
 
 import re
 from collections.abc import Iterator
@@ -6,7 +6,7 @@ from typing import Final
 
 from tests.tidy.source import Finding, Source, matches
 
-# The core is deterministic as a whole: time, chance and disks belong to the Python shell.
+# The whole core is deterministic. Time, randomness and disk access belong in the Python shell.
 FORBIDDEN_PATHS: Final = re.compile(
     r"\bstd::(?:env|fs|net|process|time)\b|\b(?:SystemTime|Instant)::now\b"
     r"|\bthread_rng\b|\bOsRng\b|\bfrom_entropy\b|\bfrom_os_rng\b|\bgetrandom\b"
@@ -18,7 +18,7 @@ _COMMENT: Final = re.compile(r"//.*")
 
 
 def rust_determinism(source: Source) -> Iterator[Finding]:
-    """No clock, chance, environment, disk or network in the core."""
+    """No clock, randomness, environment, disk or network in the core."""
     if not (source.is_rust and matches(source.path, DETERMINISTIC)):
         return
     for number, line in enumerate(source.lines, start=1):

@@ -1,7 +1,7 @@
-"""Rules on size: a file is one idea, a function fits on a screen. Python and Rust alike.
+"""Size limits for files and functions, in both Python and Rust.
 
-What is larger than a rule allows has a line in `RATCHET`, with its reason. The line fails when the
-file or function shrinks well below it, so that sizes only go down.
+Each exception has an entry with a reason in `RATCHET`. The entry fails when the file or function
+shrinks well below it, so that sizes only go down.
 """
 
 import ast
@@ -13,7 +13,7 @@ from tests.tidy.source import Finding, Source
 
 MAX_FILE_LINES: Final = 600
 MAX_FUNCTION_LINES: Final = 70
-# How far below its line in RATCHET something may shrink before the line must follow.
+# How far something may shrink below its RATCHET entry before the entry must be lowered.
 RATCHET_SLACK_LINES: Final = 20
 
 # (path, function or "" for the whole file): (lines, reason).
@@ -21,7 +21,7 @@ RATCHET: Final[dict[tuple[str, str], tuple[int, str]]] = {}
 
 
 def file_length(source: Source) -> Iterator[Finding]:
-    """At most 600 lines a file."""
+    """At most 600 lines per file."""
     if not source.path.endswith((".py", ".pyi", ".rs", ".proto")):
         return
     size = source.text.count("\n")
@@ -31,7 +31,7 @@ def file_length(source: Source) -> Iterator[Finding]:
 
 
 def function_length(source: Source) -> Iterator[Finding]:
-    """At most 70 lines a function, a Python docstring not counted."""
+    """At most 70 lines per function, not counting a Python docstring."""
     if source.is_python:
         sizes = _python_functions(source.nodes())
     elif source.is_rust:
@@ -55,7 +55,7 @@ def _python_functions(nodes: tuple[ast.AST, ...]) -> Iterator[tuple[str, int, in
         yield node.name, node.lineno, size
 
 
-# Comments, strings and characters, in which a brace means nothing. A lifetime is no character.
+# Comments, strings and char literals, in which braces do not count. Lifetimes are not chars.
 _RUST_OPAQUE: Final = re.compile(
     r"""
       //[^\n]*
@@ -79,7 +79,7 @@ def _rust_functions(text: str) -> Iterator[tuple[str, int, int]]:
 
 
 def _rust_body_end(code: str, start: int) -> int | None:
-    """Where the body of the function ends whose name ends at `start`; None without a body."""
+    """Returns the end of the function whose name ends at `start`, or None if it has no body."""
     depth = 0
     for offset in range(start, len(code)):
         character = code[offset]

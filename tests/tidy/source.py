@@ -1,7 +1,7 @@
-"""The files that the tidy rules read, and what a rule finds in them.
+"""The source files that the tidy rules read, and their findings.
 
-A rule is a plain function from a `Source` to the findings in it: it opens no file, so that its
-self-test can hand it a bad sample under any path.
+A rule is a pure function from a `Source` to its findings. It opens no files, so its self-test can
+pass it a bad sample under any path.
 """
 
 import ast
@@ -12,7 +12,7 @@ from functools import cache
 from pathlib import Path
 from typing import Final
 
-# The top level is listed and not walked: virtual environments and results of builds lie there too.
+# Top-level directories are listed explicitly, to skip virtual environments and build output.
 DIRECTORIES: Final = (
     ".ci",
     "client",
@@ -74,7 +74,7 @@ class Source:
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """A breach of a rule. `size` is set by rules that measure something, `name` by those on it."""
+    """A rule violation. Rules that measure something also set `size`, and `name` if it has one."""
 
     path: str
     line: int
@@ -91,7 +91,7 @@ Rule = Callable[[Source], Iterator[Finding]]
 
 @cache
 def _nodes(text: str, path: str) -> tuple[ast.AST, ...]:
-    """All nodes of a module's syntax tree: walking it takes longer than what a rule looks for."""
+    """Returns all nodes of a module's syntax tree. The walk costs more than the rules do."""
     return tuple(ast.walk(ast.parse(text, filename=path)))
 
 
@@ -100,7 +100,7 @@ def matches(path: str, patterns: tuple[str, ...]) -> bool:
 
 
 def read_sources(root: Path) -> list[Source]:
-    """All text that people wrote: generated code and the results of builds are left out."""
+    """Returns all hand-written text files, excluding generated code and build output."""
     found = [path for path in root.iterdir() if path.is_file()]
     for directory in DIRECTORIES:
         found += [path for path in (root / directory).rglob("*") if path.is_file()]

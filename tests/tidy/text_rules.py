@@ -1,4 +1,4 @@
-"""Rules on all text: its shape, and what belongs to one machine and not into the project."""
+"""Lint rules for all text files: formatting, and no machine-specific content."""
 
 import re
 from collections.abc import Iterator
@@ -14,7 +14,7 @@ MACHINE_PATH: Final = re.compile(
     r"(?<![\w.:/-])/(?:home|mnt|opt|root|Users|work|workspace)/[\w.-]+"
 )
 
-# Which index somebody installs from is a matter of their configuration.
+# The package index is a matter of each user's configuration.
 REGISTRY_ADDRESSES: Final = (
     "pypi.org/" + "simple",
     "files." + "pythonhosted.org",
@@ -28,7 +28,7 @@ CONFLICT_MARKERS: Final = ("<" * 7 + " ", ">" * 7 + " ")
 
 
 def line_length(source: Source) -> Iterator[Finding]:
-    """At most 100 characters a line of code. Tables and links in Markdown may be longer."""
+    """At most 100 characters per line of code. Markdown tables and links may be longer."""
     if not source.path.endswith(CODE_SUFFIXES):
         return
     for number, line in enumerate(source.lines, start=1):
@@ -49,7 +49,7 @@ def whitespace(source: Source) -> Iterator[Finding]:
 
 
 def no_machine_paths(source: Source) -> Iterator[Finding]:
-    """The project knows no machine that it was written on."""
+    """No paths that are specific to a developer's machine."""
     for number, line in enumerate(source.lines, start=1):
         match = MACHINE_PATH.search(line)
         if match:
@@ -57,7 +57,7 @@ def no_machine_paths(source: Source) -> Iterator[Finding]:
 
 
 def no_registry_addresses(source: Source) -> Iterator[Finding]:
-    """No address of a package index."""
+    """No package index URLs."""
     for number, line in enumerate(source.lines, start=1):
         for address in REGISTRY_ADDRESSES:
             if address in line:
@@ -65,7 +65,7 @@ def no_registry_addresses(source: Source) -> Iterator[Finding]:
 
 
 def no_conflict_markers(source: Source) -> Iterator[Finding]:
-    """A merge was finished."""
+    """No leftover merge conflict markers."""
     for number, line in enumerate(source.lines, start=1):
         if line.startswith(CONFLICT_MARKERS):
             yield Finding(source.path, number, "merge conflict marker")

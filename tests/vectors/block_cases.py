@@ -1,4 +1,4 @@
-"""Cases of block.json: each says behind what the block comes, and what must be answered."""
+"""The cases of block.json, each with the preceding log position and the expected result."""
 
 from typing import Final
 
@@ -23,7 +23,7 @@ def block(
     first_sequence: int = FIRST_SEQUENCE,
     mutate: Mutation = unchanged,
 ) -> bytes:
-    """Returns a block with a right header, which `mutate` then spoils."""
+    """Returns a block with a valid header, which `mutate` then corrupts."""
     body = b"".join(envelopes)
     counts = [int.from_bytes(envelope[12:16], "little") for envelope in envelopes]
     header = BlockHeader(
@@ -31,7 +31,7 @@ def block(
         SequenceNumber(first_sequence),
         len(counts),
         sum(counts),
-        min(len(body), MAX_BLOCK_BODY_BYTES),  # a case that goes above it says so itself
+        min(len(body), MAX_BLOCK_BODY_BYTES),  # oversized cases set the length themselves
     )
     data = bytearray(header.encode())
     mutate(data)
@@ -48,7 +48,7 @@ def case(
     min_timestamp_ns: int = TIMESTAMP_NS,
     **more: str | int,
 ) -> Json:
-    """Returns one vector: a block, and the two numbers that the log before it gives."""
+    """Returns one vector: a block, and the two numbers that describe the preceding log."""
     before = {"next_sequence": next_sequence, "min_timestamp_ns": min_timestamp_ns}
     return fixed.case(name, code, why, data, **before, **more)
 
@@ -102,7 +102,7 @@ def _counts() -> list[Json]:
     body_bytes = len(b"".join(TWO))
     empty = bytearray(block(ONE)[:64])
     put(24, bytes(12))(empty)
-    largest = Sealing(TRANSFER * 8190).encode()  # 1 MiB, and the block has one envelope more
+    largest = Sealing(TRANSFER * 8190).encode()  # 1 MiB, plus one more envelope in the block
     above = (MAX_BLOCK_BODY_BYTES + len(ONE)).to_bytes(4, "little")
     large = block(ONE, largest, mutate=put(32, above))
     shortened = large[: len(large) - 128 * 8190]
@@ -185,7 +185,7 @@ def _times() -> list[Json]:
 
 
 def _envelopes() -> list[Json]:
-    """A block with a good envelope and one that breaks one rule."""
+    """Blocks with one valid envelope and one that breaks a single rule."""
     other = LedgerId(fixed.digest("another ledger"))
     late = TimestampNs(fixed.ID_TIME_NS - 1)
     odd = fixed.OddSigner(0, fixed.IDENTITY_KEY, fixed.R_SCALAR)

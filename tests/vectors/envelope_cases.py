@@ -1,4 +1,4 @@
-"""Cases of envelope.json: one valid envelope of every sort, and one broken one for every rule."""
+"""The cases of envelope.json: a valid envelope of each type, and an invalid one per rule."""
 
 import hashlib
 from dataclasses import replace
@@ -27,7 +27,7 @@ NAME: Final = Name(NameKind.MODEL, "example/" + "m" * 150).encode(
     b"".join(fixed.nonce(f"name {index}") for index in range(2))
 )
 UNKNOWN_KIND: Final = patched(TRANSFER, 0, b"\x77\x77")
-# All zero but for the kind: of a VOUCHER that is a record, of the others it lacks a nonce.
+# All zero except the kind. That is a valid VOUCHER, but other kinds would lack a nonce.
 VOUCHER: Final = Kind.VOUCHER.to_bytes(2, "little") + bytes(RECORD - 2)
 WITH_NONCE: Final = (Kind.EXTEND, Kind.CHANNEL, Kind.TOP_UP, Kind.CHANNEL_CLOSE)
 
@@ -326,14 +326,14 @@ def _keys() -> list[Json]:
 
 
 def _repeated(name: str, code: Code, why: str, promised: int, times: int) -> Json:
-    """A case of one record many times over: `data` is followed by `repeat` times `record`."""
+    """A case with a repeated record: `data` is followed by `repeat` copies of `record`."""
     root = merkle.root_of_in_python(TRANSFER * times, RECORD)
     sealing = Sealing(root=root, mutate=put(12, promised.to_bytes(4, "little")))
     return case(name, code, why, sealing.prefix(), record=TRANSFER.hex(), repeat=times)
 
 
 def _with_conts(head: bytes, count: int) -> bytes:
-    """Gives a head `count` CONTs."""
+    """Appends `count` CONTs to a head."""
     nonces = b"".join(fixed.nonce(f"cont {index}") for index in range(count))
     one = [cont.encode(b"x" * 104, nonces[16 * index :][:16]) for index in range(count)]
     return _rehashed(patched(head, 4, count.to_bytes(2, "little")), b"".join(one))
@@ -382,7 +382,7 @@ def _flip(data: bytes) -> bytes:
 
 
 def envelope_at(offset_ms: int, label: str) -> bytes:
-    """Returns a valid envelope whose id was made `offset_ms` after the usual time."""
+    """Returns a valid envelope whose id is dated `offset_ms` after the default time."""
     made_ms = fixed.ID_TIME_MS + offset_ms
     envelope_id = new_envelope_id(made_ms, fixed.digest(label)[:10])
     until = TimestampNs(made_ms * 1_000_000 + 60_000_000_000)

@@ -1,8 +1,8 @@
-"""Writes `execution*.json`: `python -m tests.vectors.execution_cases`. EXECUTION.md describes them.
+"""Writes `execution*.json`: `python -m tests.vectors.execution_cases`. See EXECUTION.md.
 
-`execution.json` is a story with a note to each block. `execution_random.json` holds random hostile
-blocks as the differential campaign makes them, for what nobody thinks of.
-`execution_third.json` is a second story, for the rest of version 3 of the rules.
+`execution.json` is a scripted scenario with a note on each block. `execution_random.json` has
+random hostile blocks from the differential campaign, to cover unforeseen cases.
+`execution_third.json` is a second scenario for the rest of rules version 3.
 """
 
 import json

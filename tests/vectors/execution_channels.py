@@ -1,4 +1,4 @@
-"""Chapters of the story of `execution.json`: EXTEND, keys of the newer scopes, and channels."""
+"""The parts of `execution.json` about EXTEND, the newer key scopes, and channels."""
 
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 SECOND_NS: Final = 1_000_000_000
 STRANGER: Final = b"\x5a" * 16
 COMMITMENT: Final = b"24 bytes of a usage hash"
-# Of the channel key that makes signatures which no library makes.
+# The signer for a channel key with edge-case signatures that no library produces.
 ODD: Final = OddSigner(fixed.SECRET, fixed.ODD_KEY, fixed.R_SCALAR)
 
 
@@ -62,7 +62,7 @@ def extensions(story: "Story", cast: "Cast") -> None:
 
 
 def scopes(story: "Story", cast: "Cast") -> None:
-    """Keys of READ, AUDIT and CHANNEL: who adds them, and what they sign."""
+    """READ, AUDIT and CHANNEL keys: who may add them, and what they may sign."""
     operator = story.state.keys[cast.operator.public_key].principal
     read, audit, spare = map(key, ("bob reads", "an auditor", "another auditor"))
     story.send(
@@ -161,7 +161,7 @@ def redeems(
     two: tuple[bytes, bytes],
     voucher: "Callable[..., bytes]",
 ) -> None:
-    """Vouchers of two open channels, good and bad, and a deposit that grows in between."""
+    """Valid and invalid vouchers for two open channels, with a top-up in between."""
     first, second = two
     story.send(
         "vouchers are cumulative",
@@ -207,7 +207,7 @@ def redeems(
 def closes(
     story: "Story", cast: "Cast", two: tuple[bytes, bytes], vouchers: tuple[bytes, bytes]
 ) -> None:
-    """The payee closes one of two channels of Bob's, the payer the other."""
+    """The payee closes one of Bob's two channels, and the payer closes the other."""
     first, second = two
     story.send(
         "the payee closes at once",
@@ -236,7 +236,7 @@ def closes(
 
 
 def signatures(story: "Story", cast: "Cast") -> None:
-    """Vouchers with signatures that no library makes: the rule is that of envelopes."""
+    """Vouchers with edge-case signatures, which follow the same rule as envelopes."""
     principal = PrincipalId(cast.bob)
     public_key = PublicKey(fixed.ODD_KEY)
     proof = ODD(possession_bytes(story.ledger_id, principal, public_key))

@@ -1,4 +1,4 @@
-"""The chapter of the story of `execution.json` about REFUND, DISPUTE and DISPUTE_ANSWER."""
+"""The part of `execution.json` about REFUND, DISPUTE and DISPUTE_ANSWER."""
 
 from typing import TYPE_CHECKING, Final
 
@@ -13,7 +13,7 @@ SECOND_NS: Final = 1_000_000_000
 
 
 def corrections(story: "Story", cast: "Cast") -> None:
-    """Alice has paid Bob; he gives back, she disputes."""
+    """Alice has paid Bob. He refunds, and she disputes."""
     story.send("money for all this", cast.bank_key, raw.issue(cast.usd, cast.alice_usd, 2_000))
     paid = story.state.next_sequence_number
     story.send("Alice pays", cast.alice_key, raw.transfer(cast.alice_usd, cast.bob_usd, 100))

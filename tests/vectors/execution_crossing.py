@@ -1,4 +1,4 @@
-"""Chapters of `execution.json` about holds whose money goes on to another ledger."""
+"""The parts of `execution.json` about holds for cross-ledger payments."""
 
 from typing import TYPE_CHECKING
 
@@ -27,7 +27,7 @@ def too_early(story: "Story", cast: "Cast") -> None:
 
 
 def destinations(story: "Story", cast: "Cast") -> None:
-    """Wanda pays somebody on another ledger through Victor, an agent."""
+    """Wanda pays a payee on another ledger through Victor, a relayer."""
     payer, agent = key("Wanda"), key("Victor")
     envelope_id = story.new_id()
     wanda, victor = (story.derived(cast.operator.public_key, envelope_id, at) for at in (0, 1))

@@ -1,4 +1,4 @@
-"""A chapter of the story of `execution.json`: holds that charge on debt, and PAY_CLAIM."""
+"""The part of `execution.json` about holds that charge on debt, and PAY_CLAIM."""
 
 from typing import TYPE_CHECKING, Final
 
@@ -13,7 +13,7 @@ LIMIT: Final = 60
 
 
 def debts(story: "Story", cast: "Cast", names: tuple[bytes, ...], card: bytes) -> None:
-    """Alice signs for 60 above what she puts on hold; the bank charges it."""
+    """Alice authorises 60 more than she puts on hold, and the bank charges it."""
     first, second = _charged(story, cast, names, card)
     _ended(story, cast, names[1], (first, second))
 

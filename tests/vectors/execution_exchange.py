@@ -1,4 +1,4 @@
-"""The chapter of the story of `execution.json` about exchanges: Faye sells euros for dollars."""
+"""The part of `execution.json` about exchanges: Faye sells euros for dollars."""
 
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
@@ -17,7 +17,7 @@ _STRANGE: Final = b"\x5a" * 16
 
 @dataclass
 class Counter:
-    """Where Faye's quotes are made, and what Gil sends because of them."""
+    """Builds Faye's exchange quotes and Gil's records that accept them."""
 
     story: "Story"
     maker_key: SigningKey
@@ -34,7 +34,7 @@ class Counter:
         life_ns: int = 20 * SECOND_NS,
         signer: SigningKey | None = None,
     ) -> bytes:
-        """Up to 100 euros."""
+        """Builds a quote for up to 100 euros."""
         body = raw_exchange.body(
             self.maker_key.public_key,
             (self.stock, self.till),
@@ -55,7 +55,7 @@ class Counter:
 
 
 def exchange(story: "Story", cast: "Cast") -> None:
-    """A quote is taken again and again, up to its cap, until its end or that of its key."""
+    """A quote is accepted repeatedly up to its cap, until it or its key expires."""
     faye_key, gil_key, agent = key("Faye"), key("Gil"), key("Faye's agent")
     envelope_id = story.new_id()
     operator = cast.operator.public_key

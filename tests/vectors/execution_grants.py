@@ -1,4 +1,4 @@
-"""The chapter of the story of `execution.json` about LIST, GRANT, CLAW_BACK and RELATION."""
+"""The part of `execution.json` about LIST, GRANT, CLAW_BACK and RELATION."""
 
 from typing import TYPE_CHECKING, Final
 
@@ -13,7 +13,7 @@ SECOND_NS: Final = 1_000_000_000
 
 
 def grants(story: "Story", cast: "Cast") -> None:
-    """The bank grants Alice money for what Bob serves; part of it comes back, on three ways."""
+    """The bank grants Alice money for Bob's services. Parts of it return in three ways."""
     pool = story.send("a pool", cast.bank_key, raw.open_account(cast.usd))[0]
     story.send("filled", cast.bank_key, raw.issue(cast.usd, pool, 1_000))
     story.send("Alice is in funds", cast.bank_key, raw.issue(cast.usd, cast.alice_usd, 1_000))
@@ -70,7 +70,7 @@ def _ends(
     holds: tuple[bytes, bytes, bytes],
     paid: int,
 ) -> None:
-    """Relations, a claw-back, what is given back; and what time does."""
+    """Relations, a claw-back, refunds and expiry."""
     (_, second, hold), alice = holds, cast.alice
     pair = sorted((alice, cast.bob))
     story.send("nobody declares themselves", cast.alice_key, raw_grants.relation(pair))

@@ -1,4 +1,4 @@
-"""The chapter of the story of `execution.json` about LIMIT, ZONE, DELEGATE and KILL."""
+"""The part of `execution.json` about LIMIT, ZONE, DELEGATE and KILL."""
 
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -18,7 +18,7 @@ NAME: Final = "Europe/Berlin"
 
 
 class _Agents(NamedTuple):
-    """Whose keys spend."""
+    """The agents whose keys spend."""
 
     carol: bytes
     account: bytes
@@ -28,7 +28,7 @@ class _Agents(NamedTuple):
 
 
 def _zone(story: "Story", version: int, ahead_s: int, before_midnight_s: int) -> bytes:
-    """A table in which a day ends in some seconds, and clocks are put back two days later."""
+    """A zone table in which a day ends in a few seconds, and clocks go back two days later."""
     second = story.now_ns // SECOND_NS
     offset_s = DAY_S - second % DAY_S - before_midnight_s
     back = [((second + 2 * DAY_S) * SECOND_NS, offset_s - 3_600)] if ahead_s > 3 * DAY_S else []
@@ -89,7 +89,7 @@ def limits(story: "Story", cast: "Cast") -> None:
 
 
 def _spend(story: "Story", cast: "Cast", who: _Agents) -> None:
-    """They spend until they may no more, then their keys are revoked."""
+    """The agents spend up to their limits, then their keys are revoked."""
     carol, account, agent, tool = who.carol, who.account, who.agent, who.tool
     usd, zone = cast.usd, zone_id(story.ledger_id, NAME)
     of_agent = (raw.OF_KEY, raw.DAY, agent.public_key, usd)

@@ -1,6 +1,6 @@
-"""The last chapter of the story of `execution.json`: where the rules of several others meet.
+"""The part of `execution.json` about interactions between the rules of several features.
 
-Hana pays, Jan and the bank are paid, Ida sponsors.
+Hana is the payer, Jan and the bank are payees, and Ida is the sponsor.
 """
 
 from dataclasses import dataclass
@@ -20,13 +20,13 @@ if TYPE_CHECKING:
 SECOND_NS: Final = 1_000_000_000
 DAY_S: Final = 86_400
 MAXIMUM: Final = 100
-# Shares of it are products of more than 128 bits.
+# Computing shares of this needs products of more than 128 bits.
 VAST: Final = 1 << 120
 
 
 @dataclass
 class _Place:
-    """Whose accounts in dollars and in a unit of vast amounts."""
+    """The parties' accounts in dollars and in a unit with very large amounts."""
 
     principal: bytes
     dollars: bytes
@@ -34,7 +34,7 @@ class _Place:
 
 
 def meetings(story: "Story", cast: "Cast") -> None:
-    """Debts and limits, grants and cards, agents and what they have signed."""
+    """Debts with limits, grants with cards, and delegated keys with their signed records."""
     names = ("Hana", "Ida", "Jan")
     envelope_id = story.new_id()
     ids = [story.derived(cast.operator.public_key, envelope_id, index) for index in range(4)]
@@ -71,13 +71,13 @@ def _priced(
 
 
 def _used(cast: "Cast", hold: bytes, quantity: int, region: bytes = raw.ZERO_ID) -> bytes:
-    """Above ten units each costs three."""
+    """Each unit above the first ten costs three."""
     usage = raw.usage([(cast.words[1], quantity)], region=region)
     return raw.used(raw.capture(hold, 3 * quantity), usage)
 
 
 def _debts_within_limits(story: "Story", cast: "Cast", hana: _Place) -> None:
-    """A limit counts the worst case until nothing can be charged any more."""
+    """A limit counts a hold's worst case until it can no longer be charged."""
     hana_key, whole = key("Hana"), hana.dollars + bytes(16)
     total = (raw.OF_ACCOUNT, raw.TOTAL, whole, cast.usd)
     story.send("a limit, and a wider one", hana_key, raw.limit(*total, 300), raw.limit(*total, 400))
@@ -97,7 +97,7 @@ def _debts_within_limits(story: "Story", cast: "Cast", hana: _Place) -> None:
 
 
 def _earmarks(story: "Story", cast: "Cast", places: tuple[_Place, _Place, _Place]) -> None:
-    """Grants for a provider, for a model where it is served, and for another model."""
+    """Grants restricted to a provider, to a model in a region, and to another model."""
     hana, ida, jan = places
     hana_key, ida_key = key("Hana"), key("Ida")
     model, meter, *_ = cast.words
@@ -148,7 +148,7 @@ def _earmarks(story: "Story", cast: "Cast", places: tuple[_Place, _Place, _Place
 
 
 def _vast_grants(story: "Story", places: tuple[_Place, _Place, _Place]) -> None:
-    """Shares of amounts whose products leave 128 bits, rounded down all the same."""
+    """Shares whose intermediate products exceed 128 bits are still rounded down correctly."""
     hana, ida, jan = places
     until_ns = story.now_ns + 90 * SECOND_NS
     share = raw_grants.grant(ida.vast, hana.principal, VAST, until_ns, ratio=333_333)
@@ -160,7 +160,7 @@ def _vast_grants(story: "Story", places: tuple[_Place, _Place, _Place]) -> None:
 
 
 def _agents(story: "Story", hana: _Place, jan: _Place) -> None:
-    """What keys below others may do, alone and when those above them are over."""
+    """What delegated keys may do, before and after their parent keys end."""
     hana_key, jan_key = key("Hana"), key("Jan")
     agent, tool, vouchers = map(key, ("Hana's agent", "its tool", "Hana's vouchers"))
     till, meters = map(key, ("Jan's till", "Jan's meter"))
@@ -198,7 +198,7 @@ def _agents(story: "Story", hana: _Place, jan: _Place) -> None:
 
 
 def _clocks(story: "Story", cast: "Cast", hana: _Place) -> None:
-    """A day that ends by another offset than it began with."""
+    """A day that ends with a different UTC offset than it began with."""
     second, name = story.now_ns // SECOND_NS, "Europe/Paris"
     offset_s = DAY_S - second % DAY_S - 7_200  # midnight is in two hours; clocks go an hour ahead
     ahead = [((second + 600) * SECOND_NS, offset_s + 3_600)]

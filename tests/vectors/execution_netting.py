@@ -1,4 +1,4 @@
-"""The chapter of the story of `execution.json` about JOIN, WINDOW_CLOSE, SETTLE and FAIL."""
+"""The part of `execution.json` about JOIN, WINDOW_CLOSE, SETTLE and FAIL."""
 
 from typing import TYPE_CHECKING, Final
 
@@ -82,7 +82,7 @@ def netting(story: "Story", cast: "Cast") -> None:
 
 
 def _windows(story: "Story", unit: bytes, mine: bytes, theirs: bytes) -> None:
-    """The first window: Dora, who is the operator herself, cannot pay and is failed."""
+    """The first window: Dora, who is also the operator, cannot pay and gets a FAIL."""
     signer = key("Dora")
     story.send("strangers close nothing", key("Erik"), raw.window_close(unit, 1))
     story.send(
@@ -111,7 +111,7 @@ def _windows(story: "Story", unit: bytes, mine: bytes, theirs: bytes) -> None:
 def settle(
     story: "Story", unit: bytes, window: int, pairs: list[tuple[bytes, bytes, int]]
 ) -> bytes:
-    """A SETTLE of a window with these debts: debtor, creditor, amount."""
+    """Builds a SETTLE for a window with these (debtor, creditor, amount) debts."""
     named = [(AccountId(debtor), AccountId(creditor), amount) for debtor, creditor, amount in pairs]
     expected = net_positions(named)
     content = positions_hash(story.ledger_id, UnitId(unit), window, expected)

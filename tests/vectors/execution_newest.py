@@ -1,4 +1,4 @@
-"""The last chapter of `execution.json`: the ledger changes over to version 3 of the rules."""
+"""The last part of `execution.json`: the ledger upgrades to rules version 3."""
 
 from typing import TYPE_CHECKING
 
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
 
 def change_over(story: "Story", cast: "Cast") -> None:
-    """UPGRADE once more."""
+    """A second UPGRADE."""
     approval = Approval.sign(cast.operator, story.ledger_id, 3)
     story.rules_version = 3
     record = upgrade(3, [approval.encode()])
@@ -43,7 +43,7 @@ def change_over(story: "Story", cast: "Cast") -> None:
 
 
 def suspension(story: "Story", cast: "Cast") -> None:
-    """Zoe promises money to herself, in vain, and loses the key of a channel."""
+    """Zoe tries and fails to pay herself, and loses a channel's key."""
     owner, channel_key = key("Zoe"), key("Zoe's channel")
     envelope_id = story.new_id()
     zoe = story.derived(cast.operator.public_key, envelope_id, 0)
@@ -74,7 +74,7 @@ def suspension(story: "Story", cast: "Cast") -> None:
 
 
 def full_block(story: "Story", cast: "Cast") -> None:
-    """Yann closes and settles empty windows of a unit until the block nets no more."""
+    """Yann closes and settles empty windows until the block reaches its netting limit."""
     names = ["Yann", *(f"friend {number} of Yann" for number in range(1, 9))]
     envelope_id = story.new_id()
     people = [story.derived(cast.operator.public_key, envelope_id, at) for at in range(len(names))]
@@ -99,7 +99,7 @@ def full_block(story: "Story", cast: "Cast") -> None:
 
 
 def quotes(story: "Story", cast: "Cast") -> None:
-    """A quote ends with the key that has signed it; what is on hold is paid."""
+    """A quote ends with its signing key, but existing holds are still paid."""
     seller, price_key, buyer = key("Yan"), key("Yan's prices"), key("Zoe")
     envelope_id = story.new_id()
     yan = story.derived(cast.operator.public_key, envelope_id, 0)
@@ -179,7 +179,7 @@ def mandated_holds(story: "Story", cast: "Cast") -> None:
 
 
 def keys(story: "Story", _: "Cast") -> None:
-    """Keys that have ended make room for others, and never come back."""
+    """Ended keys are evicted to make room, and can never be registered again."""
     owner = key("Zoe")
     zoe = story.state.keys[owner.public_key].principal
     short = [key(f"Zoe's agent {number}") for number in range(20)]
@@ -194,14 +194,14 @@ def keys(story: "Story", _: "Cast") -> None:
 
 
 def references(story: "Story", cast: "Cast") -> None:
-    """REFERENCE_WINDOW, and what none can be."""
+    """REFERENCE_WINDOW, with valid and invalid values."""
     window = reference_window(60 * 10**9, 3)
     wrong = [reference_window(0), reference_window(10**9, 0), raw.patched(window, 20, b"\1")]
     story.send("references are remembered for longer", cast.operator, window, *wrong)
 
 
 def nodes(story: "Story", cast: "Cast") -> None:
-    """A node takes the place of the first one, and a TLS authority that of another."""
+    """A new node replaces the first one, and a new TLS authority replaces another."""
     new, other = (NewNode(story.ledger_id, raft_id) for raft_id in (2, 4))
     first = story.state.genesis.nodes[0].raft_id
     forged = node(INVITE, 4, LEARNER, other.keys + new.proofs + b"n:1 n:2")

@@ -1,4 +1,4 @@
-"""The end of the story of `execution.json`: the ledger changes over to newer rules."""
+"""The part of `execution.json` in which the ledger upgrades to newer rules."""
 
 from typing import TYPE_CHECKING
 
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 def change_over(story: "Story", cast: "Cast") -> None:
-    """UPGRADE as the first record of the new rules, and after it."""
+    """UPGRADE as the first record under the new rules, and again later."""
     approval = Approval.sign(cast.operator, story.ledger_id, 2)
     record = upgrade(2, [approval.encode()])
     story.rules_version = 2

@@ -1,6 +1,7 @@
-"""A chapter of the story of `execution.json`: rate cards, and holds and usage that they price.
+"""The part of `execution.json` about rate cards and the holds and usage that they price.
 
-The bank sells here. Its card counts one meter by day and by night, and a second like the first.
+The bank is the seller. Its card has day and night prices for one meter, and prices a second meter
+the same as the first.
 """
 
 from typing import TYPE_CHECKING, Final
@@ -134,7 +135,7 @@ def _priced(
 
 
 def holds(story: "Story", cast: "Cast", names: tuple[bytes, ...], card: bytes) -> None:
-    """RESERVE names a card, CAPTURE the usage; what it costs is the kernel's to say."""
+    """RESERVE names a card and CAPTURE gives the usage. The kernel computes the cost."""
     model, meter, other, tier = names
     (cast.bank_usd,) = story.send(
         "the bank opens an account", cast.bank_key, raw.open_account(cast.usd)
@@ -186,7 +187,7 @@ def holds(story: "Story", cast: "Cast", names: tuple[bytes, ...], card: bytes) -
 
 
 def meters(story: "Story", cast: "Cast", names: tuple[bytes, ...], card: bytes) -> None:
-    """METER pays at once what a usage costs."""
+    """METER prices a usage and pays for it immediately."""
     model, meter, other, tier = names
     dear = 15 if (story.now_ns // SECOND_NS) % 86_400 < 43_200 else 20
     counted = sorted([(meter, 4), (other, 6)])
@@ -222,7 +223,7 @@ def meters(story: "Story", cast: "Cast", names: tuple[bytes, ...], card: bytes) 
 
 
 def mandates(story: "Story", cast: "Cast", names: tuple[bytes, ...], card: bytes) -> None:
-    """The bank meters against Alice's account, as she permits."""
+    """The bank meters against Alice's account under her mandate."""
     model, meter, *_ = names
     bank = story.state.cards[CardId(card)].owner
     until_ns = story.now_ns + 20 * SECOND_NS

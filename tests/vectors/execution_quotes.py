@@ -1,4 +1,4 @@
-"""The chapter of the story of `execution.json` about quotes: the bank locks a price for Alice."""
+"""The part of `execution.json` about quotes: the bank locks a price for Alice."""
 
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
@@ -16,7 +16,7 @@ _DOMAIN: Final = b"tallystick/quote/v1\0"
 
 @dataclass
 class Desk:
-    """Where quotes of the bank's are made, and what Alice sends because of them."""
+    """Builds the bank's quotes and Alice's records that redeem them."""
 
     story: "Story"
     cast: "Cast"
@@ -49,7 +49,7 @@ class Desk:
     def metered(
         self, amount: int, body: bytes, along: bytes = b"", served: bytes = raw.ZERO_ID
     ) -> bytes:
-        """A METER of 10, or of as many as the amount if that is above 40."""
+        """Builds a METER with a quantity of 10, or equal to the amount if that is above 40."""
         count = amount if amount > 40 else 10
         model, meter, *_ = self.names
         content = raw.metered(raw_quotes.quote_id(body), model, raw.usage([(meter, count)], served))
@@ -64,7 +64,7 @@ class Desk:
 
 
 def quotes(story: "Story", cast: "Cast", names: tuple[bytes, ...], card: bytes) -> None:
-    """Alice redeems one by metering and by a hold; others do not, and nobody does afterwards."""
+    """Alice redeems a quote by METER and by a hold. Other payers and late attempts fail."""
     desk = Desk(story, cast, names)
     _, meter, _, tier = names
     alice = story.state.accounts[AccountId(cast.alice_usd)].owner

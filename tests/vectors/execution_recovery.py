@@ -1,4 +1,4 @@
-"""The chapter of the story of `execution.json` about RECOVER and VETO."""
+"""The part of `execution.json` about RECOVER and VETO."""
 
 from typing import TYPE_CHECKING, Final
 
@@ -23,7 +23,7 @@ def _recover(
 
 
 def recovery(story: "Story", cast: "Cast") -> None:
-    """Dora vetoes a thief; then she loses her key, and gets another."""
+    """Dora vetoes a thief's recovery, then loses her key and recovers with a new one."""
     dora_key, vault, safe, heir = map(key, ("dora", "dora's vault", "dora's safe", "dora's heir"))
     envelope_id = story.new_id()
     dora = story.derived(cast.operator.public_key, envelope_id, 0)

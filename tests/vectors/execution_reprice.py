@@ -1,6 +1,6 @@
-"""A chapter of the story of `execution.json`: REPRICE.
+"""The part of `execution.json` about REPRICE.
 
-The bank has charged by its card, at 3 each of a meter, and asks for less afterwards.
+The bank has charged 3 per metered unit by its card, and lowers the price afterwards.
 """
 
 from typing import TYPE_CHECKING, Final
@@ -15,7 +15,7 @@ STRANGER: Final = b"\x5a" * 16
 
 
 def reprices(story: "Story", cast: "Cast", names: tuple[bytes, ...], card: bytes) -> None:
-    """A METER, a slice of a hold and a TRANSFER are cited."""
+    """REPRICE records cite a METER, a partial capture and a TRANSFER."""
     model, meter, other = names
 
     def used(quantity: int) -> bytes:

@@ -1,7 +1,7 @@
-"""The story of `execution.json`: one small ledger on which every kind and every code comes up.
+"""The scenario in `execution.json`: one small ledger that covers every kind and result code.
 
-All of it could be ordered by an honest node: signatures, proofs of possession, roots and the times
-of the ids are right, also where the records are nonsense.
+An honest node could sequence all of it. Signatures, proofs of possession, roots and id timestamps
+are valid even where the records are not.
 """
 
 from collections.abc import Callable
@@ -70,7 +70,7 @@ GENESIS: Final = Genesis(
 
 
 class Story:
-    """Writes blocks, one after the other, and what the specification says about each."""
+    """Builds a sequence of blocks and records the specification's results for each."""
 
     def __init__(self, genesis: Genesis = GENESIS) -> None:
         self.state = State.from_genesis(genesis)
@@ -123,7 +123,7 @@ class Story:
         )
 
     def apply(self, note: str, *envelopes: bytes) -> AppliedBlock:
-        """Applies a block of these envelopes and writes it down."""
+        """Applies a block with these envelopes and records it."""
         data = block.build(
             envelopes,
             TimestampNs(self.now_ns),
@@ -157,7 +157,7 @@ class Story:
         scope: int = 0,
         until_ns: int = 0,
     ) -> bytes:
-        """A KEY, with the proof that its operation needs."""
+        """Builds a KEY record with the proof that its operation needs."""
         proof = prove_possession(new, self.ledger_id, PrincipalId(principal))
         possession = bytes(64) if operation == raw.REVOKE else proof
         return raw.key(
@@ -171,7 +171,7 @@ class Story:
 
 
 def described(state: State, data: bytes, applied: AppliedBlock) -> Json:
-    """What a vector says about a block, after it was applied."""
+    """Returns the vector entry for an applied block."""
     results = [result for item in applied.envelopes for result in item.outcome.results]
     effects = [effect for item in applied.envelopes for effect in item.outcome.effects]
     return {
@@ -188,7 +188,7 @@ def described(state: State, data: bytes, applied: AppliedBlock) -> Json:
 
 
 class Cast:
-    """Who is in the story, and what they own."""
+    """The scenario's principals and what they own."""
 
     def __init__(self, story: Story) -> None:
         self.story = story
@@ -213,7 +213,7 @@ class Cast:
         story.apply(note, story.envelope(self.operator, *records, envelope_id=envelope_id))
         opened = (raw.open_account(self.usd), raw.open_account(self.eur))
         self.alice_usd, self.alice_eur = story.send("Alice's accounts", self.alice_key, *opened)
-        # Opened, published and registered when the bank sells.
+        # Set later, when the bank starts selling.
         self.bank_usd = self.card = raw.ZERO_ID
         self.words: tuple[bytes, ...] = ()
         self.bob_usd, self.bob_eur = story.send("Bob's accounts", self.bob_key, *opened)
@@ -241,7 +241,7 @@ def symbol(text: bytes) -> bytes:
 
 
 def money(story: Story, cast: Cast) -> None:
-    """TRANSFER and ISSUE: what they do and what they refuse."""
+    """Successful and rejected TRANSFER and ISSUE records."""
     stranger = b"\x5a" * 16
     story.send("transfers", cast.alice_key, cast.pay(100), cast.pay(1, 7, flags=raw.UNIQUE))
     story.send(
@@ -289,7 +289,7 @@ def money(story: Story, cast: Cast) -> None:
 
 
 def issuers(story: Story, cast: Cast) -> None:
-    """BURN and CREDIT_LIMIT: what a unit's issuer may do, and nobody else."""
+    """BURN and CREDIT_LIMIT, which only a unit's issuer may send."""
     stranger = b"\x5a" * 16
     (till,) = story.send("a till", cast.bank_key, raw.open_account(cast.usd))
     story.send("filled", cast.bank_key, raw.issue(cast.usd, till, 50))
@@ -455,7 +455,7 @@ def keys(story: Story, cast: Cast) -> None:
 
 
 def envelopes(story: Story, cast: Cast) -> None:
-    """ATOMIC, and what section 2 of the page refuses."""
+    """ATOMIC, and the envelope rejections in semantics.md section 2."""
     story.send(
         "all together", cast.bob_key, raw.name(b"b"), raw.open_account(cast.usd), atomic=True
     )
@@ -524,6 +524,6 @@ def render() -> Json:
 
 
 def uncovered(content: Json) -> set[str]:
-    """Names of result codes that no block of the story gives."""
+    """Returns the names of result codes that no block in the scenario produces."""
     given = {code for item in content["blocks"] for code in item["codes"]}
     return {code.name for code in Code if not code.is_refusal} - given

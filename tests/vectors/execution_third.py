@@ -1,6 +1,6 @@
-"""The story of `execution_third.json`: what version 3 changes, and `execution.json` cannot show.
+"""The scenario in `execution_third.json`: version 3 changes that `execution.json` cannot show.
 
-This ledger begins with version 2, has two operators, and remembers holds for an hour.
+This ledger starts on version 2, has two operators, and retains ended holds for an hour.
 """
 
 from dataclasses import dataclass, replace
@@ -39,7 +39,7 @@ GENESIS: Final = replace(
 
 @dataclass(frozen=True)
 class Shop:
-    """Bob sells to Alice by a quote, for one step a token."""
+    """Bob sells to Alice under a quote, at one minor unit per token."""
 
     cast: Cast
     meter: bytes
@@ -69,7 +69,7 @@ class Shop:
 
 
 def change_over(story: Story, cast: Cast, shop: Shop) -> None:
-    """Only operators in office change a ledger over; what has expired by then stays so."""
+    """Only current operators can upgrade the rules. Anything already expired stays expired."""
     owing = shop.hold(overrun=raw.DEBT, debt_limit=5)
     capped, *debts = story.send("holds", cast.alice_key, shop.hold(overrun=raw.CAP), owing, owing)
     story.now_ns += 5 * SECOND_NS
@@ -92,14 +92,14 @@ def change_over(story: Story, cast: Cast, shop: Shop) -> None:
 
 
 def late_captures(story: Story, cast: Cast, shop: Shop) -> None:
-    """The grace lasts as long as the ledger remembers the hold."""
+    """The grace period lasts as long as the ledger retains the hold."""
     (hold,) = story.send("a hold", cast.alice_key, shop.hold(overrun=raw.CAP))
     story.now_ns += 2 * LATE_CAPTURE_NS
     story.send("is charged twenty minutes late", cast.bob_key, shop.used(hold, 7))
 
 
 def limits(story: Story, cast: Cast, _: Shop) -> None:
-    """A limit tells whether holds may make room."""
+    """A limit reports whether holds may still free part of it."""
     subject = cast.alice_usd + raw.ZERO_ID
     limit = raw.limit(raw.OF_ACCOUNT, raw.TOTAL, subject, cast.usd, 100)
     story.send("a limit, mostly on hold", cast.alice_key, limit, cast.pay(10), cast.hold(80, 5))
@@ -126,7 +126,7 @@ def waivers(story: Story, cast: Cast, shop: Shop) -> None:
 
 
 def grants(story: Story, cast: Cast, _: Shop) -> None:
-    """A grant from a suspended account pays nothing new, and nothing to its sponsor."""
+    """A grant from a suspended account takes no new shares and pays nothing to its sponsor."""
     given = raw_grants.grant(cast.bob_usd, cast.alice, 100, story.now_ns + 20 * SECOND_NS)
     story.send("Bob sponsors Alice", cast.bob_key, given)
     (till,) = story.send("and has another account", cast.bob_key, raw.open_account(cast.usd))
@@ -139,7 +139,7 @@ def grants(story: Story, cast: Cast, _: Shop) -> None:
 
 
 def netting(story: Story, cast: Cast, _: Shop) -> None:
-    """A suspended member cannot settle elsewhere, and netting waits for few disputes of one."""
+    """A suspended member cannot redirect settlement. Few disputes per member defer netting."""
     made = raw.unit(cast.bank, b"IOU".ljust(16, b"\0"), 9, settlement=cast.usd, flags=raw.DEFERRED)
     (unit,) = story.send("a deferred unit", cast.operator, made)
     opened = (raw.open_account(unit), raw.open_account(cast.usd))
@@ -163,7 +163,7 @@ def netting(story: Story, cast: Cast, _: Shop) -> None:
 
 
 def keys(story: Story, cast: Cast, _: Shop) -> None:
-    """A line has room for three keys; a week after its end, a key makes room for good."""
+    """A rotation chain holds three keys. An ended key can be evicted after a week."""
     line = [key(f"Alice's agent {number}") for number in range(5)]
     added = story.key_record(raw.ADD, line[0], cast.alice, scope=raw.SPEND)
     story.send("an agent", cast.alice_key, added)

@@ -1,6 +1,6 @@
-"""The fixed world of the vectors: seeds, one genesis, and bytes that break one rule at a time.
+"""Fixed inputs for the vectors: seeds, a genesis, and bytes that break one rule at a time.
 
-Nothing here is random: keys come from hashed labels, so every run writes the same files.
+Nothing here is random. Keys come from hashed labels, so every run writes the same files.
 """
 
 import hashlib
@@ -37,7 +37,7 @@ VALID_UNTIL_NS: Final = TimestampNs(ID_TIME_NS + 60_000_000_000)
 
 
 def digest(label: str) -> bytes:
-    """Returns 32 bytes that look random and never change."""
+    """Returns 32 deterministic pseudorandom bytes."""
     return hashlib.sha256(b"tallystick/vectors\0" + label.encode()).digest()
 
 
@@ -101,9 +101,9 @@ def patched(data: bytes, offset: int, replacement: bytes) -> bytes:
 
 @dataclass(frozen=True)
 class Sealing:
-    """What an envelope is made of, each part of which a case may spoil on its own.
+    """The parts of an envelope, each of which a case may corrupt separately.
 
-    The mutation of the header comes before signing, so the signature is over the spoiled header.
+    The header is mutated before signing, so the signature covers the corrupted header.
     """
 
     records: bytes = TRANSFER
@@ -140,7 +140,7 @@ class Sealing:
 
 
 def case(name: str, code: Code, why: str, data: bytes, **more: str | int) -> Json:
-    """Returns one vector: what it is, what must be answered, and the bytes."""
+    """Returns one vector: its description, expected result and bytes."""
     return {"name": name, "code": code.name, "why": why, "data": data.hex(), **more}
 
 
@@ -160,11 +160,11 @@ def principal_record(
 
 
 def principal_possession_bytes(new_key: bytes) -> bytes:
-    """Returns what the possession in `principal_record` signs."""
+    """Returns the bytes that the proof of possession in `principal_record` signs."""
     return possession_bytes(LEDGER_ID, PrincipalId(principal_record()[104:120]), PublicKey(new_key))
 
 
-# --- Signatures that no library makes ------------------------------------------------------------
+# --- Edge-case signatures ------------------------------------------------------------------------
 
 
 def torsion_points() -> list[curve.Point]:
@@ -189,9 +189,9 @@ def scalar(label: str) -> int:
 
 @dataclass(frozen=True)
 class OddSigner:
-    """Signs with any parts: a secret number, the bytes of A, and R = [r]B + some point.
+    """Signs with arbitrary parts: a secret scalar, the bytes of A, and R = [r]B + any point.
 
-    The equation without cofactor holds or fails with the torsion parts; with cofactor it holds.
+    The cofactorless equation depends on the torsion components. The cofactored one always holds.
     """
 
     secret: int
@@ -215,13 +215,13 @@ ODD_KEY: Final = curve.compress(curve.multiply(SECRET, curve.BASE))
 R_SCALAR: Final = scalar("odd nonce")
 MIXED_KEY: Final = curve.compress(curve.add(curve.multiply(SECRET, curve.BASE), TORSION[1]))
 IDENTITY_KEY: Final = (1).to_bytes(32, "little")
-# y = 1 written as 1 + P, and as 1 with the sign bit of a zero x: two more names of the identity.
+# Two non-canonical encodings of the identity: y = 1 + P, and y = 1 with the sign bit set.
 IDENTITY_PLUS_P: Final = (1 + curve.P).to_bytes(32, "little")
 IDENTITY_SIGNED: Final = (1 | 1 << 255).to_bytes(32, "little")
 
 
 def not_a_point() -> bytes:
-    """Returns 32 canonical bytes that no point has."""
+    """Returns 32 canonical bytes that do not decode to a curve point."""
     for y in range(2, 1000):
         encoded = y.to_bytes(32, "little")
         if curve.decompress(encoded) is None:

@@ -1,7 +1,7 @@
-"""Writes the conformance vectors of this directory: `python -m tests.vectors.generate`.
+"""Writes this directory's conformance vectors: `python -m tests.vectors.generate`.
 
-The files are a function of this code alone: a test renders them again and compares. See README.md
-for what they mean.
+The files depend only on this code, and a test regenerates and compares them. README.md explains
+their format.
 """
 
 import json

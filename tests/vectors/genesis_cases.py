@@ -1,4 +1,4 @@
-"""Cases of genesis.json: valid ones with their ids, and one broken one for every rule."""
+"""The cases of genesis.json: valid ones with their ids, and an invalid one per rule."""
 
 from dataclasses import replace
 from typing import Final
@@ -173,7 +173,7 @@ def _node(raft_id: int) -> GenesisNode:
 
 
 def _with_nodes(raft_ids: tuple[int, ...] | range) -> bytes:
-    """The genesis with these nodes in this order; each place has its own keys."""
+    """Returns the genesis with these nodes in this order, with distinct keys per position."""
     nodes = b"".join(
         raft_id.to_bytes(8, "little")
         + fixed.digest(f"transport {place}")

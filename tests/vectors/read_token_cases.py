@@ -1,4 +1,4 @@
-"""The cases of read_token.json: one call, one good token, and tokens that break one rule each."""
+"""The cases of read_token.json: one call, one valid token, and an invalid token per rule."""
 
 from dataclasses import dataclass
 from typing import Final
@@ -17,13 +17,13 @@ REQUEST: Final = b"\x0a\x10" + fixed.digest("account")[:16]
 NOW_NS: Final = fixed.ID_TIME_NS
 EXPIRY_NS: Final = NOW_NS + 30_000_000_000
 LATEST_NS: Final = NOW_NS + limits.MAX_READ_TOKEN_LIFETIME_NS + limits.READ_TOKEN_SKEW_NS
-# With R the identity the equation holds for any way of writing it; y = 1 + P is not its own.
+# With R the identity, the equation holds for any encoding. y = 1 + P is non-canonical.
 NON_CANONICAL_R: Final = (1 + curve.P).to_bytes(32, "little")
 
 
 @dataclass(frozen=True)
 class Signing:
-    """What a token is made of, each part of which a case may spoil on its own."""
+    """The parts of a token, each of which a case may corrupt separately."""
 
     key: SigningKey = fixed.PAYER
     ledger_id: LedgerId = LEDGER_ID
@@ -40,7 +40,7 @@ class Signing:
 
 
 def cases() -> list[Json]:
-    """All cases; `valid` says whether a node that knows the key takes the token."""
+    """Returns all cases. `valid` is whether a node that knows the key accepts the token."""
     return [*_good(), *_of_another_call(), *_of_another_time(), *_of_another_shape()]
 
 

@@ -1,4 +1,4 @@
-"""The cases of receipt.json: receipts that prove a record, and ones that break one rule each."""
+"""The cases of receipt.json: valid receipts, and an invalid one per rule."""
 
 from dataclasses import replace
 from typing import Any, Final
@@ -31,7 +31,7 @@ def content() -> Json:
 
 
 def cases() -> list[Json]:
-    """All cases; `cosigners` are the Raft ids of the nodes that stand for a good one."""
+    """Returns all cases. `cosigners` lists the Raft ids that cosigned a valid receipt."""
     good = (
         ("one-effect", "record 0 of three", receipt(0)),
         ("two-effects", "record 1 of three", GOOD),

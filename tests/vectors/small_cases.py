@@ -80,7 +80,7 @@ def possession_cases() -> list[Json]:
 
 
 def key_cases() -> list[Json]:
-    """Which keys may be registered, the points of small order in all their encodings first."""
+    """Cases for key registration, starting with all encodings of the small-order points."""
     result = [_key("ordinary", fixed.ODD_KEY, acceptable=True)]
     result += [
         _key(f"seed-{label}", fixed.key(label).public_key, acceptable=True)
@@ -111,7 +111,7 @@ def key_cases() -> list[Json]:
 
 
 def signature_cases() -> list[Json]:
-    """Signatures with whether the equation of ZIP-215 holds, and whether the whole rule does."""
+    """Signature cases, each with the result of the ZIP-215 equation and of the full rule."""
     usual = OddSigner(fixed.SECRET, fixed.ODD_KEY, fixed.R_SCALAR)
     mixed = replace(usual, public_key=fixed.MIXED_KEY)
     small = OddSigner(0, curve.compress(fixed.TORSION[1]), fixed.R_SCALAR)
@@ -158,7 +158,7 @@ def signature_cases() -> list[Json]:
 
 
 def leaf_cases() -> Json:
-    """The content of leaf.json: two leaves of one log, and bytes that are no leaf."""
+    """The content of leaf.json: two leaves of one log, and invalid leaf encodings."""
     effect = Effect(
         Cause.CAPTURE,
         1,

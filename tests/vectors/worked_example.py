@@ -1,6 +1,6 @@
 """Renders section 20 of format.md: `python -m tests.vectors.worked_example` rewrites it.
 
-A test renders it again and compares, so the example cannot get old.
+A test renders it again and compares, so the example cannot go stale.
 """
 
 import hashlib
@@ -211,7 +211,7 @@ def _dump(data: bytes) -> str:
 
 
 def main() -> None:
-    """Puts the section at the end of the page, in the place of an older one."""
+    """Writes the section at the end of the page, replacing the previous one."""
     text = PAGE.read_text(encoding="utf-8")
     before = text.partition("\n" + HEADING)[0].rstrip("\n")
     PAGE.write_text(f"{before}\n\n{render()}", encoding="utf-8")

@@ -1,1 +1,1 @@
-"""Internals that `Client` and `AsyncClient` share: the connection and method groups."""
+"""Internals shared by the clients and their method groups."""

@@ -1,12 +1,11 @@
-"""One event loop in a background thread, shared by all blocking clients of a process.
+"""Runs async methods on a background event loop for the blocking client.
 
-A blocking call hands its coroutine to the loop and waits. So many threads that call at the same
-time share one client's connections, and their envelopes travel together, as asyncio tasks' do.
-The thread is a daemon: it ends with the process. A forked child starts its own (forks.py), and
-under gevent the thread is a real one (gevent_threads.py).
+All blocking clients in a process share one loop, so concurrent threads share a client's connections
+and their envelopes are batched. The loop runs in a daemon thread. A forked child starts its own
+(forks.py), and under gevent it is a native thread (gevent_threads.py).
 
-A blocking class names the methods of its asynchronous twin, and type checkers, editors and `help()`
-see the same parameters and texts:
+A blocking class lists the methods of its async counterpart, so type checkers, editors and `help()`
+show the same signatures and docstrings:
 
     class BlockingStream(Blocking[SubmitStream]):
         drain = waits(SubmitStream.drain)
@@ -34,7 +33,7 @@ _P = ParamSpec("_P")
 _T = TypeVar("_T")
 
 _LOOPS: Final[dict[int, asyncio.AbstractEventLoop]] = {}  # by process id
-_LOCKS: Final = [threading.Lock()]  # one, which a forked child replaces: nobody there releases it
+_LOCKS: Final = [threading.Lock()]  # replaced after a fork, where it might never be released
 
 
 def _renew_lock() -> None:
@@ -45,7 +44,7 @@ os.register_at_fork(after_in_child=_renew_lock)
 
 
 def background_loop() -> asyncio.AbstractEventLoop:
-    """Returns this process's background loop; the first call starts it."""
+    """Returns this process's background event loop, starting it on first use."""
     with _LOCKS[0]:
         loop = _LOOPS.get(os.getpid())
         if loop is None:
@@ -59,7 +58,7 @@ def background_loop() -> asyncio.AbstractEventLoop:
 
 
 def start(coroutine: Coroutine[Any, Any, _T]) -> "Future[_T]":
-    """Runs a coroutine in the background loop; returns its future."""
+    """Schedules a coroutine on the background event loop and returns its future."""
     loop = background_loop()
     if gevent_threads.is_patched():
         return gevent_threads.start(coroutine, loop)
@@ -67,7 +66,7 @@ def start(coroutine: Coroutine[Any, Any, _T]) -> "Future[_T]":
 
 
 async def call(function: Callable[[], None]) -> None:
-    """Runs a caller's function in a thread of its own, from within the background loop."""
+    """Runs a blocking function in a worker thread."""
     await (
         gevent_threads.in_thread(function)
         if gevent_threads.is_patched()
@@ -76,10 +75,10 @@ async def call(function: Callable[[], None]) -> None:
 
 
 def run(coroutine: Coroutine[Any, Any, _T]) -> _T:
-    """Runs a coroutine in the background loop and waits for it.
+    """Runs a coroutine on the background event loop and waits for its result.
 
     Raises:
-        RuntimeError: Called from an asyncio program's loop, which it would block.
+        RuntimeError: Called from a running event loop, which it would block.
     """
     try:
         asyncio.get_running_loop()
@@ -92,18 +91,17 @@ def run(coroutine: Coroutine[Any, Any, _T]) -> _T:
     try:
         return future.result()
     except BaseException:
-        future.cancel()  # of KeyboardInterrupt; else it is done
+        future.cancel()  # for KeyboardInterrupt; otherwise the future is already done
         raise
 
 
 class Blocking(Generic[_Twin_co]):
-    """An object for programs without an event loop, whose work an asynchronous twin does."""
+    """Base class for blocking wrappers around async objects."""
 
     def __init__(self, twin: _Twin_co) -> None:
         self._twin = twin
 
     def __init_subclass__(cls, **more: object) -> None:
-        """Names the methods as the class does, for `help()`."""
         super().__init_subclass__(**more)
         name_methods(cls)
 
@@ -111,7 +109,7 @@ class Blocking(Generic[_Twin_co]):
 def waits(
     method: Callable[Concatenate[_Twin_co, _P], Coroutine[Any, Any, _T]],
 ) -> Callable[Concatenate[Blocking[_Twin_co], _P], _T]:
-    """Makes a method that waits for the twin's."""
+    """Wraps an async method as a blocking method."""
 
     @wraps(method)
     def waiting(self: Blocking[_Twin_co], /, *args: _P.args, **kwargs: _P.kwargs) -> _T:
@@ -123,7 +121,7 @@ def waits(
 def iterates(
     method: Callable[Concatenate[_Twin_co, _P], AsyncGenerator[_T, None]],
 ) -> Callable[Concatenate[Blocking[_Twin_co], _P], Iterator[_T]]:
-    """Makes a method that iterates over what the twin's does."""
+    """Wraps an async generator method as a method that returns an iterator."""
 
     @wraps(method)
     def iterating(self: Blocking[_Twin_co], /, *args: _P.args, **kwargs: _P.kwargs) -> Iterator[_T]:
@@ -134,7 +132,7 @@ def iterates(
 
 
 def returning(kind: object, method: Callable[_P, _T]) -> Callable[_P, _T]:
-    """Lets `help()` show what a wrapper returns, where that is not what the wrapped method does."""
+    """Sets the return annotation in a method's signature to `kind`."""
     signature = inspect.signature(method)
     vars(method)["__signature__"] = signature.replace(return_annotation=kind)
     return method
@@ -158,5 +156,5 @@ def _each(items: AsyncGenerator[_T, None]) -> Generator[_T, None, None]:
 
 
 async def awaited(awaitable: Awaitable[_T]) -> _T:
-    """Makes a coroutine of anything that can be awaited."""
+    """Wraps an awaitable in a coroutine."""
     return await awaitable

@@ -1,6 +1,6 @@
-"""Reads rate cards with their lines and names, and holds with their terms.
+"""Reads rate cards and hold terms from the ledger.
 
-Published cards never change, so the client reads each only once (card_cache.py).
+Published cards are immutable, so the client caches them (card_cache.py).
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -21,10 +21,9 @@ from tallystick_proto.v1 import ledger_pb2
 
 
 class CardReader:
-    """The cards and priced holds of a ledger, as one client reads them."""
+    """Reads rate cards with their prices and names, using the connection's cache."""
 
     def __init__(self, connection: Connection) -> None:
-        """Sends nothing yet."""
         self._connection = connection
         self._names = Names(connection)
 
@@ -36,7 +35,7 @@ class CardReader:
         *,
         stale: bool = False,
     ) -> list[CardRow | None]:
-        """Returns cards by their ids, in this order; None for one that this key cannot read."""
+        """Returns the rate cards' rows in order, with None for any the key cannot read."""
         rows: list[CardRow | None] = []
         options = ledger_pb2.ReadOptions(stale=stale)
         for part in id_parts(cards):
@@ -52,7 +51,7 @@ class CardReader:
         signer: Signer | SigningKey | None,
         deadline_s: float | None,
     ) -> ListedCard | None:
-        """Returns a card with its lines and the texts of its names."""
+        """Returns a rate card with its prices, or None if it is not found."""
         now_ns = self._connection.environment.now_ns()
         kept = self._connection.kept_cards.recent(card, model, now_ns)
         if kept is not None:
@@ -72,9 +71,9 @@ class CardReader:
         *,
         quote: SignedQuote | None = None,
     ) -> ListedCard:
-        """Returns the card that prices a hold; reads it only if the client does not have it yet.
+        """Returns a rate card for pricing a model, from the cache if possible.
 
-        For a hold under a quote, `card` is the quote's id, and only the names are read.
+        For a hold priced by a quote, `card` is the quote's ID, and only the names are fetched.
         """
         kept = self._connection.kept_cards
         found = kept.get(card, model)
@@ -90,7 +89,7 @@ class CardReader:
     async def _quoted(
         self, card: CardId, quote: SignedQuote, signer: Signer | None, deadline_s: float | None
     ) -> ListedCard:
-        """Returns a quote as a card, because it prices usage in the same way."""
+        """Builds a rate card from a signed quote's price lines."""
         nobody, never = PrincipalId(NO_ID), TimestampNs(0)
         root, count, status = bytes(HASH_BYTES), len(quote.lines), CardStatus.PUBLISHED
         times = (never, never, never, never)
@@ -107,7 +106,7 @@ class CardReader:
         signer: Signer | SigningKey | None,
         deadline_s: float | None,
     ) -> list[ListedCard]:
-        """Returns cards with lines and names; reads those that are missing in few requests."""
+        """Adds price lines and names to rate card rows, and caches the results."""
         now_ns = self._connection.environment.now_ns()
         missing = [
             (row, model)
@@ -150,7 +149,10 @@ class CardReader:
         signer: Signer | SigningKey | None,
         deadline_s: float | None,
     ) -> tuple[PriceLineRow, ...]:
-        """Returns a card's lines, for one model or all; none if this key cannot read the card."""
+        """Returns a rate card's price lines, for one model or for all models.
+
+        The result is empty if the key cannot read the card.
+        """
         request = ledger_pb2.ListPricesRequest(
             card=card, model=model or b"", page_size=MAX_CARD_LINES
         )
@@ -163,7 +165,7 @@ class CardReader:
         signer: Signer | SigningKey | None,
         deadline_s: float | None,
     ) -> list[tuple[HoldRow | None, TermsRow | None]]:
-        """Returns holds with their terms; only priced holds have some."""
+        """Returns the row and the pricing terms of each hold, with None where missing."""
         found: list[tuple[HoldRow | None, TermsRow | None]] = []
         for part in id_parts(holds):
             request = ledger_pb2.GetHoldsRequest(ids=part, with_terms=True)
@@ -176,7 +178,7 @@ class CardReader:
     async def hold_with_terms(
         self, hold: HoldId, reader: Signer | None, deadline_s: float | None
     ) -> tuple[HoldRow, TermsRow | None]:
-        """Reads a hold through a quorum; raises LookupError if there is none."""
+        """Reads a hold and its terms through a quorum, or raises LookupError."""
         ((row, terms),) = await self.holds_with_terms([hold], reader, deadline_s)
         if row is None:
             raise LookupError(f"there is no hold {hold.hex()} that this key may see")

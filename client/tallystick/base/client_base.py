@@ -1,4 +1,4 @@
-"""The common base of both clients: their construction, properties and drafts."""
+"""The base class of the blocking and asyncio clients."""
 
 from collections.abc import Sequence
 from pathlib import Path
@@ -25,7 +25,7 @@ _NS_PER_S = 1_000_000_000
 
 
 class ClientCore:
-    """A client of one ledger."""
+    """The configuration and local operations shared by both clients."""
 
     _groups: ClassVar[dict[str, Group[object]]] = {}
 
@@ -44,29 +44,29 @@ class ClientCore:
         address_book: Path | str | None = None,
         members: Path | str | None = None,
     ) -> None:
-        """Opens nothing yet; connections are made when they are needed.
+        """Creates a client without connecting to any node.
 
         Args:
-            endpoints: `host:port` of the nodes' client ports. Name all nodes, so that the client
-                survives the failure of some.
-            ledger: The genesis, its bytes, or the ledger id (32 bytes).
-            tls: PEM certificates of the authorities that sign the nodes' certificates; None for
-                connections without TLS, which others on the network can read and forge.
-            signer: The default signer. A bare key must be an operator's, and `ledger` the genesis.
-                None for a client that only reads, or passes a signer to each call.
-            read_key: Signs reads, such as a READ or AUDIT key; None for the signer's.
-            valid_for_s: How long an envelope can be ordered after it was made; at most the genesis'
+            endpoints: The `host:port` client address of each node. List all nodes, so that the
+                client can fail over.
+            ledger: The genesis, its encoded bytes, or the 32-byte ledger ID.
+            tls: PEM certificates of the CAs that sign the nodes' certificates. None disables TLS,
+                which lets others on the network read and forge traffic.
+            signer: The default signer. A bare key must be an operator's, and requires `ledger` to
+                be the genesis. Omit it to only read, or to pass a signer to each call.
+            read_key: The key that signs reads, such as a READ or AUDIT key. Defaults to `signer`.
+            valid_for_s: The lifetime of new envelopes, in seconds. At most the genesis's
                 `max_lifetime_ns`.
-            attempt_timeout_s: After this time without an answer, the client asks another node.
-            read_deadline_s: After this time, a read fails.
-            surroundings: Clock and randomness; None for the machine's.
-            address_book: The directory of a `tallystick-book.json`, whose names can then replace
-                ids; None for a client that takes only ids.
-            members: A file in which the client keeps who the nodes are, as they join and leave;
-                None to learn that anew each time.
+            attempt_timeout_s: Seconds to wait for a response before trying another node.
+            read_deadline_s: The default timeout for reads, in seconds.
+            surroundings: The clock and source of randomness. Defaults to the system's.
+            address_book: The directory that contains `tallystick-book.json`, whose names can then
+                be used in place of IDs.
+            members: A file that caches the ledger's membership. Without it, each new client fetches
+                the membership again.
 
         Raises:
-            ConfigurationError: An endpoint, the ledger or the signer is not valid.
+            ConfigurationError: An endpoint, the ledger or the signer is invalid.
         """
         genesis, ledger_id = _read_ledger(ledger)
         signers = Signers(ledger_id, genesis, signer, read_key)
@@ -90,12 +90,12 @@ class ClientCore:
         )
 
     def __init_subclass__(cls, **more: object) -> None:
-        """Finds the groups of methods."""
+        """Registers the method groups that the subclass declares."""
         super().__init_subclass__(**more)
         cls._groups = cls._groups | groups_of(cls)
 
     def _share(self, connection: Connection) -> Self:
-        """Makes this a client of the connection; returns itself."""
+        """Binds the client and its method groups to a connection."""
         self._connection = connection
         self._own = {name: each.make(connection) for name, each in self._groups.items()}
         for name, each in self._groups.items():
@@ -112,20 +112,20 @@ class ClientCore:
         attempt_timeout_s: float | None = None,
         read_deadline_s: float = limits.DEFAULT_READ_DEADLINE_S,
     ) -> Self:
-        """Makes a client from a profile file, a cluster's directory, or the environment.
+        """Creates a client from a profile file, a cluster directory or the environment.
 
         Args:
-            profile: A `tallystick.toml`, a directory that holds one or was made by
-                `tallystick cluster up`, or None to look in the usual places; see
+            profile: A `tallystick.toml` file, a directory that contains one, or a directory created
+                by `tallystick cluster up`. None searches the default locations listed in
                 `tallystick.profile`.
-            key: Signs and reads, instead of the profile's key and read_key: a signer, a key file,
-                or the name of one in the directory `keys` beside the profile.
-            attempt_timeout_s: After this time without an answer, the client asks another node; None
-                for the profile's value.
-            read_deadline_s: After this time, a read fails.
+            key: Overrides the profile's `key` and `read_key`. A signer, a key file, or the name of
+                a key in the `keys` directory next to the profile.
+            attempt_timeout_s: Seconds to wait for a response before trying another node. Defaults
+                to the profile's value.
+            read_deadline_s: The default timeout for reads, in seconds.
 
         Raises:
-            ConfigurationError: Something is missing or wrong.
+            ConfigurationError: The profile or a file that it refers to is missing or invalid.
         """
         from tallystick import profile as profiles  # noqa: PLC0415 - pydantic is slow
 
@@ -150,82 +150,82 @@ class ClientCore:
 
     @property
     def ledger_id(self) -> LedgerId:
-        """The ledger's id, 32 bytes."""
+        """The ledger's 32-byte ID."""
         return self._connection.ledger_id
 
     @property
     def genesis(self) -> Genesis | None:
-        """The ledger's genesis; None if the client has only the ledger's id."""
+        """The ledger's genesis, or None if the client was given only a ledger ID."""
         return self._connection.genesis
 
     @property
     def node_history(self) -> History:
-        """Who the nodes were at each size of the log, as far as the client has heard.
+        """The ledger's verified membership history, as far as the client knows it.
 
         Raises:
-            ConfigurationError: The client has only the ledger's id.
+            ConfigurationError: The client was given only a ledger ID, not the genesis.
         """
         return self._connection.members.history
 
     @property
     def endpoints(self) -> tuple[str, ...]:
-        """`host:port` of all known nodes."""
+        """The `host:port` addresses of all known nodes."""
         return self._connection.pool.addresses
 
     @property
     def signer(self) -> Signer:
-        """The default signer.
+        """The client's default signer.
 
         Raises:
-            ConfigurationError: There is none.
+            ConfigurationError: The client has no signer.
         """
         return self._connection.signers.own
 
     @property
     def principal(self) -> PrincipalId:
-        """The default signer's principal, 16 bytes.
+        """The 16-byte principal ID of the client's default signer.
 
         Raises:
-            ConfigurationError: There is no signer.
+            ConfigurationError: The client has no signer.
         """
         return self.signer.principal
 
     def now_ns(self) -> int:
-        """Returns the time by which the client dates envelopes, in nanoseconds since 1970.
+        """Returns the time used to date new envelopes, in Unix nanoseconds.
 
-        This is the machine's clock, or the ledger's time if most nodes have said that it is ahead.
+        This is the local clock, or ledger time if a majority of nodes report that it is ahead.
         """
         return self._connection.time_in(0)
 
     def read_amount(self, text: str) -> int:
-        """Reads an amount such as `12.50 USD`; returns it in the unit's smallest step.
+        """Parses an amount such as `1.50 USD` and returns it in minor units.
 
         Raises:
-            InvalidArgument: It is not an amount, or of a unit that the address book does not know.
+            InvalidArgument: The text is malformed, or its unit is not in the address book.
         """
         return self._connection.ids.read_amount(text)
 
     def write_amount(self, amount: int, unit: UnitId | str) -> str:
-        """Writes an amount of a unit for people, such as `12.50 USD`.
+        """Formats an amount in minor units as text, such as `1.50 USD`.
 
         Raises:
-            InvalidArgument: The address book does not know the unit.
+            InvalidArgument: The unit is not in the address book.
         """
         return self._connection.ids.write_amount(amount, unit)
 
     def draft(
         self, signer: Signer | SigningKey | None = None, valid_for_s: float | None = None
     ) -> Draft:
-        """Starts an envelope of several records.
+        """Returns an empty draft for building an envelope.
 
         Args:
-            signer: Signs the envelope; None for the client's signer.
-            valid_for_s: How long it can be ordered; None for the client's default.
+            signer: Signs the envelope. Defaults to the client's signer.
+            valid_for_s: The envelope's lifetime in seconds. Defaults to the client's setting.
 
         Raises:
-            ConfigurationError: There is no signer.
+            ConfigurationError: No signer is available.
         """
-        # By the class, because the connection's own attribute may be a subclass's method.
+        # Call through the class: the instance attribute may be a subclass's override.
         return Connection.draft(self._connection, signer, valid_for_s)
 
 

@@ -1,4 +1,4 @@
-"""What all methods of a client share: nodes, signers, the address book, and sending."""
+"""The connection state shared by a client and its method groups."""
 
 import asyncio
 import os
@@ -40,30 +40,30 @@ from tallystick_proto.v1 import ledger_pb2
 
 _NS_PER_S = 1_000_000_000
 _NO_DEADLINE = TimeLeft(None)
-# For a draft that only explains a refusal: it takes none of the program's random bytes.
+# For drafts that only explain a rejection, so that they consume no real randomness.
 _NO_CHANCE = Environment(random_bytes=lambda count: b"\x01" * count)
 _Id = TypeVar("_Id", bound=bytes)
 _Made = TypeVar("_Made")
 
 
 class Connection:
-    """One client's pool of connections, queue of envelopes, and signers.
+    """Holds a client's node pool, signers and caches, and sends its requests.
 
     Attributes:
-        ledger_id: The ledger's id, 32 bytes.
-        genesis: The ledger's genesis, where the client was given it.
-        signers: Who signs.
-        pool: The nodes.
-        ids: Reads ids as texts, and the names of the address book.
-        environment: Clock and randomness.
-        ledger_time: Like `environment`, but with the ledger's time.
-        valid_for_s: How long an envelope can be ordered after it was made.
-        attempt_timeout_s: After this long without an answer another node is asked.
-        read_deadline_s: After this long a read fails.
-        kept_cards: Rate cards that were read.
-        finisher: Finishes charges after their callers were cancelled.
-        members: Who the nodes are and were.
-        has_other_drafts: Whether a subclass of the client has replaced `draft`.
+        ledger_id: The 32-byte ledger ID.
+        genesis: The ledger's genesis, if the client was given it.
+        signers: The keys that sign envelopes and reads.
+        pool: The connections to the nodes.
+        ids: Resolves hex IDs and address book names.
+        environment: The clock and source of randomness.
+        ledger_time: A copy of `environment` whose clock is ledger time.
+        valid_for_s: The lifetime of new envelopes.
+        attempt_timeout_s: How long to wait for a response before trying another node.
+        read_deadline_s: The default timeout for reads.
+        kept_cards: The rate card cache.
+        finisher: Completes captures in the background after their callers are cancelled.
+        members: Tracks current and past membership.
+        has_other_drafts: Whether a client subclass overrides `draft`.
     """
 
     def __init__(
@@ -80,7 +80,6 @@ class Connection:
         read_deadline_s: float,
         members: Path | None = None,
     ) -> None:
-        """Opens nothing yet; see `ClientCore`."""
         self.ledger_id = ledger_id
         self.genesis = genesis
         self.signers = signers
@@ -100,41 +99,43 @@ class Connection:
             pool, self._questions, signers, environment.now_ns, attempt_timeout_s
         )
         self._queue = self._new_queue()
-        self._loop: asyncio.AbstractEventLoop | None = None  # of connections and queue
+        # the loop that owns the connections and queue
+        self._loop: asyncio.AbstractEventLoop | None = None
         self._process_id = 0
 
     @property
     def reader(self) -> Reader:
-        """Asks nodes, in the running event loop."""
+        """The reader that sends read requests, bound to the running event loop."""
         self._enter_loop()
         self.members.look(self.finisher)
         return self._questions
 
     @property
     def witnesses(self) -> Confirmer:
-        """Asks several nodes, in the running event loop."""
+        """The helper that confirms one node's response with a second node."""
         self._enter_loop()
         return self._witnesses
 
     @property
     def submitter(self) -> Submitter:
-        """Sends envelopes, in the running event loop."""
+        """The queue that submits envelopes, bound to the running event loop."""
         self._enter_loop()
         self.members.look(self.finisher)
         return self._queue
 
     def stream(self) -> SubmitStream:
-        """Makes a stream in the running event loop; see `AsyncClient.stream`."""
+        """Returns a new stream for submitting envelopes."""
         self._enter_loop()
         return SubmitStream(
             self.pool, self.ledger_time, self.attempt_timeout_s, self._witnesses.judge
         )
 
     def _enter_loop(self) -> None:
-        """Moves to the running event loop, if the last one has ended or was a parent process's.
+        """Binds the connection to the running event loop, resetting it if that changed.
 
         Raises:
-            ConfigurationError: The last one still runs, or gRPC cannot run here.
+            ConfigurationError: The previous loop is still running, or gRPC cannot run in this
+                process.
         """
         loop = forks.running_loop()
         if loop is None or loop is self._loop:
@@ -157,16 +158,16 @@ class Connection:
         return Submitter(self.pool, self._witnesses.judge, self.ledger_time, self.attempt_timeout_s)
 
     def _ledger_now_ns(self) -> int:
-        """Returns this machine's time, or the ledger's if most nodes report that it is ahead."""
+        """Returns local time, or confirmed ledger time if that is slightly ahead."""
         now_ns, agreed_ns = self.environment.now_ns(), self._witnesses.time_ns
         return agreed_ns if now_ns < agreed_ns < now_ns + limits.MAX_AHEAD_NS else now_ns
 
     def time_in(self, seconds: float) -> TimestampNs:
-        """Returns the ledger's time in so many seconds, in nanoseconds since 1970."""
+        """Returns the estimated ledger time `seconds` from now, in Unix nanoseconds."""
         return TimestampNs(self._ledger_now_ns() + int(seconds * _NS_PER_S))
 
     def within_s(self, deadline_s: float | None) -> float:
-        """Returns the deadline of a read, in seconds from now."""
+        """Returns `deadline_s`, or the default read deadline if it is None."""
         return self.read_deadline_s if deadline_s is None else deadline_s
 
     def asking(
@@ -175,10 +176,10 @@ class Connection:
         deadline_s: float | None,
         principal: PrincipalId | None = None,
     ) -> tuple[SigningKey, float]:
-        """Returns the key that signs a read, and the deadline in seconds from now.
+        """Returns the signing key and the deadline for a read request.
 
         Raises:
-            ConfigurationError: There is no key.
+            ConfigurationError: No key is available.
         """
         return self.signers.key_to_read(signer, principal), self.within_s(deadline_s)
 
@@ -190,15 +191,15 @@ class Connection:
         deadline_s: float | None,
         principal: PrincipalId | None = None,
     ) -> Answer:
-        """Sends a request that `asking` signs to one node after another until one answers."""
+        """Sends a signed read request, trying each node until one responds."""
         return await self.reader.ask(method, request, *self.asking(signer, deadline_s, principal))
 
     def whose(self, principal: Party | None, signer: Signer | SigningKey | None) -> PrincipalId:
-        """Returns the principal whose objects are listed: the signer's, unless another is named.
+        """Resolves `principal`, defaulting to the signer's principal.
 
         Raises:
-            ConfigurationError: No principal is named, and there is no signer.
-            InvalidArgument: The address book does not know the name.
+            ConfigurationError: Neither a principal nor a signer is available.
+            InvalidArgument: The name is not in the address book.
         """
         if principal is not None:
             return self.ids.principal(principal)
@@ -211,10 +212,10 @@ class Connection:
         signer: Signer | SigningKey | None,
         deadline_s: float | None,
     ) -> SpendingLimits:
-        """Reads a principal's limits and its pending recovery.
+        """Returns a principal's spending limits and any pending key recovery.
 
         Raises:
-            ConfigurationError: No principal is named, and that of the key is not known.
+            ConfigurationError: No principal was given, and the key's principal is unknown.
         """
         if principal is None:
             whose = self.signers.principal_to_read(signer)
@@ -226,7 +227,7 @@ class Connection:
     def draft(
         self, signer: Signer | SigningKey | None = None, valid_for_s: float | None = None
     ) -> Draft:
-        """Starts an envelope of several records; see `ClientCore.draft`."""
+        """Returns an empty envelope draft."""
         return Draft(
             self.ledger_id,
             self.signers.get(signer),
@@ -240,10 +241,10 @@ class Connection:
         principal: PrincipalId | None,
         signer: Signer | None = None,
     ) -> Stored:
-        """Returns an envelope given in either form, with its signer's principal if that is known.
+        """Returns an envelope as `Stored`, with its signer's principal if known.
 
         Raises:
-            InvalidArgument: It is not an envelope of this ledger.
+            InvalidArgument: The bytes are not an envelope for this ledger.
         """
         if signer is not None:
             principal = self.signers.get(signer).principal
@@ -258,7 +259,7 @@ class Connection:
     async def send(
         self, record: Encodable, signer: Signer | None, deadline_s: float | None
     ) -> Receipt:
-        """Sends one record in an envelope of its own; like `make`, but faster."""
+        """Submits one record in its own envelope. This is the fast path of `make`."""
         if self.has_other_drafts:
             return (await self.make(lambda draft: draft.add(record), signer, deadline_s))[1]
         who = self.signers.get(signer)
@@ -288,7 +289,7 @@ class Connection:
         signer: Signer | None,
         deadline_s: float | None,
     ) -> Created[_Id]:
-        """Sends one record that creates an object; also returns the object's id."""
+        """Submits a record that creates an object, and returns its ID and receipt."""
         made, receipt = await self.make(
             lambda draft: draft.add_creating(record), signer, deadline_s
         )
@@ -303,20 +304,21 @@ class Connection:
         atomic: bool = False,
         valid_for_s: float | None = None,
     ) -> tuple[_Made, Receipt]:
-        """Sends an envelope, and raises an error if any record in it was refused.
+        """Builds and submits an envelope, and raises if any record is rejected.
 
-        If this machine's clock is behind the ledger's time, the envelope can be too late. Once
-        several nodes confirm that it will never be ordered, this sends another one by that time.
+        If the local clock is behind ledger time, the envelope may arrive already expired. Once
+        several nodes confirm that it will never be committed, it is rebuilt with ledger time and
+        resent.
 
         Args:
-            fill: Adds the records to a draft; may be called twice, with different drafts.
-            signer: Who signs.
-            deadline_s: When to give up, both together.
-            atomic: Whether all records take effect or none.
-            valid_for_s: How long it can be ordered; None for the client's default.
+            fill: Adds the records to a draft. May be called twice, with different drafts.
+            signer: Signs the envelope.
+            deadline_s: The timeout for both attempts together.
+            atomic: Whether the records succeed or fail together.
+            valid_for_s: The envelope's lifetime. Defaults to the client's setting.
 
         Returns:
-            What `fill` did, and the receipt.
+            The return value of `fill`, and the receipt.
         """
         draft, time = self.draft(signer, valid_for_s), TimeLeft(deadline_s)
         made = fill(draft)
@@ -330,18 +332,18 @@ class Connection:
         return made, await self.send_draft(draft, time.left_s, atomic=atomic)
 
     def _is_behind(self, valid_until_ns: int) -> bool:
-        """Whether an envelope expired by the ledger's time, but not by this machine's clock."""
+        """Whether `valid_until_ns` has passed in ledger time but not on the local clock."""
         return self.environment.now_ns() <= valid_until_ns < self._ledger_now_ns()
 
     async def send_draft(
         self, draft: Draft, deadline_s: float | None, *, atomic: bool = False
     ) -> Receipt:
-        """Sends an envelope, and raises an error if any record in it was refused."""
+        """Submits a draft and returns its receipt, or raises if a record is rejected."""
         receipt = await self.submitter.begin(draft.unsigned(atomic=atomic), deadline_s)
         return await self._checked(receipt, draft)
 
     async def _checked(self, receipt: Receipt, draft: Draft) -> Receipt:
-        """Learns the ledger's time from a receipt, and raises an error for a refused record."""
+        """Updates ledger time from a receipt, and raises if a record was rejected."""
         if self._witnesses.is_news(receipt.timestamp_ns):
             await self._witnesses.note_time(receipt.timestamp_ns)
         error = receipt.error() if receipt.result_bytes else None
@@ -358,17 +360,17 @@ class Connection:
         *,
         atomic: bool = False,
     ) -> list[Receipt]:
-        """Sends records in envelopes of up to 8,190 that travel at the same time.
+        """Submits `count` records in concurrent envelopes of up to 8,190 records each.
 
         Args:
             count: The number of records.
-            fill: Adds the records of a slice to a draft; called when the queue has room.
-            signer: Who signs.
-            deadline_s: When to give up.
-            atomic: Whether each envelope is.
+            fill: Adds a slice of the records to a draft. Called when the queue has room.
+            signer: Signs the envelopes.
+            deadline_s: The timeout for each envelope.
+            atomic: Whether each envelope is atomic.
 
         Returns:
-            One receipt for each envelope, even if records in it were refused.
+            One receipt per envelope, even if some records were rejected.
         """
         waiting: list[asyncio.Future[Receipt]] = []
 
@@ -388,7 +390,7 @@ class Connection:
             except TooLate:
                 if time.is_over or not self._is_behind(valid_until_ns):
                     raise
-            send(start, time.left_s)  # as `make` does
+            send(start, time.left_s)  # retry with ledger time, as `make` does
             return await waiting[-1]
 
         try:

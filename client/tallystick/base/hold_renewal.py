@@ -1,12 +1,12 @@
-"""Keeps open holds alive, and limits the loss if the process dies.
+"""Renews open holds in the background before they expire.
 
-While a block of `async with client.holds.reserve(...)` is open, its hold is extended whenever half
-of its life is over, and observed usage is charged at the same time. So an answer can take as long
-as it needs, and a process that dies loses at most what it served in half a life.
+Inside `async with client.holds.reserve(...)`, the hold is extended whenever half of its lifetime
+has passed, and observed usage is captured at the same time. A response can therefore take any
+amount of time, and a crash loses at most half a lifetime of usage.
 
-A hold that was only awaited, or whose payer is another process, is not extended here. It may never
-be ended, for example after a cut stream, so observed usage is charged shortly before it expires.
-The same happens to a block without new observations for `limits.HOLD_IDLE_S`.
+A hold is not extended if it was only awaited, if its payer is another process, or if it has been
+idle for `limits.HOLD_IDLE_S`. Such a hold might never be closed, for example after a dropped
+stream, so its observed usage is captured shortly before it expires.
 """
 
 import asyncio
@@ -17,40 +17,39 @@ from tallystick.errors import ConnectionFailed, OutcomeUnknown, TallystickError
 from tallystick.transport.background_tasks import BackgroundTasks
 from tallystick_ledger.ids import HoldId
 
-# The share of a hold's life that is left when something is due: in an open block, and without one.
+# The fraction of a hold's lifetime that remains when a renewal is due, and when a last capture is.
 _HALF: Final = 0.5
 _LAST_PART: Final = 0.25
 _LEAST_PAUSE_S: Final = 0.5
 
 
 class RenewableHold(Protocol):
-    """A hold that is kept alive."""
+    """The interface that `HoldRenewer` needs from a hold."""
 
     id: HoldId
 
     @property
     def is_open(self) -> bool:
-        """Whether this process has not ended it."""
+        """Whether this process has not yet closed the hold."""
 
     @property
     def life_s(self) -> float:
-        """The length of its life without an extension."""
+        """The hold's lifetime without extensions, in seconds."""
 
     def left_s(self) -> float:
-        """Seconds until it expires."""
+        """Returns the number of seconds until the hold expires."""
 
     async def prolong(self) -> None:
-        """Extends the expiry to a whole life from now."""
+        """Extends the hold to expire one full lifetime from now."""
 
     async def charge_so_far(self) -> None:
-        """Charges what was observed, if this process may."""
+        """Captures the usage observed so far, if this process is allowed to."""
 
 
 class HoldRenewer:
-    """Keeps one hold alive until it ends."""
+    """Renews a hold that is in use, and captures its usage before it expires."""
 
     def __init__(self, hold: RenewableHold, finisher: BackgroundTasks) -> None:
-        """Does nothing yet."""
         self._hold = hold
         self._finisher = finisher
         self._is_kept = False
@@ -58,25 +57,25 @@ class HoldRenewer:
         self._timer: asyncio.TimerHandle | None = None
 
     def keep(self) -> None:
-        """Starts to extend the hold, until its block ends."""
+        """Starts renewing the hold automatically."""
         self.stop()
         self._is_kept = True
         self.note_use()
 
     def note_use(self) -> None:
-        """Notes that the hold is in use."""
+        """Records that the hold was just used, and starts the timer if needed."""
         self._used_at_s = asyncio.get_running_loop().time()
         if self._timer is None:
             self._wait()
 
     def stop(self) -> None:
-        """Stops the timer."""
+        """Cancels the renewal timer."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
 
     def look(self) -> None:
-        """Does what is due, or sets the timer again."""
+        """Starts a renewal or capture if one is due, or else resets the timer."""
         self._timer = None
         if not self._hold.is_open:
             return
@@ -101,8 +100,8 @@ class HoldRenewer:
             try:
                 await self._hold.prolong()
             except (ConnectionFailed, OutcomeUnknown):
-                pass  # tried again, and sooner, while there is time
-            except TallystickError:  # it may not live longer, or has ended
+                pass  # retried at shorter intervals while time remains
+            except TallystickError:  # the hold is closed or cannot be extended further
                 self._is_kept = False
             if self._hold.is_open and self._hold.left_s() > 0:
                 self._wait()

@@ -1,10 +1,10 @@
-"""Groups of a client's methods, such as `client.accounts` with `client.accounts.open(…)`.
+"""Exposes method groups, such as `client.accounts`, as client attributes.
 
-A group is a class in `tallystick.resources`. Clients have an attribute for each:
+A group is a class in `tallystick.resources`, declared on the client like this:
 
     accounts = Group(Accounts)
 
-Some attributes are methods, too: `client.cards(owner=…)` lists what `client.cards.publish(…)` made.
+Some groups are also callable: `client.cards(owner=…)` lists rate cards.
 """
 
 import inspect
@@ -21,27 +21,27 @@ _T = TypeVar("_T")
 
 
 class HasGroups(Protocol):
-    """A client: `ClientCore` fills its groups."""
+    """A client that stores its method groups by name."""
 
     _own: dict[str, object]
 
 
 class Group(Generic[_Kind]):
-    """An attribute of a client that has methods of its own."""
+    """A descriptor that declares a method group on a client class."""
 
     def __init__(
         self, kind: Callable[..., _Kind], twin: "Callable[[Connection], object] | None" = None
     ) -> None:
-        """Makes nothing yet.
+        """Declares a method group of class `kind`.
 
         Args:
             kind: The group's class.
-            twin: Of a blocking group the asynchronous one that does its work.
+            twin: For a blocking group, the async group that it wraps.
         """
         self._kind = kind
         self._twin = twin
         self.name = ""
-        # What help(), inspect and mocks find on the client's class.
+        # The class attribute that help(), inspect and mocks see.
         self._shown: object = kind
         if "__call__" in vars(kind):
             self._shown = grouped(vars(kind)["__call__"])
@@ -49,26 +49,25 @@ class Group(Generic[_Kind]):
             vars(self._shown).update(methods)
 
     def __set_name__(self, owner: type, name: str) -> None:
-        """Learns its name."""
         self.name = name
 
     def __get__(self, client: object, owner: type | None = None) -> _Kind:
-        """Gives type checkers the group's type; at run time each client holds its own group."""
+        """Returns the group's class-level stand-in, for introspection."""
         return cast("_Kind", self._shown)
 
     def make(self, connection: "Connection") -> _Kind:
-        """Returns the group of one client."""
+        """Creates the method group for a connection."""
         return self._kind(connection if self._twin is None else self._twin(connection))
 
     def is_of(self, client: object) -> bool:
-        """Whether the client has this group under its name, and not a method of its subclass."""
+        """Whether the client's class has this group and has not overridden it."""
         return getattr(type(client), self.name) is self._shown
 
 
 def grouped(
     method: Callable[Concatenate[_Kind, _P], _T],
 ) -> Callable[Concatenate[HasGroups, _P], _T]:
-    """Makes a method of the client that calls one of the group named like the method's class."""
+    """Returns a client method that delegates to a method of one of its groups."""
     group = method.__qualname__.partition(".")[0].removeprefix("Blocking").lower()
 
     @wraps(method)
@@ -84,25 +83,22 @@ def grouped(
     async def awaiting(client: HasGroups, /, *args: _P.args, **kwargs: _P.kwargs) -> object:
         return await cast("Awaitable[object]", call(client, *args, **kwargs))
 
-    # Frameworks and mocks ask whether a method is a coroutine function.
+    # Frameworks and mocks check whether a method is a coroutine function.
     return cast("Callable[Concatenate[HasGroups, _P], _T]", awaiting)
 
 
 def groups_of(client: type) -> "dict[str, Group[object]]":
-    """Returns the groups that a class of clients defines, and readies it for `help()` and mocks."""
+    """Prepares a client class's method groups and returns them by name."""
     groups = {name: each for name, each in vars(client).items() if isinstance(each, Group)}
     for name in groups:
-        setattr(client, name, getattr(client, name))  # a class or a function, as of any other class
+        # replace the descriptor with a plain class or function
+        setattr(client, name, getattr(client, name))
     name_methods(client)
     return groups
 
 
 def replaced_methods(client: type) -> list[tuple[str, str, str]]:
-    """Finds what a subclass has in the place of clients' methods that call one of a group.
-
-    Returns:
-        The names of the group, of its method, and of the client's.
-    """
+    """Returns `(group, method, alias)` for each alias that a subclass overrides."""
     return [
         (*each.of_group, name)
         for base in client.__mro__
@@ -113,7 +109,7 @@ def replaced_methods(client: type) -> list[tuple[str, str, str]]:
 
 
 def name_methods(owner: type) -> None:
-    """Names wrapped methods as their class does, for `help()`."""
+    """Renames a class's wrapped methods to match their attribute names."""
     for name, method in vars(owner).items():
         if inspect.isfunction(method) and hasattr(method, "__wrapped__"):
             method.__name__, method.__qualname__ = name, f"{owner.__qualname__}.{name}"

@@ -1,7 +1,7 @@
-"""Adds the account, the amount and the record's index to the message of a refusal.
+"""Adds amounts and accounts to the errors for rejected records.
 
-The ledger answers with a code only, but the SDK knows the request. Services show these messages to
-their customers.
+The ledger returns only a result code, but the SDK knows the request. Services show these messages
+to their customers.
 """
 
 from typing import Final
@@ -14,13 +14,13 @@ from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import AccountId
 from tallystick_ledger.records import Capture, Raw, Record, Release, Reserve
 
-# The names of these fields in the records that take money.
+# The amount and account field names of records that debit an account.
 _AMOUNTS: Final = ("amount", "maximum", "additional", "deposit")
 _ACCOUNTS: Final = ("debit_account", "payer_account")
 
 
 def explain(error: RecordRefused, draft: Draft, ids: NamedIds, cards: CardCache) -> RecordRefused:
-    """Returns the error, after adding details of the refused record."""
+    """Adds details from the rejected record to an error, and returns the error."""
     record, written, reason = draft.record_at(error.index), "", error.reason
     if isinstance(error, InsufficientFunds | FundsHeld):
         error.needed, error.account = _asked(record)
@@ -42,9 +42,9 @@ def explain(error: RecordRefused, draft: Draft, ids: NamedIds, cards: CardCache)
 
 
 def in_unit(amount: int, record: Record | Raw, ids: NamedIds, cards: CardCache) -> str:
-    """Writes an amount that a record takes, such as `12.50 USD`; empty if its unit is not known.
+    """Formats an amount in the record's unit, or returns "" if that is unknown.
 
-    The unit is that of the accounts, or of the quote or card that prices the record.
+    The unit comes from the record's accounts, or from the quote or rate card that prices it.
     """
     prices = getattr(record, "quote", None) or getattr(record, "terms", None) or record
     unit = getattr(prices, "unit", None) or cards.unit_of(getattr(prices, "card", None))
@@ -53,14 +53,14 @@ def in_unit(amount: int, record: Record | Raw, ids: NamedIds, cards: CardCache) 
 
 
 def _crosses(record: Record | Raw) -> bool:
-    """Whether a record has a field of holds that rules 1 and 2 lack."""
+    """Whether a record uses a cross-ledger field that requires rules version 3."""
     if isinstance(record, Release):
         return record.reason != 0
     return isinstance(record, Reserve | Capture) and record.destination is not None
 
 
 def _asked(record: Record | Raw) -> tuple[int | None, AccountId | None]:
-    """Returns the amount that a record takes and the account that pays, if it names them."""
+    """Returns the amount that a record requires and the account that it debits."""
     needed = next(filter(None, (getattr(record, name, None) for name in _AMOUNTS)), None)
     account = next(filter(None, (getattr(record, name, None) for name in _ACCOUNTS)), None)
     return needed, None if account is None else AccountId(account)

@@ -1,1 +1,1 @@
-"""Builds records and signed envelopes."""
+"""Builds and signs envelopes."""

@@ -1,9 +1,11 @@
-"""Collects records into an envelope. The ids of new objects are known before anything is sent.
+"""Envelope drafts and helpers for building records.
 
-draft = client.draft()
-shop = draft.add_creating(Account(AccountOperation.OPEN, unit=unit))
-draft.add(Transfer(mine, AccountId(shop), 1_000))
-receipt = await client.submit(draft.seal(atomic=True))
+The IDs of new objects are known before anything is sent:
+
+    draft = client.draft()
+    shop = draft.add_creating(Account(AccountOperation.OPEN, unit=unit))
+    draft.add(Transfer(mine, AccountId(shop), 1_000))
+    receipt = await client.submit(draft.seal(atomic=True))
 """
 
 from collections.abc import Callable
@@ -32,24 +34,24 @@ _R = TypeVar("_R")
 
 
 class Encodable(Protocol):
-    """What a draft needs of a `Record`."""
+    """A record that can be added to a draft."""
 
     @property
     def nonce_bytes(self) -> int:
-        """How many random bytes `encode` takes."""
+        """The number of random bytes that `encode` needs."""
 
     def encode(self, nonce: bytes, /) -> bytes:
-        """Returns the bytes of the record and its CONTs."""
+        """Returns the encoded record and its CONT records."""
 
 
 class Draft:
-    """An envelope that is not signed yet.
+    """An unsigned envelope to which records can be added.
 
     Attributes:
-        ledger_id: The ledger that it is for.
-        signer: Signs it.
-        envelope_id: Its id, which does not change.
-        valid_until_ns: When it expires, in log time: it cannot be ordered afterwards.
+        ledger_id: The ID of the target ledger.
+        signer: The signer of the envelope.
+        envelope_id: The envelope's ID, fixed when the draft is created.
+        valid_until_ns: The log time after which the envelope can no longer be committed.
     """
 
     __slots__ = (
@@ -65,13 +67,13 @@ class Draft:
     def __init__(
         self, ledger_id: LedgerId, signer: Signer, valid_for_s: float, surroundings: Environment
     ) -> None:
-        """Starts an envelope.
+        """Creates an empty draft with a new envelope ID.
 
         Args:
-            ledger_id: The ledger that it is for.
-            signer: Signs it.
-            valid_for_s: How long it can be ordered, from now.
-            surroundings: Clock and randomness.
+            ledger_id: The ID of the target ledger.
+            signer: The signer of the envelope.
+            valid_for_s: The envelope's lifetime, in seconds from now.
+            surroundings: The clock and source of randomness.
         """
         self.ledger_id = ledger_id
         self.signer = signer
@@ -86,43 +88,43 @@ class Draft:
 
     @property
     def record_count(self) -> int:
-        """Records so far, CONTs included."""
+        """The number of records in the draft, including CONT records."""
         return self._record_count
 
     @property
     def is_single(self) -> bool:
-        """Whether there is only one record, not counting CONTs."""
+        """Whether the draft contains exactly one record, not counting CONT records."""
         _, _, cont_count = head_fields(self._parts[0])
         return self._record_count == 1 + cont_count
 
     def record_at(self, index: int) -> Record | Raw:
-        """Returns the record that begins at `index`."""
+        """Decodes and returns the record at `index`."""
         records = b"".join(self._parts)
         start = index * limits.RECORD_BYTES
         _, _, cont_count = head_fields(records, start)
         return decode(records[start : start + (1 + cont_count) * limits.RECORD_BYTES])
 
     def add(self, record: Encodable) -> int:
-        """Appends a record; returns its index in the envelope.
+        """Adds a record and returns its index in the envelope.
 
         Raises:
-            InvalidArgument: There is no room for it.
+            InvalidArgument: The envelope is full.
         """
         return self.add_encoded(record.encode(self.nonces(record.nonce_bytes)))
 
     def add_creating(self, record: Record) -> bytes:
-        """Appends a record; returns the 16-byte id of what it creates.
+        """Adds a record that creates an object, and returns the object's 16-byte ID.
 
         Raises:
-            InvalidArgument: There is no room for it.
+            InvalidArgument: The envelope is full.
         """
         return self.id_at(self.add(record))
 
     def add_encoded(self, records: bytes) -> int:
-        """Appends encoded records of 128 bytes each; returns the first one's index.
+        """Adds encoded records of 128 bytes each, and returns the index of the first.
 
         Raises:
-            InvalidArgument: There is no room for them.
+            InvalidArgument: The records do not fit in the envelope.
         """
         index = self._record_count
         count = index + len(records) // limits.RECORD_BYTES
@@ -135,25 +137,25 @@ class Draft:
         return index
 
     def id_at(self, index: int) -> bytes:
-        """Returns the 16-byte id of the object that the record at `index` creates."""
+        """Returns the ID of the object that the record at `index` creates."""
         return object_id(self.ledger_id, self.signer.principal, self.envelope_id, index)
 
     def next_id(self) -> bytes:
-        """Returns the id of the object that the next record will create."""
+        """Returns the ID of the object that the next added record will create."""
         return self.id_at(self._record_count)
 
     def nonces(self, length: int) -> bytes:
-        """Returns `length` random bytes."""
+        """Returns `length` random bytes for use as record nonces."""
         return self._random_bytes(length) if length else b""
 
     def seal(self, *, atomic: bool = False) -> Stored:
-        """Signs the envelope. Its bytes are final, however often they are sent.
+        """Signs the draft and returns the envelope, ready to store or submit.
 
         Args:
-            atomic: Whether all records take effect or none.
+            atomic: Whether the records succeed or fail together.
 
         Raises:
-            InvalidArgument: There is no record.
+            InvalidArgument: The draft is empty.
         """
         return Stored(
             self.unsigned(atomic=atomic).envelope,
@@ -164,10 +166,10 @@ class Draft:
         )
 
     def unsigned(self, *, atomic: bool = False) -> Unsigned:
-        """Returns the envelope, to be signed when it is sent.
+        """Returns the draft as an envelope that is signed later, when it is sent.
 
         Args:
-            atomic: Whether all records take effect or none.
+            atomic: Whether the records succeed or fail together.
         """
         records = self._parts[0] if len(self._parts) == 1 else b"".join(self._parts)
         return Unsigned(
@@ -187,7 +189,7 @@ class Draft:
 def unsigned_alone(
     record: Encodable, ledger_id: LedgerId, signer: Signer, valid_for_s: float, time: Environment
 ) -> Unsigned:
-    """Returns what a `Draft` of one record returns, but sooner."""
+    """Builds an unsigned single-record envelope, as a fast path that skips `Draft`."""
     now_ms = time.now_ns() // _NS_PER_MS
     envelope_id = new_envelope_id(now_ms, time.random_bytes(limits.ID_RANDOM_BYTES))
     until_ns = TimestampNs(now_ms * _NS_PER_MS + int(valid_for_s * _NS_PER_S))
@@ -197,11 +199,11 @@ def unsigned_alone(
 
 
 def build(make: Callable[_P, _R], *args: _P.args, **kwargs: _P.kwargs) -> _R:
-    """Returns `make(*args, **kwargs)`, a record.
+    """Calls `make`, converting any ledger validation error to `InvalidArgument`.
 
     Raises:
-        InvalidArgument: The record is not valid; nothing was sent. `code` is the one that the
-            ledger would answer, if any.
+        InvalidArgument: The record is invalid, and nothing was sent. `code` is the result code that
+            the ledger would return, if any.
     """
     try:
         return make(*args, **kwargs)
@@ -214,10 +216,9 @@ def build(make: Callable[_P, _R], *args: _P.args, **kwargs: _P.kwargs) -> _R:
 
 
 def require_amount(amount: int) -> int:
-    """Returns the amount.
+    """Returns `amount`, or raises TypeError if it is not an int.
 
-    Raises:
-        TypeError: It is not an int. Floats lose digits, and a bool is a mistake.
+    Floats lose precision, and a bool is always a mistake.
     """
     if type(amount) is not int:
         raise TypeError(

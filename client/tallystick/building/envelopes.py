@@ -1,7 +1,7 @@
-"""Signed envelopes: their bytes, and what is needed to look them up.
+"""Signed and unsigned envelopes, and their packing into messages.
 
-To survive a crash between sending and the answer, save `Stored.envelope` before you send it. You
-can pass it to `AsyncClient.submit` again at any time, in any process: it takes effect only once.
+To survive a crash while waiting for a response, save `Stored.envelope` before sending it. You can
+pass it to `AsyncClient.submit` again from any process at any time. It takes effect at most once.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -22,20 +22,20 @@ _RECORD_COUNT: Final = HEADER.slice_of("record_count")
 _SIGNER: Final = HEADER.slice_of("signer")
 _ENVELOPE_ID: Final = HEADER.slice_of("envelope_id")
 _VALID_UNTIL: Final = HEADER.slice_of("valid_until_ns")
-_ANY_LIFETIME_NS: Final = 2**64  # only the genesis says which lifetime is allowed
+_ANY_LIFETIME_NS: Final = 2**64  # the real limit is in the genesis
 
 
 @dataclass(frozen=True, slots=True)
 class Stored:
-    """A sealed envelope.
+    """A signed envelope that can be stored and safely resubmitted.
 
     Attributes:
-        envelope: Its bytes, 384 to 1,048,576.
-        envelope_id: 16 bytes, as in the header.
-        principal: Principal of the signing key; all zero if not known. Then the outcome can only be
-            found by sending it again.
-        valid_until_ns: When it expires, in log time: it cannot be ordered afterwards.
-        record_count: Records in it, CONTs included.
+        envelope: The encoded envelope, 384 to 1,048,576 bytes long.
+        envelope_id: The 16-byte ID from the header.
+        principal: The signing key's principal, or all zeros if unknown. In that case the outcome
+            can only be determined by resubmitting.
+        valid_until_ns: The log time after which the envelope can no longer be committed.
+        record_count: The number of records, including CONT records.
     """
 
     envelope: bytes
@@ -46,7 +46,7 @@ class Stored:
 
     @property
     def size_bytes(self) -> int:
-        """How long the envelope is."""
+        """The size of the envelope, in bytes."""
         return len(self.envelope)
 
     @classmethod
@@ -55,11 +55,12 @@ class Stored:
         envelope: bytes,
         principal: PrincipalId = PrincipalId(NO_ID),  # noqa: B008 - bytes
     ) -> "Stored":
-        """Reads the header of a signed envelope, without checking signature and records.
+        """Parses a signed envelope's header, without verifying signature or records.
 
         Raises:
             TypeError: `envelope` is not bytes.
-            InvalidArgument: It is not an envelope, or has not the length that its header says.
+            InvalidArgument: The bytes are not an envelope, or their length does not match the
+                header.
         """
         if not isinstance(envelope, bytes):
             raise TypeError(f"an envelope is bytes, not {type(envelope).__name__}")
@@ -75,22 +76,22 @@ class Stored:
 
     @property
     def signer(self) -> PublicKey:
-        """The public key that the header names, 32 bytes."""
+        """The signer's 32-byte public key, from the envelope's header."""
         return PublicKey(self.envelope[_SIGNER])
 
 
 @dataclass(slots=True, eq=False)
 class Unsigned:
-    """An envelope that is signed when it is sent, together with others, which is faster.
+    """An envelope whose signing is deferred so that it can be batched.
 
     Attributes:
-        wanted: The content to sign, and the key; without the records once it is signed.
-        principal: Principal of the key.
-        record_count: Records in it, CONTs included.
-        signed: Its final bytes, once it is signed.
-        envelope_id: 16 bytes, as in the header.
-        valid_until_ns: When it expires, in log time: it cannot be ordered afterwards.
-        size_bytes: How long the envelope is.
+        wanted: The key and the content to sign. The records are dropped after signing.
+        principal: The signing key's principal.
+        record_count: The number of records, including CONT records.
+        signed: The encoded envelope, once it is signed.
+        envelope_id: The 16-byte ID from the header.
+        valid_until_ns: The log time after which the envelope can no longer be committed.
+        size_bytes: The size of the signed envelope.
     """
 
     wanted: Wanted
@@ -102,16 +103,15 @@ class Unsigned:
     size_bytes: int = field(init=False)
 
     def __post_init__(self) -> None:
-        """Notes what sending asks for again and again."""
         _, _, self.envelope_id, self.valid_until_ns, _, _ = self.wanted
         self.size_bytes = limits.ENVELOPE_PREFIX_BYTES + self.record_count * limits.RECORD_BYTES
 
     @property
     def envelope(self) -> bytes:
-        """Its bytes.
+        """The envelope's bytes, signed on first access.
 
         Raises:
-            InvalidArgument: A value that its field cannot hold.
+            InvalidArgument: A value does not fit its field.
         """
         if not self.signed:
             sign([self])
@@ -122,10 +122,10 @@ Sendable = Stored | Unsigned
 
 
 def sign(envelopes: Iterable[Sendable]) -> None:
-    """Signs those that are not signed yet, all at once.
+    """Signs all unsigned envelopes in one batch, using threads for large batches.
 
     Raises:
-        InvalidArgument: One of them has a value that its field cannot hold; none is signed.
+        InvalidArgument: A value does not fit its field. No envelope is signed.
     """
     unsigned = [each for each in envelopes if isinstance(each, Unsigned) and not each.signed]
     threads = min(sdk_limits.SIGNING_THREADS, len(unsigned) // sdk_limits.ENVELOPES_PER_THREAD)
@@ -135,23 +135,22 @@ def sign(envelopes: Iterable[Sendable]) -> None:
         raise InvalidArgument(f"{error}.") from error
     for each, envelope in zip(unsigned, signed, strict=True):
         each.signed = envelope
-        each.wanted = (*each.wanted[:4], b"", each.wanted[5])  # it may have been a megabyte
+        each.wanted = (*each.wanted[:4], b"", each.wanted[5])  # free up to 1 MiB
 
 
 class EarlySigning:
-    """Has small envelopes signed on another processor, while their callers make the next ones.
+    """Signs queued envelopes on a background thread before they are sent.
 
-    Its thread starts when it is first needed, and ends with this object.
+    The thread starts on first use and exits with this object.
     """
 
     def __init__(self) -> None:
-        """Begins with none."""
         self._thread: native.core.SealingThread | None = None
         self._next: list[Unsigned] = []
         self._begun: list[tuple[list[Unsigned], Callable[[], list[bytes]]]] = []
 
     def add(self, envelope: Sendable) -> None:
-        """Notes an envelope that is going to be sent; begins to sign once there are some."""
+        """Queues a small unsigned envelope, and starts signing once a batch is full."""
         if isinstance(envelope, Unsigned) and envelope.size_bytes <= sdk_limits.SIGNED_EARLY_BYTES:
             self._next.append(envelope)
             if len(self._next) >= sdk_limits.SIGNED_EARLY_AT_ONCE:
@@ -165,7 +164,7 @@ class EarlySigning:
                 self._begun.append((some, self._thread.begin(wanted).finish))
 
     def finish(self) -> None:
-        """Stores the signed bytes in each envelope. `sign` signs the rest and reports errors."""
+        """Stores the envelopes signed so far, leaving the rest and any errors to `sign`."""
         begun, self._begun, self._next = self._begun, [], []
         for some, finish in begun:
             with suppress(ValueError):
@@ -174,8 +173,8 @@ class EarlySigning:
 
 
 def is_broken(envelope: bytes) -> bool:
-    """Whether the bytes are invalid for every node, independent of time and state."""
-    # Loads all kinds of records, which only refusals need.
+    """Whether every node would reject the envelope, regardless of time and state."""
+    # Imported lazily: it loads every record kind, and is needed only after a rejection.
     from tallystick_ledger.encoding.validation import check_envelope  # noqa: PLC0415
 
     if len(envelope) > sdk_limits.MAX_MESSAGE_BYTES:
@@ -189,10 +188,10 @@ def is_broken(envelope: bytes) -> bool:
 
 
 def envelope_bytes(data: bytes, offset: int) -> int:
-    """Returns the length of the envelope that starts at `offset`.
+    """Returns the size in bytes of the envelope that starts at `offset`.
 
     Raises:
-        InvalidArgument: There is none, or it does not fit into `data`.
+        InvalidArgument: No envelope starts there, or it extends past the end of `data`.
     """
     start = data[offset : offset + limits.ENVELOPE_PREFIX_BYTES]
     if len(start) != limits.ENVELOPE_PREFIX_BYTES or not start.startswith(_MAGIC):
@@ -205,7 +204,7 @@ def envelope_bytes(data: bytes, offset: int) -> int:
 
 
 def split(message: bytes) -> Iterator[bytes]:
-    """Yields each envelope of a message.
+    """Yields each envelope in a message.
 
     Raises:
         InvalidArgument: The bytes are not a sequence of envelopes.
@@ -218,10 +217,10 @@ def split(message: bytes) -> Iterator[bytes]:
 
 
 def pack(envelopes: Iterable[bytes]) -> Iterator[bytes]:
-    """Packs envelopes, in their order, into messages of at most 1 MiB.
+    """Packs envelopes, in order, into messages of at most 1 MiB.
 
     Raises:
-        InvalidArgument: One of them is larger than that.
+        InvalidArgument: An envelope is larger than 1 MiB.
     """
     message: list[bytes] = []
     size = 0

@@ -1,4 +1,4 @@
-"""Maps a payment reference, a number or a text, to the 128-bit number that the ledger stores.
+"""Converts references and idempotency keys to 128-bit numbers.
 
 The mapping is stable across releases: idempotency depends on it. See docs/guides/payments.md.
 """
@@ -21,13 +21,13 @@ _Reference = TypeVar("_Reference", bound=int | str)
 
 
 def reference_number(reference: int | str) -> int:
-    """Returns the number that the ledger stores for a reference.
+    """Returns the 128-bit number that the ledger stores for a reference.
 
-    An integer, or a text that spells one below 2**128, is that number. Any other text, such as
-    `pi_3Nx`, is hashed. Case matters, surrounding whitespace does not.
+    An integer, or a string that spells an integer below 2**128, is used as is. Any other string,
+    such as `pi_3Nx`, is hashed. Case is significant, and surrounding whitespace is ignored.
 
     Raises:
-        InvalidArgument: The text is empty or a negative number.
+        InvalidArgument: The string is empty or spells a negative number.
     """
     if not isinstance(reference, str):
         return reference
@@ -47,10 +47,12 @@ def reference_number(reference: int | str) -> int:
 def resolve_idempotency_key(
     key: _Reference | None, reference: _Reference, unique: bool
 ) -> tuple[_Reference, bool]:
-    """Returns `(reference, unique)` for a call. An idempotency key is a unique reference.
+    """Returns the `(reference, unique)` pair for an optional idempotency key.
+
+    An idempotency key is stored as a unique reference.
 
     Raises:
-        InvalidArgument: The key is 0 or empty, or a different reference was passed with it.
+        InvalidArgument: The key is 0 or empty, or conflicts with `reference`.
     """
     if key is None:
         return reference, unique

@@ -1,7 +1,8 @@
-"""The usual TRANSFER without a `Transfer`, whose checks take longer than all else in a payment.
+"""A fast path for encoding simple transfers.
 
-It takes only what `Transfer` takes, and writes the same bytes. For anything else there is no plain
-transfer, and `Transfer` says what is wrong.
+Validating a `Transfer` object costs more than the rest of a payment. This path accepts a subset of
+what `Transfer` accepts and produces the same bytes. Everything else falls back to `Transfer`, which
+reports any error.
 """
 
 from typing import Final
@@ -17,13 +18,13 @@ _U128_BYTES: Final = 16
 
 
 class FastPathTransfer(bytes):
-    """The bytes of a TRANSFER up to its nonce. Made by `plain_transfer`."""
+    """An encoded TRANSFER record that lacks only its nonce."""
 
     __slots__ = ()
     nonce_bytes = NONCE_BYTES
 
     def encode(self, nonce: bytes, /) -> bytes:
-        """See `Record.encode`."""
+        """Returns the complete record, with `nonce` appended."""
         if len(nonce) != NONCE_BYTES or not any(nonce):
             require_nonce(nonce)
         return self + nonce
@@ -32,7 +33,7 @@ class FastPathTransfer(bytes):
 def plain_transfer(
     debit: object, credit: object, amount: object, reference: object, unique: object
 ) -> FastPathTransfer | None:
-    """Returns the record of `Transfer` with these arguments; None if any of them is unusual."""
+    """Encodes a transfer on the fast path, or returns None if it does not qualify."""
     if (
         type(debit) is bytes
         and type(credit) is bytes

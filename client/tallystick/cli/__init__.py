@@ -1,24 +1,24 @@
-"""The `tallystick` command.
+"""The `tallystick` command-line interface.
 
-Each group of subcommands is a module in `commands/` that is loaded when it is used; `command_table`
-has the list. What all of them share: `--profile` and `--key` (see `tallystick.profile`), `--json`
-for programs, tables and progress on a terminal only, and a summary as the last line for people.
+Each command group is a lazily imported module in `commands/`, listed in `command_table`. All
+commands accept `--profile` and `--key` (see `tallystick.profile`) and `--json`. Tables and progress
+bars appear only on a terminal, and human-readable output ends with a summary line.
 
 Exit codes:
 
 | code | meaning |
 |---|---|
-| 0 | done |
-| 1 | it did not work out: a node would not start, a check failed, something was not found |
-| 2 | the command line is wrong |
-| 3 | the ledger refused it; nothing has changed |
-| 4 | outcome unknown: it may have taken effect; `tallystick show ENVELOPE_ID` finds out |
-| 5 | no node could be reached; nothing was sent |
-| 6 | profile, key file or installation is not usable |
+| 0 | success |
+| 1 | failure: a node did not start, a check failed, or something was not found |
+| 2 | invalid command line |
+| 3 | rejected by the ledger; nothing changed |
+| 4 | outcome unknown: it may have taken effect; check with `tallystick show ENVELOPE_ID` |
+| 5 | no node was reachable; nothing was sent |
+| 6 | invalid profile, key file or installation |
 | 130 | interrupted |
 
-With `--json` an error is one JSON object too, on standard output: `{"error": {"code", "message",
-"advice"}}`. For people it goes to standard error.
+Errors go to standard error. With `--json`, they go to standard output as one object: `{"error":
+{"code", "message", "advice"}}`.
 """
 
 import io
@@ -55,13 +55,14 @@ def root(
         bool, typer.Option("--version", callback=_print_version, is_eager=True, help="Version.")
     ] = False,
 ) -> None:
-    """Set the options that all subcommands share."""
+    """Declare the global options."""
 
 
 def main() -> None:
-    """Run the command; the entry point named in pyproject.toml."""
+    """Runs the CLI and maps expected errors to a message and an exit code."""
     if isinstance(sys.stdout, io.TextIOWrapper):
-        sys.stdout.reconfigure(errors="backslashreplace")  # names that this terminal cannot show
+        # escape characters that the terminal cannot encode
+        sys.stdout.reconfigure(errors="backslashreplace")
     try:
         app()
     except KeyboardInterrupt:

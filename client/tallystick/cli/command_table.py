@@ -1,7 +1,7 @@
-"""The list of subcommands, each of which is loaded only when it is used.
+"""The table of top-level commands, which are imported on first use.
 
-`tallystick --help` must be fast, and must work if only the SDK is installed. So the list has the
-name, module and help text of each subcommand, and the module is imported when the subcommand runs.
+`tallystick --help` must be fast and must work with only the SDK installed, so the table holds just
+each command's name, module and help text.
 """
 
 import inspect
@@ -22,9 +22,9 @@ from tallystick.cli.support.help_types import use_plain_types
 if TYPE_CHECKING:
     from typer._click.core import Command, Context
 
-# Typer gives these options to every app; they belong to a root command that knows all others.
+# Typer adds these options to every app, but only the root command should have them.
 _COMPLETION: Final = frozenset({"install_completion", "show_completion"})
-# Each has a module `commands`, where it is installed; the SDK imports nothing else of them.
+# Optional packages that add commands. The SDK imports only their `commands` modules.
 _ABOVE: Final = (
     "tallystick_cluster",
     "tallystick_admin",
@@ -36,11 +36,11 @@ _OLD_NAMES: Final = {"order": "proposal"}
 
 
 def _own(place: str, help_text: str) -> Entry:
-    """Returns the entry of a module in `commands/`."""
+    """Returns the table entry for a command defined in this package."""
     return Entry(f"{__package__}.commands.{place}", help_text)
 
 
-# By who needs them.
+# Grouped by audience.
 OWN: Final[Panels] = {
     "Start here": {
         "gateway": Entry(
@@ -127,7 +127,7 @@ OWN: Final[Panels] = {
 
 @cache
 def panels() -> Panels:
-    """Returns all subcommands, with those of the installed packages above the SDK."""
+    """Returns the commands of all installed packages, grouped by help panel."""
     brought: list[Panels] = [OWN]
     for package in _ABOVE:
         with suppress(ModuleNotFoundError):
@@ -141,15 +141,15 @@ def panels() -> Panels:
 
 @cache
 def entries() -> Mapping[str, Entry]:
-    """Returns all subcommands by their names."""
+    """Returns all top-level commands by name."""
     return {name: entry for panel in panels().values() for name, entry in panel.items()}
 
 
 def load(name: str) -> "Command":
-    """Returns the command behind an entry.
+    """Imports and builds the top-level command called `name`.
 
     Raises:
-        ConfigurationError: What it needs is not installed.
+        ConfigurationError: The command's optional dependencies are not installed.
     """
     entry = entries()[name]
     module, _, attribute = entry.place.partition(":")
@@ -167,14 +167,14 @@ def load(name: str) -> "Command":
     command = typer.main.get_command(app)
     command.name = name
     if isinstance(command, TyperGroup):
-        command.help = entry.help  # a command by itself has more to say
+        command.help = entry.help  # a standalone command keeps its own, longer help
     command.params = [each for each in command.params if each.name not in _COMPLETION]
     use_plain_types(command)
     return command
 
 
 def _with_options(command: Callable[..., None]) -> Callable[..., None]:
-    """Shows typer the fields of a command's `Options` as parameters of the command itself."""
+    """Expands a command's leading dataclass parameter into one option per field."""
     signature = inspect.signature(command, eval_str=True)
     own = list(signature.parameters.values())
     if not own or not is_dataclass(own[0].annotation):
@@ -196,10 +196,10 @@ def _with_options(command: Callable[..., None]) -> Callable[..., None]:
 
 
 class LazyGroup(TyperGroup):
-    """The root command: knows all subcommands' names, loads the one that runs."""
+    """A command group that imports a subcommand only when it is invoked."""
 
     def __init__(self, **attributes: Any) -> None:  # noqa: ANN401 - what typer passes on
-        """Fills the list with placeholders that have only a help line."""
+        """Registers a placeholder for each command, so that `--help` can list it."""
         super().__init__(**attributes)
         use_plain_types(self)
         for title, panel in panels().items():
@@ -211,7 +211,7 @@ class LazyGroup(TyperGroup):
     def resolve_command(
         self, ctx: "Context", args: list[str]
     ) -> "tuple[str | None, Command | None, list[str]]":
-        """Finds the subcommand that the arguments name, and loads it."""
+        """Imports the invoked command and returns it in place of its placeholder."""
         name, command, rest = super().resolve_command(ctx, args)
         if name is not None and (current := _OLD_NAMES.get(name, name)) in entries():
             command = load(current)

@@ -1,1 +1,1 @@
-"""Payments to other ledgers: introductions, the offers of agents, and how a payer follows one."""
+"""The payer's side of cross-ledger payments."""

@@ -1,11 +1,11 @@
-"""The part of the address book that has payees on other ledgers, and agents.
+"""The address book of relayers and of payees on other ledgers.
 
-Each is the introduction that made it known, in `introductions/NAME.json` beside
-`tallystick-book.json`. That file itself gets no new entries: earlier releases refuse a book with
-keys that they do not know. A payee's name is `provider@north`, an agent's has no `@`.
+Each introduction is stored as `introductions/NAME.json` next to `tallystick-book.json`. That file
+is left unchanged, because earlier releases reject unknown keys in it. A payee's name looks like
+`provider@north`. A relayer's name has no `@`.
 
-A name gets another account, key or ledger only if that was asked for, and `north` is the same
-ledger in all names.
+A name's account, key or ledger changes only on explicit request, and `north` means the same ledger
+in every name.
 """
 
 import os
@@ -27,21 +27,21 @@ from tallystick_ledger.ids import LedgerId
 DIRECTORY: Final = "introductions"
 _SUFFIX: Final = ".json"
 _FILE: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._@-]*\.json")
-_NAMING_BYTES: Final = 4  # of a ledger's id, in a destination
+_NAMING_BYTES: Final = 4  # the length of the ledger ID prefix in a destination
 PROBABLY_FORGED: Final = "A payment cannot tell them apart. One of the two is probably forged."
 
 
 class RemoteAddressBook:
-    """The introductions of one address book; reads a file again when it has changed."""
+    """Stores the introductions of relayers and remote payees, reloading changed files."""
 
     def __init__(self, directory: Path | None) -> None:
-        """Reads nothing yet; `directory` has the address book, None to keep all in memory."""
+        """Stores introductions under `directory`, or in memory if it is None."""
         self._directory = None if directory is None else directory / DIRECTORY
         self._read: dict[str, tuple[tuple[int, int], Introduction]] = {}
         self._learned: dict[LedgerId, History] = {}
 
     def names(self) -> list[str]:
-        """Returns the names of all payees and agents, sorted."""
+        """Returns the names of all introductions, sorted."""
         if self._directory is None:
             return sorted(self._read)
         try:
@@ -54,23 +54,23 @@ class RemoteAddressBook:
         return sorted(each.removesuffix(_SUFFIX) for each in files if _FILE.fullmatch(each))
 
     def agents(self) -> dict[str, Introduction]:
-        """Returns the agents by name."""
+        """Returns the relayers' introductions, by name."""
         return {name: self.get(name) for name in self.names() if "@" not in name}
 
     def payees(self) -> dict[str, Introduction]:
-        """Returns the payees by name."""
+        """Returns the payees' introductions, by name (`payee@ledger`)."""
         return {name: self.get(name) for name in self.names() if "@" in name}
 
     def one_of_each_ledger(self) -> dict[str, Introduction]:
-        """Returns a payee for each ledger's name."""
+        """Returns one payee's introduction for each remote ledger, by ledger name."""
         names = {_ledger_of(each): each for each in self.names() if "@" in each}
         return {ledger_name: self.get(name) for ledger_name, name in names.items()}
 
     def history(self, payee: Introduction) -> History:
-        """Returns who the nodes of a payee's ledger are, with what was learned since.
+        """Returns the latest known membership history of the payee's ledger.
 
         Raises:
-            ConfigurationError: The members file beside the address book is damaged.
+            ConfigurationError: The members file next to the address book is corrupt.
         """
         if payee.ledger_id not in self._learned:
             path = self._members_path(payee.ledger_id)
@@ -80,21 +80,21 @@ class RemoteAddressBook:
         return learned if learned.continues(payee.history) else payee.history
 
     def learn(self, file: MembersFile, history: History) -> None:
-        """Keeps a verified members file of another ledger, also for `tallystick verify`."""
+        """Caches a remote ledger's verified membership, and saves it for `tallystick verify`."""
         self._learned[file.genesis.ledger_id] = history
         if path := self._members_path(file.genesis.ledger_id):
-            with suppress(OSError, ConfigurationError):  # an address book may be for reading only
+            with suppress(OSError, ConfigurationError):  # the address book may be read-only
                 keep(path, MembersFile(file.genesis, file.steps))
 
     def _members_path(self, ledger_id: LedgerId) -> Path | None:
         return None if self._directory is None else self._directory.parent / file_name(ledger_id)
 
     def get(self, name: str) -> Introduction:
-        """Returns a payee or an agent.
+        """Returns the introduction saved under `name`.
 
         Raises:
-            InvalidArgument: Nobody was introduced under this name.
-            ConfigurationError: Its file is damaged.
+            InvalidArgument: No introduction has this name.
+            ConfigurationError: The introduction's file is corrupt.
         """
         found = self._find(name)
         if found is None:
@@ -105,15 +105,17 @@ class RemoteAddressBook:
         return found
 
     def add(self, name: str, introduction: Introduction, *, replace: bool = False) -> None:
-        """Keeps an introduction. A newer one for the same account and key replaces the older.
+        """Saves an introduction under `name`.
+
+        A newer introduction for the same account and key replaces the older one.
 
         Args:
-            name: `provider@north` for a payee, a plain name for an agent.
-            introduction: Of that account.
-            replace: Whether the name may get another account, unit, key, ledger or URL.
+            name: A name like `provider@north` for a payee, or one without `@` for a relayer.
+            introduction: The introduction to save.
+            replace: Whether to allow a change of the name's account, unit, key, ledger or URL.
 
         Raises:
-            InvalidArgument: It may not, and would; or it contradicts what other names say.
+            InvalidArgument: The change requires `replace`, or conflicts with another introduction.
             ConfigurationError: The file cannot be written.
         """
         if self._directory is None:
@@ -154,7 +156,7 @@ class RemoteAddressBook:
                 self._require_in_line(name, new, other)
 
     def _require_in_line(self, name: str, new: Introduction, other: str) -> None:
-        """Requires that a payee's introduction does not contradict that of another one."""
+        """Raises InvalidArgument if `new` conflicts with the introduction `other`."""
         old, ledger_name = self.get(other), _ledger_of(other)
         if old.ledger_id != new.ledger_id:
             if ledger_name == _ledger_of(name):
@@ -204,13 +206,13 @@ class RemoteAddressBook:
 
 
 def known_histories(where: AddressBook | Path) -> dict[str, History]:
-    """Returns the other ledgers by name, each with the longest history of its nodes that is known.
+    """Returns the longest known membership history of each remote ledger, by name.
 
     Args:
-        where: An address book, or its directory, which is that of the profile.
+        where: An address book, or the profile directory that contains it.
 
     Raises:
-        ConfigurationError: An introduction is damaged.
+        ConfigurationError: An introduction file is corrupt.
     """
     if isinstance(where, AddressBook):
         where = where.path.parent
@@ -223,7 +225,7 @@ def known_histories(where: AddressBook | Path) -> dict[str, History]:
 
 
 def share_a_name(one: LedgerId, other: LedgerId) -> bool:
-    """Whether a destination names both ledgers alike."""
+    """Whether two ledger IDs share the prefix that a payment destination stores."""
     return one[:_NAMING_BYTES] == other[:_NAMING_BYTES]
 
 

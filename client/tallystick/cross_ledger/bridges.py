@@ -1,15 +1,15 @@
-"""`client.bridges`: pays accounts on other ledgers, through agents.
+"""Cross-ledger payments: `client.bridges`.
 
     await client.bridges.introduce(Path("provider.json").read_text(), "provider@north")
     await client.bridges.introduce(Path("swift.json").read_text(), "swift")
     paid = await client.bridges.send("provider@north", 9_000, from_account="alice.usd")
 
-The payer reserves the price for an agent, and names the payee and the amount in the hold. The agent
-pays the payee on the other ledger and captures the hold, or gives the money back. The payer watches
-its own ledger for the outcome. It needs no connection to the other ledger: the agent brings the
-receipt from there, and the nodes' signatures prove it.
+The payer places a hold for a relayer, naming the payee and the amount. The relayer either pays the
+payee on the other ledger and captures the hold, or releases it. The payer watches its own ledger
+for the outcome. It needs no connection to the other ledger, because the relayer supplies a receipt
+signed by that ledger's nodes.
 
-Amounts are in the smallest steps of the payee's unit, prices in those of the payer's.
+Amounts are in the payee's minor units, and prices are in the payer's.
 """
 
 import asyncio
@@ -46,10 +46,9 @@ _NS_PER_S: Final = 1_000_000_000
 
 
 class Bridges(Resource):
-    """Introduces payees and agents, finds routes, and pays. Needs rules version 3."""
+    """Pays accounts on other ledgers through relayers. Requires rules version 3."""
 
     def __init__(self, connection: Connection) -> None:
-        """Made by the client."""
         super().__init__(connection)
         self._known = RemoteAddressBook(connection.ids.directory)
         self._units: dict[AccountId, UnitId] = {}
@@ -64,18 +63,20 @@ class Bridges(Resource):
         url: str = "",
         signer: Signer | None = None,
     ) -> Introduction:
-        """Signs the introduction of one of your accounts; give its `text` to those who pay you.
+        """Creates a signed introduction that lets others pay one of your accounts.
+
+        Share the result's `text` with your payers.
 
         Args:
-            account: The account.
-            name: What payers might call it; empty for its name here, up to the first dot.
-            ledger_name: What they might call this ledger; empty for the last part of its origin.
-            url: Where an agent answers; empty for a payee.
-            signer: A key of the account's owner; for an agent, the one that signs its offers.
+            account: The account to be paid.
+            name: A suggested name for the account. Defaults to its local name up to the first dot.
+            ledger_name: A suggested name for this ledger. Defaults to the last part of its origin.
+            url: The relayer's URL. Leave it empty for a payee.
+            signer: A key of the account's owner. For a relayer, the key that signs its offers.
 
         Raises:
-            InvalidArgument: The key reads no such account, the unit's decimals are not known, or a
-                name or the URL is not valid.
+            InvalidArgument: The key cannot read the account, the unit's decimals are unknown, or a
+                name or the URL is invalid.
             ConfigurationError: The client was not given the genesis.
         """
         account, book = self._ids.account(account), self._ids.book
@@ -97,22 +98,23 @@ class Bridges(Resource):
     async def introduce(
         self, introduction: Introduction | str, name: str = "", *, replace: bool = False
     ) -> str:
-        """Checks an introduction and puts it into the address book; asks no node.
+        """Verifies a relayer's or payee's introduction and adds it to the address book.
 
-        Anybody can sign one: compare its `fingerprint` with the owner's. A client without an
-        address book remembers it until the program ends.
+        Anyone can sign an introduction, so confirm its `fingerprint` with the owner. No node is
+        contacted. A client without an address book keeps the introduction in memory.
 
         Args:
-            introduction: The file's text, or what `Introduction.parse` made of it.
-            name: `provider@north` for a payee on another ledger, `swift` for an agent on this one;
-                empty for what a payee's introduction suggests.
-            replace: Whether the name may get another account, unit, key, ledger or URL.
+            introduction: The file's text, or the result of `Introduction.parse`.
+            name: A name like `provider@north` for a payee on another ledger, or like `swift` for a
+                relayer on this one. For a payee, defaults to the name in the introduction.
+            replace: Whether to allow a change of the name's account, unit, key, ledger or URL.
 
         Returns:
-            The name.
+            The name under which the introduction was saved.
 
         Raises:
-            InvalidArgument: It is not valid, does not fit the name, or the name is taken.
+            InvalidArgument: The introduction is invalid, or the name is unsuitable or already
+                taken.
             ConfigurationError: The address book cannot be written.
         """
         if isinstance(introduction, str):
@@ -123,7 +125,7 @@ class Bridges(Resource):
                 "This account is on your own ledger, and no agent: its introduction has no URL.",
                 advice=f"Pay it directly: tallystick account add NAME {introduction.account.hex()}",
             )
-        if is_here and not name:  # else a payee could slip in as the cheapest agent
+        if is_here and not name:  # otherwise a payee could pose as the cheapest relayer
             raise InvalidArgument(
                 "This is the introduction of an agent, not of a payee. You would trust it with "
                 "the money of payments to anybody.",
@@ -168,25 +170,27 @@ class Bridges(Resource):
         most_held_s: float = limits.DEFAULT_MOST_HELD_S,
         signer: Signer | SigningKey | None = None,
     ) -> list[Route]:
-        """Asks all known agents what a payment costs; they learn neither payee nor amount.
+        """Returns the available routes to a payee on another ledger, best first.
+
+        Fetches offers from all known relayers, without revealing the payee or the amount.
 
         Args:
-            payee: Its name in the address book, such as `provider@north`.
-            amount: What the payee gets.
-            from_account: The account that pays.
-            spend: Whether `amount` is the most that the payer spends instead, the fee included.
-            at_most: The highest price; None for any.
-            via: The only agent to ask; empty for all.
-            patience_s: For how long the agent may still begin to pay.
-            most_held_s: The longest that the money may be on hold if the agent does nothing. That
-                time is the agent's margin and `patience_s`.
-            signer: Whose key reads the account.
+            payee: The payee's name in the address book, such as `provider@north`.
+            amount: The amount that the payee receives.
+            from_account: The account to debit.
+            spend: If true, `amount` is instead the most that the payer spends, including the fee.
+            at_most: The maximum price, or None for no limit.
+            via: The name of the only relayer to use. Defaults to all relayers.
+            patience_s: How many seconds the relayer has to start paying.
+            most_held_s: The maximum time, in seconds, that funds stay on hold if the relayer does
+                nothing. The hold lasts for the relayer's margin plus `patience_s`.
+            signer: The key that reads the account.
 
         Returns:
-            The best route of each agent that has one, the cheapest first; never none.
+            Each relayer's best route, cheapest first. The list is never empty.
 
         Raises:
-            NoRoute: No agent has one; says why of each.
+            NoRoute: No relayer offers a route. The error gives the reason for each relayer.
             InvalidArgument: A name is not in the address book, or a number is out of range.
         """
         introduced = self._payee(payee, 1 if spend else amount)
@@ -203,7 +207,7 @@ class Bridges(Resource):
             raise InvalidArgument(f"{via!r} is no agent: their names have no @.")
         agents = {via: self._known.get(via)} if via else self._known.agents()
         unit = await self._unit_of(self._ids.account(from_account), signer)
-        # Without a route among the answers that are at hand, the agents are asked again.
+        # If the cached offers contain no route, fetch fresh ones.
         for since_s in (None, asyncio.get_running_loop().time()):
             asked = (self._route(wish, *each, unit, since_s) for each in agents.items())
             found = await asyncio.gather(*asked)
@@ -228,9 +232,10 @@ class Bridges(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> BridgedPayment:
-        """Pays an account on another ledger, and waits for the proof: `begin`, then `outcome`.
+        """Pays a payee on another ledger and waits for proof of delivery.
 
-        Arguments and errors are theirs. `deadline_s` is for both together; None for a minute.
+        Calls `begin` and then `outcome`: see those for arguments and errors. `deadline_s` covers
+        both steps and defaults to one minute.
         """
         reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
         time = TimeLeft(limits.DEFAULT_ARRIVAL_S if deadline_s is None else deadline_s)
@@ -268,28 +273,32 @@ class Bridges(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> BegunPayment:
-        """Reserves the price of a payment for the cheapest agent, and does not wait for it.
+        """Starts a cross-ledger payment without waiting for delivery.
+
+        Places a hold for the price with the cheapest relayer.
 
         Args:
-            payee: Its name in the address book, such as `provider@north`.
-            amount: What the payee gets; the fee comes on top.
-            from_account: The account that pays.
-            reference: Your own id, a text or a number below 2**128; it stays on this ledger.
-            unique: Makes `reference` the idempotency key.
-            idempotency_key: If this payment was begun with it before, return that one, whatever
-                the agents say today; for 100 days, unless `client.status()` says otherwise.
-            at_most: The highest price; None for any.
-            via: The only agent to ask; empty for all.
-            route: One of `routes` for this payee and amount, instead of asking.
+            payee: The payee's name in the address book, such as `provider@north`.
+            amount: The amount that the payee receives. The fee is added to it.
+            from_account: The account to debit.
+            reference: Your own ID for the payment: a string, or an integer below 2**128. It is not
+                sent to the other ledger.
+            unique: Whether to use `reference` as the idempotency key.
+            idempotency_key: If this payment was already started with this key, the original is
+                returned, regardless of current offers. Keys last 100 days by default: see
+                `client.status()`.
+            at_most: The maximum price, or None for no limit.
+            via: The name of the only relayer to use. Defaults to all relayers.
+            route: A result of `routes` for this payee and amount, to skip fetching offers.
             patience_s: See `routes`.
             most_held_s: See `routes`.
-            signer: The payer.
-            deadline_s: When to give up reserving.
+            signer: The payer's signer.
+            deadline_s: Timeout in seconds for placing the hold.
 
         Raises:
-            NoRoute: No agent offers it on these terms, or the offer of `route` has expired.
-            ReferenceTaken: The idempotency key was used for anything else.
-            TallystickError: As `routes` and `holds.reserve`.
+            NoRoute: No relayer offers these terms, or the offer in `route` has expired.
+            ReferenceTaken: The idempotency key was used for a different request.
+            TallystickError: See `routes` and `holds.reserve`.
         """
         reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
         account, introduced = self._ids.account(from_account), self._payee(payee, amount)
@@ -346,23 +355,24 @@ class Bridges(Resource):
         signer: Signer | SigningKey | None = None,
         deadline_s: float | None = None,
     ) -> BridgedPayment:
-        """Waits until a payment has arrived or come back; for old ones, reads the history.
+        """Waits for a cross-ledger payment to finish and returns its proof.
 
-        A majority of each ledger's nodes must have signed its receipt.
+        Older payments are looked up in the account's history. Each receipt must be signed by a
+        majority of its ledger's nodes.
 
         Args:
-            payment: From `begin` or `find`, or the id of its hold.
-            from_account: With an id: the account that pays.
-            signer: Whose key signs the requests.
-            deadline_s: How long to wait; None for a minute, 0 to look only. If the agent has
-                charged the hold by then, the receipts get some seconds more.
+            payment: The result of `begin` or `find`, or the ID of the payment's hold.
+            from_account: The debited account. Required if `payment` is a hold ID.
+            signer: Signs the requests.
+            deadline_s: Seconds to wait, 60 by default. Pass 0 to check without waiting. If the hold
+                is captured by then, a few more seconds are allowed for fetching receipts.
 
         Raises:
-            PaymentReturned: The agent gave the money back; `reason` says why.
-            PaymentExpired: The agent did nothing here, and the money is back.
+            PaymentReturned: The relayer released the hold. See the error's `reason`.
+            PaymentExpired: The hold expired without being captured, and the funds were returned.
             PaymentUnderWay: The hold is still open at the deadline, or cannot be read.
-            PaymentUnproved: The agent has charged the hold, but shows no valid receipt.
-            InvalidArgument: The account's history has no such payment.
+            PaymentUnproved: The relayer captured the hold but provided no valid receipt.
+            InvalidArgument: The payment is not in the account's history.
         """
         if not isinstance(payment, BegunPayment):
             hold = self._ids.plain(HoldId, payment)
@@ -386,9 +396,9 @@ class Bridges(Resource):
         *,
         signer: Signer | SigningKey | None = None,
     ) -> BegunPayment | None:
-        """Returns the payment with this UNIQUE reference from an account's history, if any.
+        """Finds a cross-ledger payment by its idempotency key, or returns None.
 
-        It reads what the account has reserved for the agents of the address book, however long ago.
+        Searches the account's entire history of holds for the relayers in the address book.
         """
         account = self._ids.account(from_account)
         agents: set[AccountId | None] = {each.account for each in self._known.agents().values()}
@@ -436,7 +446,10 @@ class Bridges(Resource):
         return self._known.get(name)
 
     async def _unit_of(self, account: AccountId, signer: Signer | SigningKey | None) -> UnitId:
-        """Also shows, before money is reserved, that the key can follow the payment."""
+        """Returns an account's unit, cached after the first lookup.
+
+        The lookup also checks, before funds are reserved, that the key can track the payment.
+        """
         if account not in self._units:
             row = await Accounts(self._connection).get(account, signer=signer)
             if row is None:

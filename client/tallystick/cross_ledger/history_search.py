@@ -1,8 +1,8 @@
-"""Searches of the payer's history that two nodes must answer alike.
+"""Searches an account's history, with confirmation by a second node.
 
-A payer pays again if it hears that the money is back, or that its reference began no such payment.
-So one node must not be able to say either. Each node is read to the end of the search, because the
-pages of a history that grows differ from node to node.
+A payer pays again if its funds were returned, or if its idempotency key matches no payment, so a
+single node must not be trusted with either claim. Each node's search runs to completion, because
+the pages of a growing history differ between nodes.
 """
 
 import asyncio
@@ -28,11 +28,11 @@ async def first_confirmed(
     fits: Callable[[HistoryRecord], bool],
     signer: Signer | SigningKey | None,
 ) -> HistoryRecord | None:
-    """Returns the newest record that fits; the oldest if `wanted` has a beginning.
+    """Returns the newest matching record, or the oldest if `wanted.since_ns` is set.
 
     Raises:
         ConnectionFailed: No two nodes agree.
-        AccessDenied, ProtocolError: No node answered the question.
+        AccessDenied, ProtocolError: The read failed.
     """
 
     def request(token: bytes) -> ListRecordsRequest:

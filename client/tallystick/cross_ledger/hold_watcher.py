@@ -1,11 +1,11 @@
-"""Finds the record at which a payment's hold ends, in the payer's history or as that grows.
+"""Watches for the holds of cross-ledger payments to close.
 
-All payments from one account through one agent share one watch, which runs while any of them waits.
-A watch remembers the newest ends that nobody waited for, because a hold can end before its payer
-hears that it was made. For what happened before the watch began, a payment reads the history.
+All payments from one account through one relayer share a subscription, which runs while any of them
+is waiting. It caches recently closed holds, because a hold can close before the payer gets the
+receipt for creating it. Events from before the subscription are read from the history.
 
-A node pauses after each answer of a watch, for longer than a quick agent takes. So the payment that
-begins a watch also looks into the history a few times during that first pause.
+A node pauses after each subscription response, for longer than a fast relayer needs. The payment
+that starts a subscription therefore also polls the history during the first pause.
 """
 
 import asyncio
@@ -30,7 +30,10 @@ _ENDS: Final = frozenset({Cause.CAPTURE, Cause.RELEASE, Cause.EXPIRY})
 
 
 class _Watch:
-    """Every end from `since` on is in `ended`, or is still to come."""
+    """The state of one history subscription: closed holds and their waiters.
+
+    Every hold that closes from sequence number `since` onward is in `ended` or has yet to arrive.
+    """
 
     def __init__(self, since: int) -> None:
         self.since = since
@@ -56,7 +59,7 @@ class _Watch:
 
 
 class HoldWatcher:
-    """The watches of one client in one event loop."""
+    """Waits for holds to close, sharing one subscription per account and relayer."""
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
@@ -66,7 +69,7 @@ class HoldWatcher:
     async def confirmed(
         self, payment: BegunPayment, signer: Signer | SigningKey | None
     ) -> HistoryRecord | None:
-        """Returns the end as two nodes have it; None while the hold is open."""
+        """Returns the record that closed a hold, confirmed by two nodes, or None if open."""
         wanted = replace(_wanted(payment), since_ns=payment.timestamp_ns)
         return await first_confirmed(
             self._connection,
@@ -79,7 +82,7 @@ class HoldWatcher:
     async def _search(
         self, payment: BegunPayment, signer: Signer | SigningKey | None
     ) -> HistoryRecord | int:
-        """Returns the end from the history, or the sequence number before which there is none."""
+        """Returns the record that closed the hold, or else the next sequence number."""
         wanted, token = replace(_wanted(payment), since_ns=payment.timestamp_ns), b""
         while True:
             page = await self._history.page(
@@ -99,10 +102,10 @@ class HoldWatcher:
     async def wait(
         self, payment: BegunPayment, signer: Signer | SigningKey | None
     ) -> HistoryRecord:
-        """Waits until one node says that a hold has ended.
+        """Waits for one node to report the record that closes a payment's hold.
 
         Raises:
-            TallystickError: The key may not read the history, or the client was closed.
+            TallystickError: The key cannot read the history, or the client was closed.
         """
         reader, since = self._connection.signers.key_to_read(signer), payment.sequence + 1
         key = payment.account, payment.agent_account, reader.public_key
@@ -132,7 +135,7 @@ class HoldWatcher:
         return news
 
     async def _look(self, watch: _Watch, payment: BegunPayment, reader: SigningKey) -> None:
-        with suppress(TallystickError):  # the watch reports what is wrong
+        with suppress(TallystickError):  # the subscription reports any error
             for delay_s in limits.FIRST_LOOKS_S:
                 await asyncio.sleep(delay_s)
                 found = await self._search(payment, reader)
@@ -141,7 +144,10 @@ class HoldWatcher:
                     return
 
     async def _follow(self, watch: _Watch, payment: BegunPayment, reader: SigningKey) -> None:
-        """Goes on through outages of the ledger: each payment has its own deadline."""
+        """Streams the account's history into `watch`, reconnecting after failures.
+
+        Retries indefinitely, because each payment has its own deadline.
+        """
         position = watch.since
         while True:
             try:
@@ -152,7 +158,7 @@ class HoldWatcher:
                     async for record in records:
                         watch.note(record)
                         position = record.sequence + 1
-            except asyncio.CancelledError:  # by gRPC, if anybody still waits
+            except asyncio.CancelledError:  # if there are still waiters, gRPC cancelled the call
                 watch.fail(ConnectionFailed("The client was closed."))
                 raise
             except TallystickError as error:
@@ -163,10 +169,16 @@ class HoldWatcher:
 
 
 def _wanted(payment: BegunPayment) -> HistoryFilter:
-    """A filter by kinds would leave expired holds out."""
+    """Returns a filter for executed records between the payer and the relayer.
+
+    It does not filter by kind, which would omit expired holds.
+    """
     return HistoryFilter(outcome=Outcome.EXECUTED, counterparty=payment.agent_account)
 
 
 def _ended_by(record: HistoryRecord) -> Iterator[bytes]:
-    """The first of these decides: after a capture without a delivery none can follow."""
+    """Yields the IDs of the holds that a record captured, released or expired.
+
+    The first such record is decisive: no delivery can follow a capture without one.
+    """
     return (each.origin for each in record.effects if each.cause in _ENDS)

@@ -1,7 +1,7 @@
-"""One HTTP request to a server that nobody trusts.
+"""A minimal HTTP client for requests to untrusted relayers.
 
-The answer is bounded in size and time. There are no redirects, proxies, cookies or compression.
-TLS goes by the authorities of the system, or by `SSL_CERT_FILE`.
+Responses are limited in size and time. Redirects, proxies, cookies and compression are not
+supported. TLS uses the system's CAs, or `SSL_CERT_FILE`.
 """
 
 import asyncio
@@ -20,7 +20,10 @@ _NOT_NOW: Final = frozenset({429, 500, 502, 503, 504})
 
 
 class BadResponseError(Exception):
-    """An agent gave no usable answer. The text continues a sentence that begins with its name."""
+    """A relayer gave no usable response.
+
+    The message is written to follow the relayer's name in a sentence.
+    """
 
     def __init__(self, reason: str, *, may_pass: bool = False) -> None:
         super().__init__(reason)
@@ -28,10 +31,10 @@ class BadResponseError(Exception):
 
 
 async def get(url: str, max_bytes: int, within_s: float) -> str:
-    """Returns the text at a URL that `require_url` has checked.
+    """Fetches the text at a URL that `require_url` has validated.
 
     Raises:
-        BadResponseError: There is none within these bounds.
+        BadResponseError: No valid response arrived within the size and time limits.
     """
     try:
         async with asyncio.timeout(within_s):
@@ -69,7 +72,7 @@ async def _get(url: str, max_bytes: int) -> bytes:
 async def _read_response(
     connection: h11.Connection, reader: asyncio.StreamReader, max_bytes: int
 ) -> bytes:
-    """Returns the body of a 200 response.
+    """Returns the body of a 200 response of at most `max_bytes` bytes.
 
     Raises:
         BadResponseError: The status is not 200, or the body is larger than `max_bytes`.

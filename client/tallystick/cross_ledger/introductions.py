@@ -1,10 +1,10 @@
-"""Introductions: signed texts that make an account known to those who want to pay it.
+"""Introductions: signed files that identify a remote payee or a relayer.
 
-A payee's introduction tells payers on other ledgers its ledger, account and unit. An agent's tells
-payers on its own ledger its account, the key that signs its offers, and where to ask for them.
+A payee's introduction gives its ledger, account and unit to payers on other ledgers. A relayer's
+gives its account, offer-signing key and URL to payers on its own ledger.
 
-The signature shows that nothing was changed since the key signed it. It does not show whose key
-that is: compare the fingerprint with the owner's, as you would confirm a bank account.
+The signature proves that the content is unchanged, but not who owns the key. Confirm the
+fingerprint with the owner, as you would a bank account number.
 """
 
 import base64
@@ -36,19 +36,21 @@ _FINGERPRINT_BYTES: Final = 16
 
 @dataclass(frozen=True, slots=True)
 class Introduction:
-    """An introduction whose signature was checked; `parse` and `make_introduction` make one.
+    """A signed description of a payee's or relayer's account and its ledger.
+
+    Create one with `parse` or `make_introduction`, which verify the signature.
 
     Attributes:
-        history: The account's ledger: its genesis, and who its nodes were and are.
-        account: The account.
-        unit: Its unit.
+        history: The genesis and membership history of the account's ledger.
+        account: The account's ID.
+        unit: The ID of the account's unit.
         symbol: The unit's symbol on that ledger.
-        exponent: The unit's decimal places.
-        name: What the owner suggests to call the account.
-        ledger_name: What it suggests to call the ledger.
-        key: The key that signed this. An agent signs its offers with it.
-        url: Where an agent answers, without a slash at the end; empty for a payee.
-        text: The file's content.
+        exponent: The unit's number of decimal places.
+        name: The owner's suggested name for the account.
+        ledger_name: The owner's suggested name for the ledger.
+        key: The key that signed the introduction. A relayer also signs its offers with it.
+        url: The relayer's URL, without a trailing slash. Empty for a payee.
+        text: The contents of the introduction file.
     """
 
     history: History = field(repr=False)
@@ -69,27 +71,27 @@ class Introduction:
 
     @property
     def ledger_id(self) -> LedgerId:
-        """The id of the account's ledger."""
+        """The ID of the account's ledger."""
         return self.genesis.ledger_id
 
     @property
     def fingerprint(self) -> str:
-        """Digits to compare with the owner's; they stand for key, ledger, account and unit."""
+        """A short hash of the key, ledger, account and unit, to confirm with the owner."""
         named = (self.key, self.ledger_id, self.account, self.unit, bytes([self.exponent]))
         digest = hashlib.sha256(b"".join((FORMAT.encode(), *named, self.symbol.encode()))).digest()
         return digest[:_FINGERPRINT_BYTES].hex("-", 2)
 
     @classmethod
     def parse(cls, text: str) -> Self:
-        """Reads and checks an introduction.
+        """Parses an introduction and verifies its signature.
 
         Raises:
-            InvalidArgument: It is none, or was changed after it was signed.
+            InvalidArgument: The text is malformed, or was modified after signing.
         """
         try:
             if len(text) > limits.MAX_INTRODUCTION_BYTES:
                 raise FieldError(f"it has more than {limits.MAX_INTRODUCTION_BYTES:,} characters")
-            text = text.removeprefix("\ufeff")  # as `Path.read_text` leaves it
+            text = text.removeprefix("\ufeff")  # `Path.read_text` keeps the byte-order mark
             content = signed_json.parse_text(FORMAT, text, _NAMES)
             key = PublicKey(signed_json.bytes_of("key", content["key"], KEY_BYTES))
             signed_json.require_signature(content, key)
@@ -130,21 +132,21 @@ def make_introduction(
     ledger_name: str = "",
     url: str = "",
 ) -> Introduction:
-    """Signs an introduction, without asking the ledger; its `text` is the file.
+    """Creates and signs an introduction offline. Its `text` is the file's contents.
 
     Args:
-        key: Of the account's owner. For an agent, the key that signs its offers.
-        ledger: The genesis of the account's ledger, or its members file if its nodes have changed.
-        account: The account.
-        unit: Its unit.
+        key: A key of the account's owner. For a relayer, the key that signs its offers.
+        ledger: The genesis of the account's ledger, or its members file if membership has changed.
+        account: The account's ID.
+        unit: The ID of the account's unit.
         symbol: The unit's symbol.
-        exponent: The unit's decimal places.
-        name: What payers might call the account.
-        ledger_name: What they might call the ledger; empty for the last part of its origin.
-        url: Where an agent answers; empty for a payee.
+        exponent: The unit's number of decimal places.
+        name: A suggested name for the account.
+        ledger_name: A suggested name for the ledger. Defaults to the last part of its origin.
+        url: The relayer's URL. Leave it empty for a payee.
 
     Raises:
-        InvalidArgument: A name, the unit or the URL is not valid.
+        InvalidArgument: A name, the unit or the URL is invalid.
     """
     members = ledger if isinstance(ledger, MembersFile) else MembersFile(ledger)
     last_part = re.findall("[a-z0-9][^/]*", f"ledger/{members.genesis.origin}")[-1]
@@ -158,17 +160,17 @@ def make_introduction(
         "url": url,
         "key": key.public_key.hex(),
         "genesis": to_base64(members.genesis.encode()),
-        # Where the nodes are reached is nothing that strangers need to know.
+        # Omit the nodes' addresses, which outsiders do not need.
         "members": MembersFile(members.genesis, members.steps).encode() if members.steps else "",
     }
     return Introduction.parse(signed_json.sign_text(FORMAT, content, key))
 
 
 def require_url(url: str) -> str:
-    """Returns an agent's URL without a slash at its end.
+    """Validates a relayer's URL and returns it without a trailing slash.
 
     Raises:
-        InvalidArgument: It is not http or https, or has more than host, port and a plain path.
+        InvalidArgument: The URL is not HTTP(S), or has more than a host, a port and a simple path.
     """
     try:
         if _URL.fullmatch(url) and (parts := urlsplit(url)).hostname and parts.port != 0:

@@ -1,7 +1,8 @@
-"""What an agent asks for a payment to another ledger, signed by its key on the payer's ledger.
+"""Route offers: the signed rates and fees that a relayer publishes.
 
-An offer binds nobody on the ledger. The payer reserves its price, and the agent pays or gives the
-money back. The signature lets the payer take offers over a connection that it does not trust.
+The ledger does not enforce an offer: the payer reserves the price, and the relayer either pays or
+releases the hold. Offers are signed with the relayer's key on the payer's ledger, so they can be
+fetched over an untrusted connection.
 """
 
 from collections.abc import Iterable
@@ -18,7 +19,7 @@ from tallystick_ledger.limits import HASH_BYTES, ID_BYTES, MAX_AMOUNT, MAX_U32, 
 from tallystick_ledger.signing.keys import SigningKey
 
 FORMAT: Final = "tallystick/route-offers/v1"
-MAX_DELIVERED: Final = (1 << 96) - 1  # what a destination has room for
+MAX_DELIVERED: Final = (1 << 96) - 1  # the largest amount that fits in a destination
 _MILLION: Final = 1_000_000
 _LENGTHS: Final = {
     "from_ledger": HASH_BYTES,
@@ -42,23 +43,25 @@ _RANGES: Final = {
 
 @dataclass(frozen=True, slots=True)
 class RouteOffer:
-    """The terms of one route. Amounts are in the smallest steps of their units.
+    """A relayer's rate, fees and limits for payments from one ledger to another.
+
+    All amounts are in minor units.
 
     Attributes:
         from_ledger: The payer's ledger.
-        agent_account: The agent's account on it, for which the payer reserves.
-        from_unit: The unit of that account.
+        agent_account: The relayer's account on the payer's ledger, which the hold pays.
+        from_unit: The unit that the payer pays in.
         to_ledger: The payee's ledger.
-        to_unit: The unit that the payee gets.
-        pays: So many steps of `from_unit` buy `gets` steps of `to_unit`.
-        gets: See `pays`.
-        fee: For each payment, in `from_unit`.
-        fee_ppm: A further fee, in millionths of the converted amount.
-        least: The smallest payment, in `to_unit`.
-        most: The largest.
-        margin_s: The agent begins a payment only while its hold lives at least so much longer.
-        arrival_ms: How long it usually takes until the payee has the money.
-        valid_until_ns: When the offer ends, in nanoseconds since 1970.
+        to_unit: The unit that the payee receives.
+        pays: The amount of `from_unit` that buys `gets` of `to_unit`.
+        gets: The amount of `to_unit` that `pays` buys.
+        fee: The fixed fee per payment, in `from_unit`.
+        fee_ppm: An additional fee, in parts per million of the converted amount.
+        least: The minimum payment, in `to_unit`.
+        most: The maximum payment, in `to_unit`.
+        margin_s: The minimum remaining hold lifetime for the relayer to start a payment.
+        arrival_ms: The typical time until the payee receives the funds.
+        valid_until_ns: When the offer expires, in Unix nanoseconds.
     """
 
     from_ledger: LedgerId
@@ -77,23 +80,23 @@ class RouteOffer:
     valid_until_ns: int
 
     def __post_init__(self) -> None:
-        """Raises InvalidArgument for a value out of range."""
+        """Raises InvalidArgument if a field is out of range."""
         build(self._check)
 
     def converted(self, amount: int) -> int:
-        """Returns what `amount` for the payee costs before fees, rounded up."""
+        """Converts `amount` from the payee's unit to the payer's, rounding up."""
         return -(-amount * self.pays // self.gets)
 
     def fee_of(self, amount: int) -> int:
-        """Returns both fees for a payment that gives the payee `amount`, rounded up."""
+        """Returns the total fee for delivering `amount`, rounded up."""
         return self.fee - (-self.converted(amount) * self.fee_ppm // _MILLION)
 
     def price(self, amount: int) -> int:
-        """Returns all that the payer pays so that the payee gets `amount`."""
+        """Returns the total price of delivering `amount`, including the fee."""
         return self.converted(amount) + self.fee_of(amount)
 
     def amount_for(self, price: int) -> int:
-        """Returns the most that the payee can get for this price; looks at no `least` or `most`."""
+        """Returns the largest amount that `price` buys, ignoring `least` and `most`."""
         converted = max(0, price - self.fee) * _MILLION // (_MILLION + self.fee_ppm)
         return converted * self.gets // self.pays
 
@@ -107,10 +110,10 @@ class RouteOffer:
 
 
 def sign_offers(offers: Iterable[RouteOffer], key: SigningKey) -> str:
-    """Returns the text that an agent serves.
+    """Signs route offers and returns them as JSON text.
 
     Raises:
-        InvalidArgument: There are more than `limits.MAX_ROUTE_OFFERS`.
+        InvalidArgument: There are more than `limits.MAX_ROUTE_OFFERS` offers.
     """
     listed = [
         {name: value.hex() if name in _LENGTHS else value for name, value in asdict(each).items()}
@@ -122,10 +125,12 @@ def sign_offers(offers: Iterable[RouteOffer], key: SigningKey) -> str:
 
 
 def read_offers(text: str, public_key: bytes) -> list[RouteOffer]:
-    """Reads the text of `sign_offers`. The caller checks ledgers, account, units and validity.
+    """Parses route offers and verifies that `public_key` signed them.
+
+    The caller must check the ledgers, account, units and expiry.
 
     Raises:
-        InvalidArgument: It is no such text, or this key did not sign it.
+        InvalidArgument: The text is malformed, or was not signed by this key.
     """
     try:
         if len(text) > limits.MAX_OFFERS_BYTES:

@@ -1,7 +1,7 @@
-"""Turns the end of a payment's hold into two verified receipts, or into an error that is true.
+"""Determines and verifies the outcomes of cross-ledger payments.
 
-Once money is on hold, whatever goes wrong is a `PaymentError` with that hold: a caller must never
-take a failed read for a payment that was not made.
+Once funds are on hold, every failure is raised as a `PaymentError` that identifies the hold, so
+that a caller never mistakes a failed read for a payment that was not made.
 """
 
 import asyncio
@@ -39,11 +39,11 @@ from tallystick_ledger.signing.keys import SigningKey
 
 
 class Outcomes:
-    """Follows the payments of one client in one event loop.
+    """Waits for cross-ledger payments to finish and collects their proofs.
 
     Attributes:
-        loop: That loop.
-        agents: Asks agents.
+        loop: The event loop that this object is bound to.
+        agents: The client for requests to relayers.
     """
 
     def __init__(self, connection: Connection, known: RemoteAddressBook) -> None:
@@ -64,14 +64,14 @@ class Outcomes:
         *,
         is_new: bool,
     ) -> BridgedPayment:
-        """Waits for the end of a hold, and proves it; see `bridges.outcome`."""
+        """Waits for a payment to finish, and returns it with proof of delivery."""
         until_s = self.loop.time() + within_s
         try:
             end = None if is_new else await self._ends.confirmed(payment, signer)
             if end is None:
                 async with asyncio.timeout_at(until_s):
                     end = await self._ends.wait(payment, signer)
-                # A receipt proves a capture. That the money is back takes a second node's word.
+                # A receipt proves a capture, but returned funds need confirmation by a second node.
                 if not isinstance(_ending(payment, end), Capture):
                     end = await self._ends.confirmed(payment, signer)
             if end is None:
@@ -134,7 +134,7 @@ class Outcomes:
     async def _capture(
         self, payment: BegunPayment, sequence: int, signer: Signer | SigningKey | None
     ) -> SignedReceipt:
-        """Gets the signatures of all nodes, or of a majority while a node is away."""
+        """Returns a signed receipt for the capture, from all nodes or else a majority."""
         found = None
         async with self._turns:
             if self.loop.time() - self._node_missed_s > limits.SILENT_AGENT_S:
@@ -160,7 +160,7 @@ class Outcomes:
         return await self.agents.receipt(agent, payee, sequence, payment.hold)
 
     def _parties(self, payment: BegunPayment) -> tuple[Introduction, Introduction]:
-        """Returns the agent, and somebody on the payee's ledger."""
+        """Returns the introductions of the relayer and of a payee on the target ledger."""
         if payment.route is not None:
             return self._known.get(payment.route.agent), self._known.get(payment.route.payee)
         agents, payees = self._known.agents().values(), self._known.one_of_each_ledger().values()
@@ -173,7 +173,7 @@ class Outcomes:
 
 
 def _ending(payment: BegunPayment, end: HistoryRecord) -> Record | Raw | None:
-    """Returns the record that ended the hold; None if it has expired."""
+    """Returns the record that closed the hold, or None if the hold expired."""
     if (Cause.EXPIRY, payment.hold) in ((each.cause, each.origin) for each in end.effects):
         return None
     try:

@@ -1,6 +1,6 @@
-"""A payment to another ledger: as an agent offers it, while it is under way, and when it is paid.
+"""Routes and results of cross-ledger payments.
 
-Prices and fees are in the smallest steps of the payer's unit, amounts in those of the payee's.
+Prices and fees are in the payer's minor units, and amounts are in the payee's.
 """
 
 from dataclasses import dataclass, field
@@ -14,14 +14,14 @@ from tallystick_ledger.records import Destination
 
 @dataclass(frozen=True, slots=True)
 class Route:
-    """What one agent asks for one payment.
+    """A relayer's terms for one payment to a payee on another ledger.
 
     Attributes:
-        agent: Its name in the address book.
-        payee: The payee's name there.
-        amount: What the payee gets.
-        held_s: For how long the money stays on hold if the agent does nothing.
-        offer: The agent's terms.
+        agent: The relayer's name in the address book.
+        payee: The payee's name in the address book.
+        amount: The amount that the payee receives.
+        held_s: How long the funds stay on hold if the relayer does nothing.
+        offer: The relayer's offer.
     """
 
     agent: str
@@ -32,39 +32,41 @@ class Route:
 
     @property
     def price(self) -> int:
-        """All that the payer pays, the fee included."""
+        """The total price including the fee, in the payer's minor units."""
         return self.offer.price(self.amount)
 
     @property
     def fee(self) -> int:
-        """The part of the price that is the agent's fee."""
+        """The relayer's fee, in the payer's minor units."""
         return self.offer.fee_of(self.amount)
 
     @property
     def rate(self) -> tuple[int, int]:
-        """So many steps of the payer's unit buy so many of the payee's."""
+        """The exchange rate, as `(payer's minor units, payee's minor units)`."""
         return self.offer.pays, self.offer.gets
 
     @property
     def arrival_ms(self) -> int:
-        """How long it usually takes until the payee has the money, as the agent says."""
+        """The relayer's estimate of the delivery time, in milliseconds."""
         return self.offer.arrival_ms
 
 
 @dataclass(frozen=True, slots=True)
 class BegunPayment:
-    """A payment for which money was reserved; `client.bridges.outcome` says how it ends.
+    """A cross-ledger payment whose hold has been placed.
+
+    Pass it to `client.bridges.outcome` to wait for the result.
 
     Attributes:
-        hold: The id of its hold.
-        account: The account that pays.
-        agent_account: The agent's account on the same ledger.
-        destination: The payee, and what it gets.
-        price: What was reserved.
-        sequence: Sequence number of the RESERVE.
-        timestamp_ns: Its time.
-        expires_at_ns: When the money comes back if the agent does nothing.
-        route: None if an earlier call began the payment, and this one found it in the history.
+        hold: The ID of the payment's hold.
+        account: The debited account.
+        agent_account: The relayer's account on the payer's ledger.
+        destination: The payee and the amount that it receives.
+        price: The amount reserved.
+        sequence: The sequence number of the RESERVE record.
+        timestamp_ns: The timestamp of the RESERVE record.
+        expires_at_ns: When the funds are returned if the relayer does nothing.
+        route: The chosen route, or None if the payment was found in the account's history.
     """
 
     hold: HoldId
@@ -78,7 +80,7 @@ class BegunPayment:
     route: Route | None = None
 
     def taking(self, reference: int | str) -> ReferenceTaken:
-        """Returns the error for another payment that wants this one's reference."""
+        """Returns the error for reusing this payment's reference in a different payment."""
         return ReferenceTaken(
             f"Reference {reference} was used for another payee or amount, in the payment of hold "
             f"{self.hold.hex()}.",
@@ -88,16 +90,18 @@ class BegunPayment:
 
 @dataclass(frozen=True, slots=True)
 class BridgedPayment:
-    """A payment that has arrived. Both receipts were verified, and that they are a pair.
+    """A completed cross-ledger payment, with signed receipts from both ledgers.
+
+    Both receipts have been verified, and checked against each other.
 
     Attributes:
-        hold: The id of its hold.
-        amount: What the payee got.
-        price: What the payer paid, the fee included.
-        fee: The agent's fee; None for a payment from the history, which has only the price.
-        sequence: Sequence number of the RESERVE.
-        capture: The receipt of the charge, on the payer's ledger.
-        transfer: The receipt of the transfer to the payee, on the payee's ledger.
+        hold: The ID of the payment's hold.
+        amount: The amount that the payee received.
+        price: The amount that the payer paid, including the fee.
+        fee: The relayer's fee, or None if the payment was found in the account's history.
+        sequence: The sequence number of the RESERVE record.
+        capture: The receipt of the capture on the payer's ledger.
+        transfer: The receipt of the transfer on the payee's ledger.
     """
 
     hold: HoldId

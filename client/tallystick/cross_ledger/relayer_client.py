@@ -1,8 +1,8 @@
-"""What a payer asks agents: their offers, and the receipts of their transfers.
+"""Fetches offers and receipts from relayers over HTTP.
 
-Nothing that an agent says counts without a signature: its own under offers, those of the other
-ledger's nodes under a receipt and under each step of a members file. Concurrent payments share one
-request for offers, and its answer for a moment.
+Only signed data is trusted. The relayer signs its offers, and the other ledger's nodes sign
+receipts and membership changes. Concurrent payments share one request for offers, and the response
+is cached briefly.
 """
 
 import asyncio
@@ -29,7 +29,7 @@ _SHOWN_CHARACTERS: Final = 200
 
 @dataclass(frozen=True, slots=True)
 class _Response:
-    """An agent's offers, or why there are none; times are the event loop's."""
+    """A relayer's cached offers, or the reason it gave none, in event loop time."""
 
     offers: list[RouteOffer] | str
     at_s: float
@@ -37,7 +37,7 @@ class _Response:
 
 
 class RelayerClient:
-    """Asks agents, for one client in one event loop."""
+    """Fetches and verifies relayers' offers and receipts, and caches the offers."""
 
     def __init__(self, connection: Connection, known: RemoteAddressBook) -> None:
         self._connection = connection
@@ -48,11 +48,12 @@ class RelayerClient:
         self._turns: dict[str, asyncio.Semaphore] = {}
 
     async def offers(self, agent: Introduction, since_s: float | None) -> list[RouteOffer] | str:
-        """Returns an agent's signed offers, or a `BadResponseError`'s text.
+        """Returns a relayer's offers, or the reason they could not be fetched.
 
         Args:
-            agent: Whom to ask.
-            since_s: The answer must be no older than this time of the loop; None for a recent one.
+            agent: The relayer to query.
+            since_s: The event loop time of the oldest acceptable response, or None for any recent
+                one.
         """
         key = agent.url, agent.key
         heard = self._heard.get(key)
@@ -64,7 +65,7 @@ class RelayerClient:
         return (await asyncio.shield(self._asking[key])).offers
 
     def forget_offers(self) -> None:
-        """Has the next payment ask again."""
+        """Clears the cached offers, but keeps the cached failures."""
         self._heard = {key: each for key, each in self._heard.items() if not _has_offers(each)}
 
     async def _ask(self, agent: Introduction) -> _Response:
@@ -77,7 +78,7 @@ class RelayerClient:
             offers = str(error)
         except InvalidArgument as error:
             offers = f"sends offers that are not valid ({_shown(error.__cause__ or error.details)})"
-        # An agent that hangs must not hold up each payment that another one takes.
+        # An unresponsive relayer must not delay every payment that uses another one.
         is_silent = isinstance(offers, str) and self._clock_s() - began_s > limits.OFFERS_KEPT_S / 2
         heard = _Response(
             offers, self._clock_s(), limits.SILENT_AGENT_S if is_silent else limits.OFFERS_KEPT_S
@@ -88,12 +89,12 @@ class RelayerClient:
     async def receipt(
         self, agent: Introduction, payee: Introduction, sequence: int, hold: HoldId
     ) -> SignedReceipt:
-        """Returns a receipt that a majority of the nodes of the payee's ledger has signed.
+        """Fetches and verifies the receipt of the transfer on the payee's ledger.
 
-        The caller checks what it is about.
+        A majority of that ledger's nodes must have signed it. The caller checks its content.
 
         Raises:
-            BadResponseError: The agent shows none.
+            BadResponseError: The relayer provided no valid receipt.
         """
         ledger, history = payee.ledger_id.hex(), self._known.history(payee)
         path = f"receipts/{ledger}/{sequence}/{hold.hex()}"
@@ -110,7 +111,7 @@ class RelayerClient:
         return receipt
 
     async def _newer(self, agent: Introduction, history: History) -> History:
-        """Asks who the nodes of a ledger are; returns `history` unless the agent proves more."""
+        """Fetches a newer membership history from the relayer, or returns `history`."""
         path = f"members/{history.genesis.ledger_id.hex()}"
         try:
             file = MembersFile.parse(await self._get(agent, path, limits.MAX_INTRODUCTION_BYTES))
@@ -123,7 +124,7 @@ class RelayerClient:
         return newer
 
     async def _get(self, agent: Introduction, path: str, max_bytes: int) -> str:
-        """Asks again for some seconds while the agent is away, or says "not now"."""
+        """Fetches a path from a relayer, retrying temporary failures with backoff."""
         turns = self._turns.setdefault(agent.url, asyncio.Semaphore(limits.RECEIPTS_AT_ONCE))
         backoff = Backoff(self._connection.environment.jitter)
         async with turns:
@@ -149,5 +150,5 @@ def _verify(receipt: SignedReceipt, history: History) -> None:
 
 
 def _shown(cause: object) -> str:
-    """A cause may quote the agent: it becomes one short line without control characters."""
+    """Truncates and escapes untrusted text for display in a terminal."""
     return for_terminal(str(cause)[:_SHOWN_CHARACTERS])

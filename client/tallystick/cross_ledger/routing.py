@@ -1,4 +1,4 @@
-"""Chooses among the offers of agents, and says of each agent without a route why it has none."""
+"""Selects the best route among a relayer's offers."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -12,7 +12,7 @@ from tallystick_ledger.limits import MAX_AMOUNT
 
 @dataclass(frozen=True, slots=True)
 class RouteRequest:
-    """The payment that the caller wants; the fields are the arguments of `bridges.routes`."""
+    """A payer's requirements for a cross-ledger payment."""
 
     name: str
     payee: Introduction
@@ -25,7 +25,10 @@ class RouteRequest:
     def route(
         self, name: str, agent: Introduction, offers: list[RouteOffer], now_ns: int
     ) -> Route | str:
-        """Returns the best route of an agent, or why it has none, in words that follow its name."""
+        """Returns the relayer's best acceptable route, or the reason there is none.
+
+        The reason is written to follow the relayer's name in a sentence.
+        """
         ends = agent.ledger_id, agent.account, agent.unit, self.payee.ledger_id, self.payee.unit
         routes = [
             Route(
@@ -62,12 +65,12 @@ class RouteRequest:
 
 
 def order(route: Route) -> tuple[int, int, int, float]:
-    """Sorts the best route first: the most for the payee, the cheapest, the quickest."""
+    """Returns a sort key that ranks routes by amount, price, speed and hold time."""
     return -route.amount, route.price, route.arrival_ms, route.held_s
 
 
 def writer(party: Introduction) -> Callable[[int], str]:
-    """Returns what writes amounts in the unit of an introduced account."""
+    """Returns a function that formats amounts in the party's unit."""
     return lambda steps: format_amount(steps, party.symbol, party.exponent)
 
 

@@ -1,9 +1,8 @@
-"""JSON objects with a signature: the form of introductions and of an agent's offers.
+"""Signs and parses the JSON documents used for introductions and offers.
 
-The object names its `format`, and has the signature in hexadecimal digits as `signature`. The key
-signs the format, a zero byte, and the object without `signature` as JSON in ASCII, with sorted keys
-and without spaces. So an editor may indent the file anew, and a text of one format is none of
-another.
+A document has a `format` and a hex `signature`. The signed message is the format, a zero byte, and
+the object without `signature` as ASCII JSON with sorted keys and no spaces. Reformatting a file
+therefore keeps it valid, and a signature cannot be reused for another format.
 """
 
 import json
@@ -19,16 +18,16 @@ _DIGITS: Final = frozenset("0123456789abcdef")
 
 
 def sign_text(kind: str, content: Mapping[str, object], key: SigningKey) -> str:
-    """Returns the text of a signed object; `kind` is its format."""
+    """Returns `content` as a signed JSON document in the format `kind`."""
     whole = {"format": kind, **content}
     return json.dumps(whole | {"signature": key.sign(_message(whole)).hex()}, indent=1) + "\n"
 
 
 def parse_text(kind: str, text: str, names: Collection[str]) -> dict[str, Any]:
-    """Reads an object of this format with exactly these keys; does not check its signature.
+    """Parses a JSON document in the format `kind`, without verifying its signature.
 
     Raises:
-        LedgerError: It is none.
+        LedgerError: The text is not JSON, or has the wrong format or keys.
     """
     content = parse_json(text)
     if not isinstance(content, dict) or content.get("format") != kind:
@@ -37,7 +36,7 @@ def parse_text(kind: str, text: str, names: Collection[str]) -> dict[str, Any]:
 
 
 def require_signature(content: Mapping[str, object], key: bytes) -> None:
-    """Raises FieldError unless this key signed what `parse_text` returned."""
+    """Raises FieldError unless `key` signed the document."""
     signature = bytes_of("signature", content["signature"], SIGNATURE_BYTES)
     signed = {name: value for name, value in content.items() if name != "signature"}
     if not is_valid_signature(key, _message(signed), signature):
@@ -45,14 +44,14 @@ def require_signature(content: Mapping[str, object], key: bytes) -> None:
 
 
 def object_of(name: str, value: object, names: Collection[str]) -> dict[str, Any]:
-    """Returns an object that has exactly these keys; raises FieldError for anything else."""
+    """Returns `value`, or raises FieldError unless it has exactly the keys `names`."""
     if not isinstance(value, dict) or value.keys() != set(names):
         raise FieldError(f"{name} must be an object with {', '.join(names)}")
     return value
 
 
 def bytes_of(name: str, value: object, length: int) -> bytes:
-    """Reads so many bytes in hexadecimal digits; raises FieldError for anything else."""
+    """Decodes a lowercase hex string of `length` bytes, or raises FieldError."""
     if not isinstance(value, str) or len(value) != 2 * length or not _DIGITS.issuperset(value):
         raise FieldError(f"{name} must be {2 * length} hexadecimal digits")
     return bytes.fromhex(value)

@@ -1,25 +1,25 @@
-"""What can go wrong, as types.
+"""The exceptions that the SDK raises.
 
     TallystickError
-    ├── ConfigurationError            profile, key file or CA: nothing was sent
-    ├── InvalidArgument (ValueError)  not a valid argument: nothing was built or sent
+    ├── ConfigurationError            bad profile, key file or CA: nothing was sent
+    ├── InvalidArgument (ValueError)  invalid argument: nothing was sent
     │   └── InvalidVoucher, InvalidQuote
-    ├── ConnectionFailed              no node was reached: nothing was ordered or read
-    ├── AccessDenied                  not authenticated, or not allowed
-    ├── ProtocolError                 a node's answer breaks the protocol
-    ├── LedgerForked                  two signed histories of one ledger contradict each other
-    │   └── LedgerRestored            it goes on from a back-up, by decision of its operators
+    ├── ConnectionFailed              no node was reachable: nothing was committed or read
+    ├── AccessDenied                  not authenticated or not authorized
+    ├── ProtocolError                 a node's response violates the protocol
+    ├── LedgerForked                  two signed histories of one ledger conflict
+    │   └── LedgerRestored            the operators restored the ledger from a backup
     ├── HoldExhausted                 the hold cannot cover more usage: end the stream
-    ├── OutcomeUnknown                sent, but the outcome is not known: resolve it
-    ├── NoRoute, ReferenceTaken       a payment to another ledger was not begun
-    ├── PaymentError                  one was begun; `hold` names it
-    │   ├── PaymentReturned           the money is back
+    ├── OutcomeUnknown                sent, but the outcome is unknown: call `resolve`
+    ├── NoRoute, ReferenceTaken       a cross-ledger payment was not started
+    ├── PaymentError                  a cross-ledger payment was started: see `hold`
+    │   ├── PaymentReturned           the funds were returned
     │   │   └── PaymentExpired
     │   └── PaymentUnderWay, PaymentUnproved
-    ├── Refused                       the whole envelope was not executed
+    ├── Refused                       the whole envelope was rejected
     │   ├── Overloaded: StorageFull   no capacity; the nodes' disks are full
     │   └── NoLeader, TooLate, IdConflict, UnknownKey, InvalidEnvelope
-    └── RecordRefused                 one record was ordered and refused; `index` names it
+    └── RecordRefused                 one committed record was rejected: see `index`
         ├── NotFound
         │   ├── AccountNotFound, UnitNotFound, HoldNotFound, PrincipalNotFound, KeyNotFound
         │   ├── ChannelNotFound, CardNotFound, NameNotFound, CitedNotFound, DisputeNotFound
@@ -47,8 +47,8 @@
         ├── NettingRefused, GrantRefused, LimitExceeded, CapExceeded
         └── AtomicAborted, InvalidRecord
 
-All of them have the attributes of `TallystickError`, such as a stable `code` and advice. Amounts
-that are not an `int`, such as a bool or float, raise TypeError before anything is built.
+Every error has the attributes of `TallystickError`, including a stable `code` and `advice`. An
+amount that is not an `int`, such as a bool or a float, raises TypeError before anything is sent.
 """
 
 from tallystick.errors.base import *  # noqa: F403 - each module's public names are these
@@ -56,7 +56,7 @@ from tallystick.errors.bridges import *  # noqa: F403
 from tallystick.errors.records import *  # noqa: F403
 from tallystick.errors.refusals import *  # noqa: F403
 
-# Tracebacks, help and pickles name them by where programs import them from.
+# Use the public import path in tracebacks, help() and pickles.
 Receipt.__module__ = RecordResult.__module__ = "tallystick.results"  # noqa: F405
 for _each in [TallystickError, *vars().values()]:  # noqa: F405
     if isinstance(_each, type) and issubclass(_each, TallystickError):  # noqa: F405

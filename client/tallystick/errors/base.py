@@ -1,4 +1,4 @@
-"""The base class of all errors, and the errors that are not answers of the ledger."""
+"""The base exception, and the errors that do not come from ledger result codes."""
 
 from typing import ClassVar, Final
 
@@ -10,25 +10,25 @@ BY_CODE: Final[dict[Code, type["TallystickError"]]] = {}
 
 
 class TallystickError(Exception):
-    """The base class of all errors that the SDK raises.
+    """The base class of all SDK errors.
 
     Attributes:
-        code: A constant word, such as `INSUFFICIENT_FUNDS` or `OUTCOME_UNKNOWN`.
-        message: What happened, in a sentence that you can show to customers.
-        details: The same for operators of the program, with ids, addresses and amounts.
-        advice: What to do next, in a sentence.
+        code: A stable error code, such as `INSUFFICIENT_FUNDS` or `OUTCOME_UNKNOWN`.
+        message: A description that is safe to show to customers.
+        details: A description for your own logs, with IDs, addresses and amounts.
+        advice: A suggested next step.
         retryable: Whether the same call may succeed later.
-        codes: The codes of format.md section 11 that raise this class.
+        codes: The result codes (format.md section 11) that map to this class.
     """
 
     codes: ClassVar[tuple[Code, ...]] = ()
     code: str = "ERROR"
     retryable: bool = False
     default_advice: str = "See the message."
-    summary: ClassVar[str] = ""  # the message, if customers should not see `details`
+    summary: ClassVar[str] = ""  # replaces `details` in the customer-facing message
 
     def __init__(self, message: str, *, advice: str = "") -> None:
-        if message.endswith("?."):  # a reason ends with a question: "did you mean …?"
+        if message.endswith("?."):  # the reason ended with "did you mean …?"
             message = message[:-1]
         super().__init__(message)
         self.message, self.details = self.summary or message, message
@@ -41,40 +41,42 @@ class TallystickError(Exception):
             BY_CODE.setdefault(code, cls)
 
     def __reduce__(self) -> tuple[object, ...]:
-        """Copies all attributes without the constructor, whose arguments differ between classes."""
+        """Supports pickling and copying regardless of a subclass's constructor."""
         return TallystickError.__new__, (type(self), *self.args), vars(self)
 
     def __str__(self) -> str:
-        """Code, details and advice in one line."""
+        """Returns the code, the details and the advice."""
         return f"{self.code}: {self.details} {self.advice}".strip()
 
 
 class ConfigurationError(TallystickError):
-    """A profile, key file or certificate is missing or wrong; nothing was sent."""
+    """A profile, key file or certificate is missing or invalid. Nothing was sent."""
 
     code = "CONFIGURATION"
     default_advice = "Correct it and try again."
 
 
 class InvalidArgument(TallystickError, ValueError):  # noqa: N818 - says what happened
-    """An argument is not valid; nothing was built or sent."""
+    """An argument is invalid. Nothing was sent to the ledger."""
 
     code = "INVALID_ARGUMENT"
     default_advice = "Correct the argument."
 
 
 class InvalidVoucher(InvalidArgument):
-    """The channel's key did not sign this voucher, as the SDK found without asking the ledger."""
+    """Local verification found that the channel's key did not sign the voucher."""
 
     code = Code.BAD_VOUCHER.name
     default_advice = Code.BAD_VOUCHER.advice
 
 
 class HoldExhausted(TallystickError):  # noqa: N818 - says what happened
-    """The hold does not cover the usage, and could not be extended; `__cause__` says why.
+    """The observed usage exceeds the hold, and the hold could not be increased.
+
+    `__cause__` gives the reason.
 
     Attributes:
-        pinned: How much the hold covers and will be charged, in the unit's smallest step.
+        pinned: The amount that the hold covers and that will be captured, in minor units.
     """
 
     code = "HOLD_EXHAUSTED"
@@ -86,14 +88,14 @@ class HoldExhausted(TallystickError):  # noqa: N818 - says what happened
 
 
 class InvalidQuote(InvalidArgument):
-    """The key in the quote did not sign it, as the SDK found without asking the ledger."""
+    """Local verification found that the quote's signature is invalid."""
 
     code = Code.BAD_QUOTE.name
     default_advice = Code.BAD_QUOTE.advice
 
 
 class ConnectionFailed(TallystickError):  # noqa: N818 - says what happened
-    """No node was reached before the deadline; nothing was ordered or read."""
+    """No node was reachable before the deadline. Nothing was committed or read."""
 
     code = "CONNECTION_FAILED"
     summary = "Payments are not available at the moment."
@@ -105,7 +107,7 @@ class ConnectionFailed(TallystickError):  # noqa: N818 - says what happened
 
 
 class AccessDenied(TallystickError):  # noqa: N818 - says what happened
-    """The caller is not authenticated, or not allowed to do this."""
+    """The caller is not authenticated, or not authorized to make this request."""
 
     code = "ACCESS_DENIED"
     summary = "This is not allowed."
@@ -113,7 +115,7 @@ class AccessDenied(TallystickError):  # noqa: N818 - says what happened
 
 
 class ProtocolError(TallystickError):
-    """A node's answer breaks the protocol, or the node did not understand the request."""
+    """A node rejected the request as malformed, or sent an invalid response."""
 
     code = "PROTOCOL"
     summary = "Payments are not available at the moment."
@@ -121,10 +123,10 @@ class ProtocolError(TallystickError):
 
 
 class LedgerForked(TallystickError):  # noqa: N818 - says what happened
-    """Two checkpoints of one ledger contradict each other: there are two different logs.
+    """Two signed checkpoints of the ledger contradict each other.
 
     Attributes:
-        notes: Both signed texts. Together they prove the contradiction to anybody.
+        notes: The two signed checkpoints. Together they prove the fork to any third party.
     """
 
     code = "LEDGER_FORKED"
@@ -141,13 +143,13 @@ class LedgerForked(TallystickError):  # noqa: N818 - says what happened
 
 
 class LedgerRestored(LedgerForked):
-    """The operators have let the ledger go on from a back-up, without what came after it.
+    """The operators restored the ledger from a backup, and later records were lost.
 
     Attributes:
         notes: The earlier checkpoint and the new one.
-        last_sequence: Sequence number of the last record that is left of that time.
-        lost: How many envelopes of the earlier checkpoint are gone.
-        decisions: What the operators have signed: a text to keep, for `tallystick verify`.
+        last_sequence: The sequence number of the last record that survived the restore.
+        lost: The number of envelopes in the earlier checkpoint that were lost.
+        decisions: The operators' signed restore decisions. Keep them for `tallystick verify`.
     """
 
     code = "LEDGER_RESTORED"
@@ -168,16 +170,17 @@ class LedgerRestored(LedgerForked):
 
 
 class OutcomeUnknown(TallystickError):  # noqa: N818 - says what happened
-    """The envelope was sent; it may have been ordered, may still be, or never will be.
+    """An envelope was sent, but it is not known whether it was committed.
 
-    Do not send its records in another envelope until `client.resolve(error)` has returned NEVER. If
-    only one node has refused it, the error also has the class of the refusal, such as `Overloaded`.
+    Do not resend its records in a new envelope until `client.resolve(error)` returns NEVER. If only
+    one node rejected the envelope, the error is also an instance of that rejection's class, such as
+    `Overloaded`.
 
     Attributes:
-        envelope_id: 16 bytes, as in the header.
-        principal: Principal of the signing key; `resolve` needs both.
-        valid_until_ns: When it expires, in log time: it cannot be ordered afterwards.
-        envelope: The bytes; it is always safe to send them again.
+        envelope_id: The envelope's 16-byte ID.
+        principal: The signing key's principal, which `resolve` needs along with the ID.
+        valid_until_ns: The log time after which the envelope can no longer be committed.
+        envelope: The envelope's bytes, which are always safe to resubmit.
     """
 
     code = "OUTCOME_UNKNOWN"

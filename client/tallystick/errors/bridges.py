@@ -1,4 +1,4 @@
-"""The errors of payments to other ledgers."""
+"""Errors of cross-ledger payments."""
 
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
@@ -6,16 +6,16 @@ from typing import TYPE_CHECKING
 from tallystick.errors.base import TallystickError
 from tallystick_ledger.ids import AccountId, HoldId
 
-if TYPE_CHECKING:  # `tallystick --help` loads the errors, and stays quick
+if TYPE_CHECKING:  # keeps `tallystick --help`, which imports this module, fast
     from tallystick_ledger.proofs.receipts import SignedReceipt
     from tallystick_ledger.records import ReturnReason
 
 
 class NoRoute(TallystickError):  # noqa: N818 - says what happened
-    """No agent offers this payment on terms that the caller accepts; nothing was reserved.
+    """No relayer offers an acceptable route to the payee. Nothing was reserved.
 
     Attributes:
-        reasons: Why not, for each agent by its name.
+        reasons: The reason for each relayer, by name.
     """
 
     code = "NO_ROUTE"
@@ -30,18 +30,22 @@ class NoRoute(TallystickError):  # noqa: N818 - says what happened
 
 
 class ReferenceTaken(TallystickError):  # noqa: N818 - says what happened
-    """The UNIQUE reference was used for something other than this payment; nothing was reserved."""
+    """The idempotency key was already used for a different request.
+
+    Nothing was reserved.
+    """
 
     code = "REFERENCE_TAKEN"
     default_advice = "Give each payment a reference of its own."
 
 
 class PaymentError(TallystickError):
-    """Money was reserved for a payment to another ledger, and nothing proves that it arrived.
+    """Funds were reserved for a cross-ledger payment, but delivery is not proven.
 
     Attributes:
-        hold: The payment's hold; `client.bridges.outcome(error.hold, error.account)` asks again.
-        account: The account that pays.
+        hold: The payment's hold. Check again with `client.bridges.outcome(error.hold,
+            error.account)`.
+        account: The debited account.
     """
 
     def __init__(self, message: str, hold: HoldId, account: AccountId) -> None:
@@ -51,10 +55,10 @@ class PaymentError(TallystickError):
 
 
 class PaymentReturned(PaymentError):  # noqa: N818 - says what happened
-    """The agent gave the money back, fee included.
+    """The relayer released the hold, returning the funds and the fee to the payer.
 
     Attributes:
-        reason: What the agent says; a plain number if this version does not know it.
+        reason: The relayer's reason, as a plain int if this SDK version does not recognize it.
     """
 
     code = "PAYMENT_RETURNED"
@@ -64,14 +68,17 @@ class PaymentReturned(PaymentError):  # noqa: N818 - says what happened
 
 
 class PaymentExpired(PaymentReturned):
-    """The hold expired, and the money is back. An agent that paid the payee has lost its own."""
+    """The payment's hold expired, and the funds were returned to the payer.
+
+    If the relayer did pay the payee, the relayer bears the loss.
+    """
 
     code = "PAYMENT_EXPIRED"
     default_advice = "Ask the payee whether it was paid, before you pay with a new reference."
 
 
 class PaymentUnderWay(PaymentError):  # noqa: N818 - says what happened
-    """The money is on hold, as far as the client knows; the agent may still pay."""
+    """The cross-ledger payment appears to be pending, and the relayer may still pay."""
 
     code = "PAYMENT_UNDER_WAY"
     summary = "The payment is under way."
@@ -80,10 +87,11 @@ class PaymentUnderWay(PaymentError):  # noqa: N818 - says what happened
 
 
 class PaymentUnproved(PaymentError):  # noqa: N818 - says what happened
-    """The agent has taken the money, but the two receipts that prove the payment are not at hand.
+    """The relayer captured the hold, but there is no proof that the payee was paid.
 
     Attributes:
-        capture: The receipt of the charge, with what the agent claims; None if no node gave it.
+        capture: The receipt of the capture, with the relayer's claim of delivery. None if no node
+            provided it.
     """
 
     code = "PAYMENT_UNPROVED"

@@ -1,4 +1,4 @@
-"""The message of a refusal by a limit: whose limit it is, and when it has room again."""
+"""Builds the message for an exceeded spending limit."""
 
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final
@@ -8,7 +8,7 @@ from tallystick_ledger.zones import SECOND_NS
 if TYPE_CHECKING:
     from tallystick_ledger.results import LimitDetail
 
-# By the names of LimitWindow and LimitTarget; KEYS for a key above the signing one.
+# Keyed by LimitWindow and LimitTarget names. KEYS means a parent of the signing key.
 _WINDOWS: Final = {"DAY": "daily", "MONTH": "monthly", "TOTAL": "total", "HELD": "hold"}
 _LIMITED: Final = {
     "KEY": "The {window} limit of this key",
@@ -20,7 +20,10 @@ _LIMITED: Final = {
 
 
 def no_room(limit: "LimitDetail", resets_at_ns: int | None) -> str:
-    """Returns the sentence; `resets_at_ns` is when the limit's window ends, None for never."""
+    """Returns a message that says which limit was exceeded and when it resets.
+
+    `resets_at_ns` is None for a limit that never resets.
+    """
     window = _WINDOWS[limit.window.name]
     whose = _LIMITED["KEYS" if limit.above else limit.target.name].format(window=window)
     said = f"{whose} has no room for this."

@@ -1,8 +1,8 @@
-"""Explains how to install a missing part of Tallystick, with a command that works here.
+"""Explains how to install a missing optional dependency.
 
-Tallystick is not on a package index, so `pip install 'tallystick[node]'` does not work. The
-packages of an extra are, so the advice names each of them. The Rust extension is part of Tallystick
-itself; the advice installs it from where pip got this copy (PEP 610).
+Tallystick is not on a package index, so `pip install 'tallystick[node]'` does not work. The advice
+lists the extra's packages instead. The Rust extension is part of Tallystick itself, so it is
+reinstalled from the source that pip recorded (PEP 610).
 """
 
 import json
@@ -25,12 +25,12 @@ _REQUIREMENT: Final = re.compile(
 
 
 def not_installed(subject: str, error: ModuleNotFoundError, extra: str) -> ConfigurationError:
-    """Returns the error for an optional part that is not installed.
+    """Returns an error with the pip command that installs a missing extra.
 
     Args:
-        subject: The part that cannot run, as the start of a sentence.
-        error: The error of its import.
-        extra: The extra of `pyproject.toml` that installs it.
+        subject: The feature that cannot run, worded as the start of a sentence.
+        error: The import error.
+        extra: The extra in `pyproject.toml` that provides the feature.
     """
     packages = _absent_packages(extra)
     install = _pip("install", *packages) if packages else ""
@@ -65,7 +65,7 @@ def _pip(*arguments: str) -> str:
 
 
 def _absent_packages(extra: str) -> list[str]:
-    """Returns the missing requirements of an extra and of the extras that it includes."""
+    """Returns the requirements of an extra that are not installed."""
     absent = []
     for requirement in _requirements():
         found = _REQUIREMENT.fullmatch(requirement)
@@ -94,7 +94,10 @@ def _is_installed(package: str) -> bool:
 
 
 def _source() -> list[str]:
-    """Returns the source of this copy as arguments for pip; nothing for a wheel, or if unknown."""
+    """Returns the pip arguments that reinstall Tallystick from its original source.
+
+    The result is empty if the source is a wheel or is unknown.
+    """
     try:
         noted = metadata.distribution(_NAME).read_text("direct_url.json")
     except metadata.PackageNotFoundError:

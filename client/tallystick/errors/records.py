@@ -1,4 +1,4 @@
-"""The errors for records that were refused; each class names the codes that it stands for."""
+"""Exceptions for the result codes with which the ledger rejects a record."""
 
 from tallystick.errors.limit_messages import no_room
 from tallystick.errors.refusals import Receipt, RecordRefused
@@ -8,87 +8,87 @@ from tallystick_ledger.zones import SECOND_NS
 
 
 class NotFound(RecordRefused):
-    """The record names an object that does not exist or does not belong to the signer."""
+    """The record refers to an object that does not exist or is not the signer's."""
 
 
 class AccountNotFound(NotFound, codes="DEBIT_NOT_FOUND CREDIT_NOT_FOUND ACCOUNT_NOT_FOUND"):
-    """There is no such account, or it is not the signer's."""
+    """The account does not exist, or does not belong to the signer."""
 
 
 class UnitNotFound(NotFound, codes="UNIT_NOT_FOUND"):
-    """There is no such unit, or the signer does not issue it."""
+    """The unit does not exist, or the signer is not its issuer."""
 
 
 class HoldNotFound(NotFound, codes="HOLD_NOT_FOUND"):
-    """The signer has no such hold, or it ended some time ago."""
+    """The hold does not exist, is not the signer's, or was closed some time ago."""
 
 
 class ChannelNotFound(NotFound, codes="CHANNEL_NOT_FOUND"):
-    """The signer has no such channel, or it was closed some time ago."""
+    """The channel does not exist, is not the signer's, or was closed some time ago."""
 
 
 class CardNotFound(NotFound, codes="CARD_NOT_FOUND"):
-    """There is no such published card, and the signer has no such draft."""
+    """No published rate card, and no draft of the signer's, has this ID."""
 
 
 class NameNotFound(NotFound, codes="NAME_NOT_FOUND"):
-    """There is no such model, meter, tier or region."""
+    """The model, meter, tier or region is not registered."""
 
 
 class PrincipalNotFound(NotFound, codes="PRINCIPAL_NOT_FOUND"):
-    """There is no such principal."""
+    """The principal does not exist."""
 
 
 class KeyNotFound(NotFound, codes="KEY_NOT_FOUND"):
-    """The principal has no such key."""
+    """The key is not registered to the principal."""
 
 
 class AlreadyExists(RecordRefused, codes="KEY_EXISTS NAME_EXISTS UNIT_EXISTS RELATION_EXISTS"):
-    """A key, name or symbol is taken."""
+    """The key, name or symbol is already in use."""
 
 
 class ReferenceUsed(AlreadyExists, codes="REFERENCE_USED"):
-    """A record with the same UNIQUE reference was accepted before: probably this one."""
+    """The idempotency key was already used, probably by an earlier attempt."""
 
 
 class CitedNotFound(NotFound, codes="CITED_NOT_FOUND"):
-    """No earlier record with this sequence number paid to or from the signer."""
+    """The cited sequence number is not that of a payment to or from the signer."""
 
 
 class DisputeNotFound(NotFound, codes="DISPUTE_NOT_FOUND"):
-    """The signer has no dispute about that record."""
+    """The signer has no dispute about the cited record."""
 
 
 class MandateNotFound(NotFound, codes="MANDATE_NOT_FOUND"):
-    """The signer has no such mandate."""
+    """The mandate does not exist, or the signer is not a party to it."""
 
 
 class QuoteNotFound(NotFound, codes="QUOTE_NOT_FOUND"):
-    """The payer has not redeemed this quote before, and it was not sent along."""
+    """The quote was not attached, and the payer has not redeemed it before."""
 
 
 class ClaimNotFound(NotFound, codes="CLAIM_NOT_FOUND"):
-    """The signer has no such claim and owes none, or it ended some time ago."""
+    """The claim does not exist, does not involve the signer, or was closed long ago."""
 
 
 class GrantNotFound(NotFound, codes="GRANT_NOT_FOUND"):
-    """The signer neither gave nor received such a grant."""
+    """The grant does not exist, or the signer is not its sponsor or recipient."""
 
 
 class ListNotFound(NotFound, codes="LIST_NOT_FOUND"):
-    """There is no such list."""
+    """The list does not exist."""
 
 
 class RelationNotFound(NotFound, codes="RELATION_NOT_FOUND"):
-    """The signer states no relation between these two."""
+    """The signer has not declared a relation between the two principals."""
 
 
 class FundsRefused(RecordRefused, codes="AMOUNT_OVERFLOW"):
-    """The account cannot pay what the record asks for.
+    """The account cannot pay the amount that the record requires.
 
     Attributes:
-        needed: The amount, in the unit's smallest step; None if the SDK does not know it.
-        account: The account that was to pay; None likewise.
+        needed: The required amount in minor units, or None if unknown.
+        account: The account to be debited, or None if unknown.
     """
 
     needed: int | None = None
@@ -96,24 +96,24 @@ class FundsRefused(RecordRefused, codes="AMOUNT_OVERFLOW"):
 
 
 class InsufficientFunds(FundsRefused, codes="INSUFFICIENT_FUNDS"):
-    """The balance is too low, even counting what is on hold."""
+    """The account's balance is too low, even including funds on hold."""
 
     summary = "The balance is too low."
 
 
 class FundsHeld(FundsRefused, codes="FUNDS_HELD"):
-    """The balance is sufficient, but part of it is on hold."""
+    """The account has enough funds, but some are reserved by holds."""
 
     retryable = True
     summary = "The balance is too low while other requests run."
 
 
 class CreditInUse(FundsRefused, codes="CREDIT_IN_USE"):
-    """The account already uses more than the new credit limit."""
+    """The credit limit cannot be lowered below the credit in use."""
 
 
 class MakerCannotPay(FundsRefused, codes="MAKER_CANNOT_PAY"):
-    """The maker of the exchange quote has too little money, or its limits have no room."""
+    """The exchange quote's maker has insufficient funds or reached a spending limit."""
 
     retryable = True
 
@@ -121,11 +121,11 @@ class MakerCannotPay(FundsRefused, codes="MAKER_CANNOT_PAY"):
 class KeyRefused(
     RecordRefused, codes="KEY_REVOKED KEY_EXPIRED SCOPE_DENIED LAST_OWNER_KEY KEY_STATE"
 ):
-    """The signing key may not do this: it was revoked, has expired, or has another scope."""
+    """The signing key is revoked, has expired, or lacks the required scope."""
 
 
 class RecoveryRefused(RecordRefused, codes="RECOVERY_PENDING RECOVERY_NOT_FOUND"):
-    """A recovery of the principal is already pending, or there is none to veto."""
+    """A key recovery is already pending, or there is none to veto."""
 
 
 class AccountRefused(
@@ -133,13 +133,13 @@ class AccountRefused(
     codes="ACCOUNT_FROZEN ACCOUNT_CLOSED UNIT_MISMATCH ISSUANCE_ACCOUNT ACCOUNT_NOT_EMPTY "
     "ACCOUNT_STATE GRANT_ACCOUNT",
 ):
-    """The account's state or unit does not allow this."""
+    """The account's state or unit does not allow this operation."""
 
 
 class HoldRefused(
     RecordRefused, codes="HOLD_ENDED CAPTURE_LOWERED CAPTURE_EXCEEDS_HOLD EXPIRY_INVALID HOLD_MODE"
 ):
-    """The hold's state, maximum or times do not allow this."""
+    """The hold's state, maximum or expiry does not allow this operation."""
 
 
 class HoldExpired(HoldRefused, codes="HOLD_EXPIRED"):
@@ -147,51 +147,54 @@ class HoldExpired(HoldRefused, codes="HOLD_EXPIRED"):
 
 
 class ChannelRefused(RecordRefused):
-    """The channel's state, deposit or key does not allow this."""
+    """The channel's state, deposit or key does not allow this operation."""
 
 
 class QuoteRefused(RecordRefused, codes="QUOTE_EXPIRED BAD_QUOTE QUOTE_EXCEEDED"):
-    """The quote has expired, is used up, or its signature is not valid."""
+    """The quote has expired, is used up, or has an invalid signature."""
 
 
 class MandateRefused(RecordRefused, codes="MANDATE_ENDED MANDATE_EXCEEDED"):
-    """The mandate has ended, or the charge is above one of its caps."""
+    """The mandate has ended, or the charge exceeds one of its caps."""
 
 
 class CorrectionRefused(RecordRefused):
-    """The payment, or earlier corrections of it, do not allow this correction."""
+    """A refund, repricing or dispute was rejected."""
 
 
 class CorrectionExceeds(CorrectionRefused, codes="CORRECTION_EXCEEDS"):
-    """The amount exceeds what is left of the payment; all its corrections count together."""
+    """The payment's corrections would add up to more than the payment itself."""
 
 
 class CorrectionTooLate(CorrectionRefused, codes="CORRECTION_TOO_LATE"):
-    """The record is too old to be corrected."""
+    """The time limit for correcting the payment has passed."""
 
 
 class CitationsFull(CorrectionRefused, codes="CITATIONS_FULL"):
-    """The block already cites as many records as it may; another block has room."""
+    """The block reached its limit of cited records. Retry in a later block."""
 
     retryable = True
 
 
 class RepriceRefused(CorrectionRefused, codes="CITED_NOT_PRICED PRICE_NOT_LOWER"):
-    """No card priced the record, or after corrections it cost no more than the new price."""
+    """The payment was not priced by a rate card, or the new price is not lower."""
 
 
 class DisputeRefused(
     CorrectionRefused, codes="DISPUTE_OPEN DISPUTE_ANSWERED DISPUTE_LAPSED ANSWER_EXCEEDS"
 ):
-    """The record is already disputed, or the dispute was answered, lapsed, or is about less."""
+    """A dispute is already open, answered or lapsed, or the answer exceeds its amount."""
 
 
 class ClaimRefused(RecordRefused, codes="CLAIM_ENDED CLAIM_EXCEEDS"):
-    """The claim was already paid or waived, or less of it is left."""
+    """The claim is already paid or waived, or the amount exceeds what is owed."""
 
 
 class ClaimOpen(ClaimRefused, HoldRefused, codes="CLAIM_OPEN"):
-    """The payee has an open claim against the account: no new hold before it is paid or waived."""
+    """The payee has an open claim against the account, which blocks new holds.
+
+    The claim must be paid or waived first.
+    """
 
 
 class WrongSide(
@@ -201,29 +204,32 @@ class WrongSide(
     ClaimRefused,
     codes="NOT_PAYEE NOT_PAYER",
 ):
-    """Only the other side, payer or payee, may do this."""
+    """The record was signed by the wrong party, such as the payer instead of the payee."""
 
 
 class ChannelEnded(ChannelRefused, codes="CHANNEL_ENDED"):
-    """The channel is closed."""
+    """The payment channel is closed."""
 
 
 class ChannelClosing(ChannelRefused, codes="CHANNEL_CLOSING"):
-    """The payer is closing the channel."""
+    """The payment channel is closing."""
 
 
 class ChannelExhausted(ChannelRefused, codes="CHANNEL_EXHAUSTED"):
-    """The deposit is used up. After a top-up, the same voucher can be redeemed again."""
+    """The voucher's amount exceeds the channel's deposit.
+
+    After a top-up, the same voucher can be redeemed.
+    """
 
     retryable = True
 
 
 class VoucherLowered(ChannelRefused, codes="VOUCHER_LOWERED"):
-    """A voucher with a higher total was already redeemed."""
+    """The voucher's amount is lower than the amount already redeemed."""
 
 
 class BadVoucher(ChannelRefused, codes="BAD_VOUCHER"):
-    """The voucher has no valid signature of the channel's key for this channel and amount."""
+    """The voucher is not signed by the channel's key for this channel and amount."""
 
 
 class CardRefused(
@@ -231,15 +237,18 @@ class CardRefused(
     codes="CARD_STATE LINE_COUNT_MISMATCH LINES_ROOT_MISMATCH LINES_OVERLAP NOTICE_TOO_SHORT "
     "NOT_PROVIDER CARD_NOT_EFFECTIVE",
 ):
-    """The card's state, lines or time do not allow this."""
+    """The rate card's state, lines or effective time does not allow this operation."""
 
 
 class PriceRefused(RecordRefused, codes="PRICE_NOT_AGREED PRICE_MISMATCH"):
-    """The usage was not agreed, or costs another amount than the record says."""
+    """The terms do not allow this usage, or its price differs from the stated amount."""
 
 
 class NotPriced(PriceRefused, codes="UNPRICED"):
-    """The card has no price for the model or for a meter that was used, which is not free then."""
+    """The rate card has no price for the model or for a meter that was used.
+
+    Unpriced usage is never treated as free.
+    """
 
 
 class NettingRefused(
@@ -247,43 +256,49 @@ class NettingRefused(
     codes="UNIT_DEFERRED UNIT_NOT_DEFERRED NOT_A_MEMBER WINDOW_STATE POSITIONS_MISMATCH "
     "MEMBER_CAN_PAY MEMBER_FAILED SETTLEMENT_TAKEN NOT_ADMITTED NETTING_FULL",
 ):
-    """The state of the unit, window, positions or member does not allow this."""
+    """The state of the netting unit, window or member does not allow this operation."""
 
 
 class GrantRefused(RecordRefused, codes="NOT_SPONSOR GRANT_ENDED DOUBLE_SUBSIDY SELF_DECLARED"):
-    """The grant has ended or is another's, its exclusivity is taken, or its registrar is wrong."""
+    """An operation on a grant was rejected.
+
+    The grant has ended, has a different sponsor, conflicts with an exclusive grant, or has the
+    wrong registrar.
+    """
 
 
 class LimitRefused(RecordRefused):
-    """The limit cannot be set, or the key not be delegated, like that."""
+    """A change to a spending limit, delegation or time zone was rejected."""
 
 
 class LimitWidened(LimitRefused, codes="LIMIT_WIDENED"):
-    """A SPEND key may only narrow a limit: name less, or sign with an OWNER key."""
+    """A SPEND key tried to raise a spending limit, which requires an OWNER key."""
 
 
 class ZoneRefused(LimitRefused, codes="ZONE_HORIZON ZONE_NOT_FOUND ZONE_STATE"):
-    """There is no such time zone, its table ends too early, or its version is wrong."""
+    """The time zone is not found, its table ends too early, or its version is wrong."""
 
 
 class DelegationInvalid(LimitRefused, codes="DELEGATION_INVALID"):
-    """The key would be above itself, or have more than four keys above it."""
+    """The delegation would form a cycle or give a key more than four ancestors."""
 
 
 class LimitExceeded(RecordRefused, codes="LIMIT_EXCEEDED"):
-    """A limit has no room for the amount.
+    """The payment would exceed a spending limit.
 
     Attributes:
-        scope: What it limits: KEY, ACCOUNT, PRINCIPAL, or PAYEE for what a payee has on hold.
-        window: The period that it counts.
-        above: With KEY: how many keys above the signer's it is; 0 for the signer's own.
-        resets_in_s: Seconds until its window ends, as for `Retry-After`; 0 if it does not end.
-        resets_at_ns: The same as a time, nanoseconds since 1970; None if it does not end.
-        by_holds: Whether there may be room when open holds end; known since rules version 3.
+        scope: The limit's target: KEY, ACCOUNT, PRINCIPAL, or PAYEE for one payee's holds.
+        window: The period that the limit covers.
+        above: For KEY, how many delegation levels above the signing key the limit is. 0 means the
+            signing key itself.
+        resets_in_s: Seconds until the limit resets, suitable for `Retry-After`. 0 if it never
+            resets.
+        resets_at_ns: When the limit resets, in Unix nanoseconds. None if it never resets.
+        by_holds: Whether a retry may succeed after open holds close. Requires rules version 3.
     """
 
     def __init__(self, refusal: Code, index: int, detail: int, receipt: Receipt) -> None:
-        # This loads all kinds of records, which `--help` does not need.
+        # Imported lazily: it loads every record kind, which `--help` does not need.
         from tallystick_ledger.results import LimitDetail  # noqa: PLC0415
 
         super().__init__(refusal, index, detail, receipt)
@@ -297,11 +312,14 @@ class LimitExceeded(RecordRefused, codes="LIMIT_EXCEEDED"):
 
 
 class CapExceeded(RecordRefused, codes="CAP_EXCEEDED"):
-    """The principal has reached a cap of the genesis or the format."""
+    """The principal reached a fixed limit set by the genesis or the record format."""
 
 
 class AtomicAborted(RecordRefused, codes="ATOMIC_ABORTED"):
-    """The record was undone, because the one with the index `detail` failed."""
+    """The record had no effect because another record in its atomic envelope failed.
+
+    `detail` is the index of the record that failed.
+    """
 
 
 class InvalidRecord(
@@ -309,4 +327,4 @@ class InvalidRecord(
     codes="UNKNOWN_KIND UNKNOWN_FLAGS RESERVED_NONZERO CONT_NOT_ALLOWED BAD_FIELD ZERO_AMOUNT "
     "SELF_TRANSFER PRINCIPAL_MISMATCH",
 ):
-    """The record itself is not valid."""
+    """The record is malformed."""

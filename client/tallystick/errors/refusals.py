@@ -1,8 +1,7 @@
-"""The ledger's answer to an envelope: a receipt, or a refusal as an error.
+"""Receipts, and the errors for rejected records and envelopes.
 
-An ordered envelope gets a `Receipt`. It keeps the results as the bytes that the node sent: 16 for
-each record, or none if all records succeeded. So an envelope of 8,190 records does not cost 8,190
-objects.
+A `Receipt` keeps the results as the raw bytes from the node: 16 per record, or none if all
+succeeded. This avoids creating up to 8,190 objects per envelope.
 """
 
 import struct
@@ -21,14 +20,14 @@ _RESULT: Final = struct.Struct("<HHIQ")
 
 @dataclass(frozen=True, slots=True)
 class RecordResult:
-    """One record's result.
+    """The result of one record in an envelope.
 
     Attributes:
-        code: OK, or why the record was refused.
-        detail: Zero, unless semantics.md says otherwise. With OK, how many more operators must
-            sign.
+        code: OK, or the reason that the record was rejected.
+        detail: Zero unless semantics.md specifies otherwise. With OK, the number of operator
+            signatures still needed.
         sequence: The record's sequence number in the ledger.
-        timestamp_ns: The record's timestamp, nanoseconds since 1970.
+        timestamp_ns: The record's timestamp, in Unix nanoseconds.
     """
 
     code: Code
@@ -44,15 +43,17 @@ class RecordResult:
 
 @dataclass(frozen=True, slots=True)
 class Receipt:
-    """An ordered envelope, on the disks of a majority of the nodes, with its records' results.
+    """The outcome of a committed envelope, with a result for each record.
+
+    A committed envelope is on disk on a majority of the nodes.
 
     Attributes:
-        envelope_id: 16 bytes, as in the header.
-        sequence: Sequence number of its first record; record i has `sequence + i`.
-        timestamp_ns: Timestamp of its first record; record i has `timestamp_ns + i`.
-        record_count: Records in it, CONTs included.
-        result_bytes: 16 bytes for each record, see format.md; empty if all are OK.
-        duplicate: Whether the same envelope was ordered before, and this is the first answer.
+        envelope_id: The envelope's 16-byte ID.
+        sequence: The sequence number of the first record. Record i has `sequence + i`.
+        timestamp_ns: The timestamp of the first record. Record i has `timestamp_ns + i`.
+        record_count: The number of records, including CONT records.
+        result_bytes: 16 bytes per record (see format.md), or empty if all are OK.
+        duplicate: Whether the envelope was already committed, so that this is its original result.
     """
 
     envelope_id: EnvelopeId
@@ -69,12 +70,12 @@ class Receipt:
 
     @property
     def results(self) -> tuple[RecordResult, ...]:
-        """The result of each record, in order. Each access builds a new tuple."""
+        """The results of all records, in order. Each access builds a new tuple."""
         return tuple(self[index] for index in range(self.record_count))
 
     @property
     def refusals(self) -> Iterator[tuple[int, RecordResult]]:
-        """Yields (index, result) of each record that was refused."""
+        """The index and result of each rejected record."""
         if self.ok:
             return
         for index, (code, _, _, _) in enumerate(_RESULT.iter_unpack(self.result_bytes)):
@@ -83,14 +84,14 @@ class Receipt:
 
     @property
     def ok_count(self) -> int:
-        """Number of records that took effect, CONTs included."""
+        """The number of records that were not rejected, including CONT records."""
         return self.record_count - sum(1 for _ in self.refusals)
 
     @property
     def missing_signatures(self) -> int:
-        """How many more operators must sign before everything takes effect; 0 if it has.
+        """The number of operator signatures still needed, or 0 if none are.
 
-        Changes of the ledger itself need a quorum of its operators: see `client.orders`.
+        Changes to the ledger itself require a quorum of operators. See `client.orders`.
         """
         results = _RESULT.iter_unpack(self.result_bytes)
         return max((detail for code, _, detail, _ in results if not code), default=0)
@@ -99,7 +100,7 @@ class Receipt:
         """Returns the result of the record at `index`.
 
         Raises:
-            IndexError: there is no such record.
+            IndexError: The index is out of range.
         """
         if not 0 <= index < self.record_count:
             raise IndexError(f"record {index} of {self.record_count}")
@@ -114,9 +115,9 @@ class Receipt:
         )
 
     def error(self) -> "RecordRefused | None":
-        """Returns the first refusal, or None if every record took effect.
+        """Returns the error for the first rejected record, or None if there is none.
 
-        In an ATOMIC envelope, this is the record that failed, not those undone because of it.
+        In an ATOMIC envelope, this is the record that failed, not one that was rolled back.
         """
         first: RecordRefused | None = None
         for index, result in self.refusals:
@@ -126,10 +127,10 @@ class Receipt:
         return first
 
     def require_ok(self) -> "Receipt":
-        """Returns this receipt.
+        """Returns this receipt, or raises if any record was rejected.
 
         Raises:
-            RecordRefused: A record was refused; the subclass says why.
+            RecordRefused: A record was rejected. The subclass gives the reason.
         """
         error = self.error()
         if error is not None:
@@ -138,14 +139,16 @@ class Receipt:
 
 
 class RecordRefused(TallystickError):  # noqa: N818 - says what happened
-    """A record was ordered and refused: it is in the ledger with its code, but had no effect.
+    """The envelope was committed, but the ledger rejected one of its records.
+
+    The record is in the log with its result code, but had no effect.
 
     Attributes:
-        refusal: The code of format.md section 11.
-        index: Index of the record in its envelope.
-        detail: The result's `detail`: with ATOMIC_ABORTED the index of the record at fault, with
-            LIMIT_EXCEEDED which limit (`LimitExceeded` has it in parts).
-        receipt: The whole envelope's receipt.
+        refusal: The result code (format.md section 11).
+        index: The record's index in its envelope.
+        detail: The result's `detail`. For ATOMIC_ABORTED, the index of the failed record. For
+            LIMIT_EXCEEDED, the encoded limit, which `LimitExceeded` decodes.
+        receipt: The receipt of the whole envelope.
         reason: The message, without the record's index.
     """
 
@@ -159,7 +162,7 @@ class RecordRefused(TallystickError):  # noqa: N818 - says what happened
         self.say(refusal.meaning, is_alone=receipt.record_count == 1)
 
     def say(self, reason: str, *, is_alone: bool) -> None:
-        """Sets the message, with the record's index unless it was alone in its envelope."""
+        """Sets the message, prefixed with the record's index unless `is_alone` is true."""
         self.reason = reason
         self.details = reason if is_alone else f"Record {self.index}: {reason}"
         self.message = self.summary or self.details
@@ -167,7 +170,7 @@ class RecordRefused(TallystickError):  # noqa: N818 - says what happened
 
 
 def record_refused(code: Code, index: int, detail: int, receipt: Receipt) -> RecordRefused:
-    """Returns the error for the record at `index` that was refused with `code`."""
+    """Returns the `RecordRefused` subclass instance for a result code."""
     kind = BY_CODE.get(code, RecordRefused)
     return (kind if issubclass(kind, RecordRefused) else RecordRefused)(
         code, index, detail, receipt
@@ -175,11 +178,11 @@ def record_refused(code: Code, index: int, detail: int, receipt: Receipt) -> Rec
 
 
 class Refused(TallystickError):  # noqa: N818 - says what happened
-    """The envelope was not executed: it was refused before or after ordering.
+    """The envelope was rejected as a whole, and none of its records were executed.
 
     Attributes:
-        refusal: The code of format.md section 11.
-        envelope_id: 16 bytes; empty if the bytes were not readable as an envelope.
+        refusal: The result code (format.md section 11).
+        envelope_id: The envelope's 16-byte ID, or empty if the envelope could not be parsed.
     """
 
     def __init__(
@@ -192,40 +195,40 @@ class Refused(TallystickError):  # noqa: N818 - says what happened
 
 
 class Overloaded(Refused, codes="OVERLOADED"):
-    """The nodes had no capacity before the deadline; nothing was ordered."""
+    """The nodes stayed overloaded until the deadline. Nothing was committed."""
 
     retryable = True
-    retry_after_s: float = 0.0  # when there is capacity again, if a node knows
+    retry_after_s: float = 0.0  # the node's suggested retry delay, if any
 
 
 class StorageFull(Overloaded):
-    """The nodes' disks are full: they accept no records until there is room. Reads still work."""
+    """The nodes' disks are full, so writes are rejected. Reads still work."""
 
 
 class NoLeader(Refused, codes="NOT_LEADER UNAVAILABLE"):
-    """There was no leader before the deadline; nothing was ordered."""
+    """The cluster had no leader before the deadline. Nothing was committed."""
 
     retryable = True
 
 
 class TooLate(Refused, codes="TOO_LATE EXPIRED"):
-    """`valid_until` passed before it was ordered. It changed nothing and never will."""
+    """The envelope expired before it was committed, and will never take effect."""
 
 
 class IdConflict(Refused, codes="ID_CONFLICT"):
-    """Another envelope with this id was ordered first."""
+    """A different envelope already used this envelope ID."""
 
 
 class UnknownKey(Refused, codes="UNKNOWN_SIGNER UNKNOWN_KEY"):
-    """The signer's key is not registered in this ledger."""
+    """The signing key is not registered on this ledger."""
 
 
 class InvalidEnvelope(Refused):
-    """Its bytes, signature, ledger or times are not valid."""
+    """The envelope's encoding, signature, ledger ID or timestamps are invalid."""
 
 
 def refused(code: Code, envelope_id: bytes = b"", *, message: str = "") -> Refused:
-    """Returns the error for an envelope that was refused as a whole with `code`."""
+    """Returns the `Refused` subclass instance for a rejection code."""
     kind = BY_CODE.get(code, InvalidEnvelope)
     return (kind if issubclass(kind, Refused) else InvalidEnvelope)(
         code, envelope_id, message=message

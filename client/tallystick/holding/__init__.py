@@ -1,1 +1,1 @@
-"""Open holds of this process: how much they reserve, what they charge, and how they end."""
+"""Hold objects: reserve funds, track usage and capture it."""

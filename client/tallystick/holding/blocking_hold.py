@@ -1,4 +1,4 @@
-"""An open hold of a program without an event loop."""
+"""The blocking version of `Hold`."""
 
 from collections.abc import Callable
 from functools import wraps
@@ -16,60 +16,64 @@ _P = ParamSpec("_P")
 
 
 class BlockingHold(Blocking[Hold]):
-    """An open hold of this process; see `tallystick.Hold`."""
+    """An open hold, for use with the blocking client. See `Hold`."""
 
     def __init__(self, hold: Hold) -> None:
-        """Made by `client.holds.reserve`."""
+        """Wraps an async hold."""
         super().__init__(hold)
 
     @property
     def id(self) -> HoldId:
-        """16 bytes."""
+        """The hold's 16-byte ID."""
         return self._twin.id
 
     @property
     def receipt(self) -> Receipt:
-        """The receipt of its RESERVE; raises LookupError if another process sent that."""
+        """The receipt of the envelope that created the hold.
+
+        Raises:
+            LookupError: Another process created the hold.
+        """
         return self._twin.receipt
 
     @property
     def capture_receipt(self) -> Receipt | None:
-        """The receipt of the last CAPTURE by this process, which names the total; None for none."""
+        """The receipt of this process's latest capture, or None if there has been none."""
         return self._twin.capture_receipt
 
     @property
     def maximum(self) -> int:
-        """The most that can be captured."""
+        """The amount reserved, including extensions."""
         return self._twin.maximum
 
     @property
     def expires_at_ns(self) -> TimestampNs:
-        """When the hold expires."""
+        """When the hold expires, in Unix nanoseconds."""
         return self._twin.expires_at_ns
 
     @property
     def captured(self) -> int:
-        """How much this process has captured."""
+        """The total amount captured so far, as known to this process."""
         return self._twin.captured
 
     @property
     def is_open(self) -> bool:
-        """Whether this process has not ended it; it may have expired."""
+        """Whether this process has not yet closed the hold. It may still have expired."""
         return self._twin.is_open
 
     @property
     def observed(self) -> int:
-        """How much its end will capture: what was observed, up to the maximum."""
+        """The observed cost that closing the hold will capture, up to the maximum."""
         return self._twin.observed
 
     @property
     def room(self) -> int:
-        """How much more can be used before the hold must grow."""
+        """How much more usage the hold can cover before it must be increased."""
         return self._twin.room
 
     @property
     def is_cut(self) -> bool:
-        """Whether the usage exceeded the hold, so that the stream had to end."""
+        """Whether usage exceeded the hold and `HoldExhausted` was raised."""
         return self._twin.is_cut
 
     observe = waits(Hold.observe)
@@ -80,7 +84,7 @@ class BlockingHold(Blocking[Hold]):
     end = waits(Hold.end)
 
     def __enter__(self) -> Self:
-        """Returns the hold itself, and extends it until the block ends."""
+        """Starts renewing the hold automatically."""
         background_loop().call_soon_threadsafe(self._twin.keep_open)
         return self
 
@@ -90,7 +94,7 @@ class BlockingHold(Blocking[Hold]):
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        """Charges what was observed and releases the rest, if this process has the payee's key."""
+        """Captures observed usage and releases the rest, if the payee's key is available."""
         try:
             self.end(is_complete=error is None)
         except TallystickError as problem:
@@ -102,7 +106,7 @@ class BlockingHold(Blocking[Hold]):
 def opens(
     method: Callable[Concatenate[_Twin_co, _P], Reservation],
 ) -> Callable[Concatenate[Blocking[_Twin_co], _P], BlockingHold]:
-    """Makes a method that waits for the hold and returns it."""
+    """Wraps a method that returns a `Reservation` so that it returns a `BlockingHold`."""
 
     @wraps(method)
     def opening(self: Blocking[_Twin_co], /, *args: _P.args, **kwargs: _P.kwargs) -> BlockingHold:

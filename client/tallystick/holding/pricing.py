@@ -1,4 +1,4 @@
-"""What prices a hold, and what the client has computed by it."""
+"""The pricing terms of holds."""
 
 from dataclasses import dataclass, replace
 
@@ -12,17 +12,17 @@ from tallystick_ledger.state_rows import TermsRow
 
 @dataclass(frozen=True, slots=True)
 class HoldPricing:
-    """The price terms of a hold.
+    """The rate card or quote, and the terms, that price a hold's usage.
 
     Attributes:
-        card: The id of the card or quote; zero for a quote that this process does not have.
-        model: The model's NAME.
-        overrun: What happens to a charge above the maximum.
-        debt_limit: With DEBT: how much above the maximum it can be.
-        since_ns: When the hold was made, which selects the lines for that time.
-        tiers: Those that may serve; none: only prices for any tier apply.
-        regions: Likewise.
-        quote: The quote that prices it, if one does.
+        card: The ID of the rate card or quote. Zero for a quote that this process does not have.
+        model: The model's name ID.
+        overrun: How a charge above the maximum is handled.
+        debt_limit: With DEBT, how far a charge may exceed the maximum.
+        since_ns: When the hold was created, which selects the price lines in effect.
+        tiers: The allowed tiers. If empty, only prices that are not tier-specific apply.
+        regions: The allowed regions, likewise.
+        quote: The quote that prices the hold, if any.
     """
 
     card: CardId
@@ -35,17 +35,17 @@ class HoldPricing:
     quote: SignedQuote | None = None
 
     def permits(self, served: ServedUsage) -> bool:
-        """Whether the payer agreed to this tier and region."""
+        """Whether the terms allow the tier and region of this usage."""
         none = (NameId(NO_ID),)
         return served.tier in (self.tiers or none) and served.region in (self.regions or none)
 
 
 @dataclass(frozen=True, slots=True)
 class Priced:
-    """A capture whose amount the client computed.
+    """The result of a capture whose amount the client computed from usage.
 
     Attributes:
-        amount: What all usage so far costs, in the unit's smallest step.
+        amount: The cost of all usage so far, in minor units.
         receipt: The receipt of the capture.
     """
 
@@ -54,14 +54,14 @@ class Priced:
 
 
 def mandated(terms: CardTerms | None, mandate: MandateId) -> CardTerms:
-    """Returns the terms with the mandate; raises InvalidArgument if there are none."""
+    """Returns `terms` with `mandate` set, or raises InvalidArgument if it is None."""
     if terms is None:
         raise InvalidArgument("A hold under a mandate needs a price.", advice="Pass terms=...")
     return build(replace, terms, mandate=mandate)
 
 
 def tariff_of(terms: CardTerms | TermsRow, since_ns: TimestampNs) -> HoldPricing:
-    """Returns the tariff of a hold that was made with these terms at this time."""
+    """Converts a hold's terms to a `HoldPricing`."""
     return HoldPricing(
         terms.card,
         terms.model,

@@ -1,12 +1,12 @@
-"""An open hold of this process, and how it ends.
+"""Holds: reserve funds before serving a request, then capture what it cost.
 
-The end of a block `async with client.holds.reserve(...) as hold` charges what was observed in it,
-even after an error, or if the customer hung up and the framework cancelled the task
-(transport/background_tasks.py). `observe` takes amounts, for flat holds. `observe_usage` takes
-counts, for holds with a rate card, and prices them as the ledger will.
+Leaving `async with client.holds.reserve(...) as hold` captures the observed usage, even after an
+error or a task cancellation (transport/background_tasks.py). `observe` accepts amounts, for flat
+holds. `observe_usage` accepts counts, for holds with a rate card, and prices them exactly as the
+ledger does.
 
-While the block is open, its hold is extended, however long the answer takes (base/hold_renewal.py).
-A hold with a destination is its payee's to end: no block extends, charges or releases it.
+The hold is renewed for as long as the block is open (base/hold_renewal.py). Only the payee closes a
+cross-ledger hold: the block never renews, captures or releases one.
 """
 
 import asyncio
@@ -48,7 +48,7 @@ _NS_PER_S: Final = 1_000_000_000
 
 @dataclass(frozen=True, slots=True)
 class _Reading:
-    """Observed usage."""
+    """Observed usage that has not been priced yet."""
 
     usage: Usage
     tier: str
@@ -57,14 +57,14 @@ class _Reading:
 
 @dataclass(frozen=True, slots=True)
 class _Bill:
-    """Usage with the card's names, and its cost."""
+    """Usage and its price."""
 
     usage: ServedUsage
     amount: int
 
 
 class HoldRecords(Protocol):
-    """Sends the records that change a hold, as `client.holds` does."""
+    """The operations of `client.holds` that a `Hold` needs."""
 
     _connection: Connection
 
@@ -77,7 +77,7 @@ class HoldRecords(Protocol):
         under_mandate: bool,
         signer: Signer | None,
     ) -> Receipt:
-        """Raises the maximum, and extends the expiry."""
+        """Increases a hold's amount or extends its expiry."""
 
     async def capture(
         self,
@@ -89,22 +89,24 @@ class HoldRecords(Protocol):
         usage: ServedUsage | None,
         signer: Signer | None,
     ) -> Receipt:
-        """Charges the hold."""
+        """Captures a cumulative amount from a hold."""
 
     async def release(self, hold: HoldId, *, signer: Signer | None) -> Receipt:
-        """Releases the rest."""
+        """Closes a hold and returns the uncaptured funds to the payer."""
 
 
 class Hold:
-    """An open hold of this process. One task at a time may use it.
+    """Funds reserved for a payee, from which usage is captured.
+
+    Only one task at a time may use a hold.
 
     Attributes:
-        id: 16 bytes.
-        payer_account: The account that pays.
-        payee_account: The account that is paid.
-        maximum: The most that can be captured, with extensions by this process.
+        id: The hold's 16-byte ID.
+        payer_account: The account to debit.
+        payee_account: The account to credit.
+        maximum: The most that can be captured, including extensions by this process.
         expires_at_ns: When the hold expires.
-        life_s: Its first life in seconds; extensions have the same length.
+        life_s: The initial lifetime in seconds, which is also the length of each renewal.
     """
 
     def __init__(
@@ -119,7 +121,7 @@ class Hold:
         ask_payer: AskPayer | None = None,
         tariff: HoldPricing | None = None,
     ) -> None:
-        """Made by `client.holds.reserve` and `client.holds.serve`."""
+        """Wraps an existing hold. Use `client.holds.reserve` or `client.holds.serve`."""
         self.id = hold
         self._record = record
         self.payer_account = record.payer_account
@@ -140,30 +142,30 @@ class Hold:
         self._captured = 0
         self._observed = 0
         self._reading: _Reading | None = None  # observed, and not priced yet
-        self._bill: _Bill | None = None  # the last that fits into the hold
-        self._billed: _Bill | None = None  # the last that was captured
+        self._bill: _Bill | None = None  # the latest bill that the hold covers
+        self._billed: _Bill | None = None  # the latest captured bill
         self._capture_receipt: Receipt | None = None
         self._source = CaptureSource.PROVIDER_REPORTED
         self._is_open = True
         self._is_cut = False
         self._refusal: TallystickError | None = None
-        self._turn = asyncio.Lock()  # one change at a time, of the block or its upkeep
+        self._turn = asyncio.Lock()  # serializes the caller's changes with renewals
         self._upkeep = HoldRenewer(self, self._connection.finisher)
 
     def sized_by(self, sizing: Sizing, ceiling: int) -> None:
-        """Makes `observe` extend the hold by this strategy, up to `ceiling`."""
+        """Sets the strategy that grows the hold, and the maximum that it may grow to."""
         self._sizing, self._ceiling = sizing, ceiling
 
     def captured_before(self, amount: int) -> None:
-        """Sets the amount already captured."""
+        """Records the amount that was captured before this object was created."""
         self._captured = self._observed = amount
 
     @property
     def receipt(self) -> Receipt:
-        """The receipt of its RESERVE.
+        """The receipt of the envelope that created the hold.
 
         Raises:
-            LookupError: Another process sent that.
+            LookupError: Another process created the hold.
         """
         if self._receipt is None:
             raise LookupError("this process did not reserve it")
@@ -171,55 +173,54 @@ class Hold:
 
     @property
     def capture_receipt(self) -> Receipt | None:
-        """The receipt of the last CAPTURE by this process, which names the total; None for none."""
+        """The receipt of this process's latest capture, or None if there has been none."""
         return self._capture_receipt
 
     @property
     def captured(self) -> int:
-        """How much was captured, as far as this process knows."""
+        """The total amount captured so far, as known to this process."""
         return self._captured
 
     @property
     def observed(self) -> int:
-        """How much its end will capture: what was observed, up to the maximum."""
+        """The observed cost that closing the hold will capture, up to the maximum."""
         return self._observed
 
     @property
     def room(self) -> int:
-        """How much more can be used before the hold must grow."""
+        """How much more usage the hold can cover before it must be increased."""
         return self.maximum - self._observed
 
     @property
     def is_open(self) -> bool:
-        """Whether this process has not ended it; it may have expired."""
+        """Whether this process has not yet closed the hold. It may still have expired."""
         return self._is_open
 
     @property
     def is_cut(self) -> bool:
-        """Whether the usage exceeded the hold, so that the stream had to end."""
+        """Whether usage exceeded the hold and `HoldExhausted` was raised."""
         return self._is_cut
 
     async def observe(
         self, amount: int, *, source: CaptureSource = CaptureSource.PROVIDER_REPORTED
     ) -> None:
-        """Reports the cost *so far*, and extends the hold before the cost exceeds it.
+        """Records the total cost so far, and increases the hold if necessary.
 
-        The end of the block charges it, even after an error; a long stream is also charged while it
-        runs. If the hold cannot grow, you can still use up what it covers. This also extends the
-        expiry when half of the hold's life is over.
+        The cost is captured when the block exits, even after an error, and periodically during a
+        long stream. If the hold cannot grow, the amount already reserved remains usable. This call
+        also renews the hold once half of its lifetime has passed.
 
         Args:
-            amount: The total cost so far, in the unit's smallest step.
-            source: Who counted the usage.
+            amount: The cumulative cost, in minor units.
+            source: The party that counted the usage.
 
         Raises:
-            HoldExhausted: The cost exceeds the hold, which could not grow. The hold will be charged
-                in full. Do not send anything beyond that: end the stream ("finish_reason":
-                "length").
-            InvalidArgument: The amount is less than before, or the hold has ended; or a card prices
-                it, so that it needs usage: see `observe_usage`.
-            HoldExpired: It has expired; nothing can be charged any more.
-            HoldRefused: It cannot be extended any longer, or has ended.
+            HoldExhausted: The cost exceeds the hold, which could not grow and will be captured in
+                full. Stop serving and end the stream ("finish_reason": "length").
+            InvalidArgument: The amount decreased, the hold is closed, or the hold is priced by a
+                rate card and needs `observe_usage`.
+            HoldExpired: The hold has expired, so nothing more can be captured.
+            HoldRefused: The hold is closed or cannot be extended further.
         """
         if self._record.destination is not None:
             raise InvalidArgument(
@@ -250,27 +251,27 @@ class Hold:
         region: str = "",
         source: CaptureSource = CaptureSource.PROVIDER_REPORTED,
     ) -> None:
-        """Reports the usage *so far* of a hold with a card or quote; otherwise like `observe`.
+        """Records and prices the total usage so far, and increases the hold if necessary.
 
-        The client reads the prices once, and then computes the same cost as the ledger without
-        asking it. To find out before you serve that a tier or region is not permitted, observe the
-        prompt first.
+        Like `observe`, but for holds with a rate card or quote. The client fetches the prices once,
+        and then computes the same cost as the ledger locally. To detect a disallowed tier or region
+        before serving, observe the prompt first.
 
         Args:
-            usage: Everything used so far, as `input=1500,output=200`.
-            tier: The service tier that serves it.
-            region: The region that serves it; empty if the card does not distinguish regions.
-            source: Who counted: GATEWAY_COUNTED if you did, for example because a stream was cut
-                before the provider's own count arrived.
+            usage: The cumulative usage, such as `input=1500,output=200`.
+            tier: The service tier.
+            region: The serving region. Leave it empty if the card has no regional prices.
+            source: The party that counted the usage. Use GATEWAY_COUNTED for your own count, for
+                example if the stream ended before the provider reported usage.
 
         Raises:
-            HoldExhausted: The cost exceeds the hold, which could not grow. What was observed before
-                will be charged. Do not send anything beyond that. Not raised with overrun CAP,
-                where the payee bears the cost above the maximum.
-            Unpriced: The card has no price for a part of the usage.
-            InvalidArgument: The hold has ended, or no card prices it; or its terms do not permit
-                the tier or region (PRICE_NOT_AGREED), so that this usage will not be charged.
-            HoldExpired: It has expired; nothing can be charged any more.
+            HoldExhausted: The cost exceeds the hold, which could not grow. Earlier usage will be
+                captured. Stop serving. Not raised with overrun CAP, where the payee absorbs the
+                excess.
+            Unpriced: The card has no price for part of the usage.
+            InvalidArgument: The hold is closed or has no rate card, or its terms do not allow the
+                tier or region (PRICE_NOT_AGREED). This usage will not be charged.
+            HoldExpired: The hold has expired, so nothing more can be captured.
         """
         if self._tariff is None or not any(self._tariff.card):
             raise InvalidArgument(
@@ -286,7 +287,7 @@ class Hold:
         self._owe()
         try:
             bill = await self._price(self._tariff)
-        except ConnectionFailed as error:  # then the end of the hold reads the card
+        except ConnectionFailed as error:  # the card is fetched again when the hold closes
             self._refusal = error
             return
         await self._pin_for(bill.amount)
@@ -295,7 +296,7 @@ class Hold:
             raise self._exhausted(self._observed) from self._refusal
 
     async def _price(self, tariff: HoldPricing) -> _Bill:
-        """Prices the latest usage, and accepts it at once if it fits the hold."""
+        """Prices the latest observed usage, and stores the bill if the hold covers it."""
         reading = self._reading
         if reading is None:
             raise InvalidArgument("Nothing was observed.")
@@ -318,7 +319,7 @@ class Hold:
         return bill
 
     def _take(self, bill: _Bill, tariff: HoldPricing) -> bool:
-        """Accepts this bill for the final capture if it fits the hold."""
+        """Stores the bill for capture, or returns False if the hold cannot cover it."""
         if bill.amount > self.maximum + tariff.debt_limit and not self._is_capped:
             return False
         self._bill = bill
@@ -331,11 +332,11 @@ class Hold:
 
     @property
     def _is_capped(self) -> bool:
-        """Whether charges above the maximum are cut off."""
+        """Whether the hold's terms cap charges at the reserved amount."""
         return self._tariff is not None and self._tariff.overrun is Overrun.CAP
 
     async def _pin_for(self, amount: int) -> None:
-        """Extends the hold before `amount` exceeds it, or before it expires."""
+        """Increases or renews the hold to cover `amount`, and records any failure."""
         more = self._sizing.more(amount, self.maximum, self._ceiling)
         try:
             if more and (self._refusal is None or amount > self.maximum):
@@ -347,34 +348,34 @@ class Hold:
             self._refusal = error
 
     def _owe(self) -> None:
-        """Makes sure that observed usage is charged even if the block never ends."""
+        """Ensures that observed usage is captured even if the block never exits."""
         if self._payee is not None:
             self._connection.finisher.owes(self)
             self._upkeep.note_use()
 
     def keep_open(self) -> None:
-        """Keeps extending the hold until its block ends, if this process has the payer's key."""
+        """Starts renewing the hold automatically, if this process is the payer."""
         if self._ask_payer is None and self._record.destination is None:
             self._connection.finisher.owes(self)
             self._upkeep.keep()
 
     def left_s(self) -> float:
-        """Seconds until it expires."""
+        """Returns the number of seconds until the hold expires."""
         return (self.expires_at_ns - self._connection.time_in(0)) / _NS_PER_S
 
     async def prolong(self) -> None:
-        """Extends the expiry to a whole life from now."""
+        """Extends the hold to expire one full lifetime from now."""
         await self.extend(expires_in_s=self.life_s)
 
     async def charge_so_far(self) -> None:
-        """Captures what was observed, if this process has the payee's key."""
+        """Captures the usage observed so far, if the payee's key is available."""
         if self._payee is not None:
             async with self._turn:
                 if self._is_open:
                     await self._charge(final=False)
 
     async def _grow(self, additional: int) -> None:
-        """Raises the maximum, and extends the expiry if half of the life is over."""
+        """Increases the hold, either directly or by asking the payer."""
         if self._ask_payer is None:
             expires_in_s = self.life_s if self._is_half_over() else None
             await self.extend(additional, expires_in_s=expires_in_s)
@@ -386,15 +387,17 @@ class Hold:
 
     def _is_half_over(self) -> bool:
         if self._ask_payer is not None:
-            return False  # it is the payer's
+            return False  # renewal is up to the payer
         return self.left_s() < self.life_s / 2
 
     async def extend(self, additional: int = 0, *, expires_in_s: float | None = None) -> Receipt:
-        """Raises the maximum, extends the expiry, or both; see `client.holds.extend`.
+        """Increases the reserved amount, extends the expiry, or both.
+
+        See `client.holds.extend`.
 
         Args:
-            additional: How much to add to the maximum, in the unit's smallest step; can be 0.
-            expires_in_s: Seconds from now until the hold expires; None keeps the expiry.
+            additional: The amount to add, in minor units. May be 0.
+            expires_in_s: The new expiry in seconds from now, or None to keep the current one.
         """
         async with self._turn:
             expires_at_ns = self.expires_at_ns
@@ -420,14 +423,16 @@ class Hold:
         source: CaptureSource = CaptureSource.PROVIDER_REPORTED,
         signer: Signer | None = None,
     ) -> Receipt:
-        """Charges the hold; see `client.holds.capture`.
+        """Captures a cumulative amount from the hold.
+
+        See `client.holds.capture`.
 
         Args:
-            amount: The total *so far*, with earlier captures.
-            final: Whether to end the hold and release the rest.
-            usage: For a hold with `terms`: everything used so far.
-            source: Who counted the usage.
-            signer: The payee; None for the one that was passed to `reserve`.
+            amount: The total so far, including earlier captures.
+            final: Whether to close the hold and release the remainder.
+            usage: The cumulative usage, for a hold with `terms`.
+            source: The party that counted the usage.
+            signer: The payee's signer. Defaults to the `payee` passed to `reserve`.
         """
         payee = self._payee_or(signer)
         async with self._turn:
@@ -447,30 +452,30 @@ class Hold:
         return receipt
 
     async def release(self, *, signer: Signer | None = None) -> Receipt:
-        """Ends the hold and releases what was not captured."""
+        """Closes the hold and returns the uncaptured funds to the payer."""
         receipt = await self._holds.release(self.id, signer=self._payee_or(signer))
         self._ended()
         return receipt
 
     async def end(self, *, is_complete: bool = True) -> Receipt | None:
-        """Charges what was observed and releases the rest, if this process has the payee's key.
+        """Captures observed usage and releases the rest, if the payee's key is available.
 
-        The end of the block does this, too. Call it before that to pass the receipt on with the
-        last part of an answer.
+        This happens automatically when the block exits. Call it earlier to include the receipt in
+        the last chunk of a response.
 
         Args:
-            is_complete: Whether the request was served completely, so that the sizing learns from
-                it.
+            is_complete: Whether the request was served in full, so that the sizing strategy should
+                record its cost.
 
         Returns:
-            `capture_receipt`.
+            The value of `capture_receipt`.
 
         Raises:
-            HoldExpired: It expired before everything observed was charged.
+            HoldExpired: The hold expired before all observed usage was captured.
         """
         if is_complete and not self._is_cut and self._observed:
             self._sizing.learn(self.payee_account, self._observed)
-            self._sizing = WorstCase()  # which learns nothing, should this be called again
+            self._sizing = WorstCase()  # so that a second call does not record the cost again
         self._upkeep.stop()
         async with self._turn:
             if not self._is_open or self._payee is None or self._record.destination is not None:
@@ -480,13 +485,13 @@ class Hold:
                 if not await self._charge(final=True):
                     await self.release()
             except HoldExpired:
-                self._ended()  # the rest was released by itself, as it should be, unless
+                self._ended()  # expiry released the rest, which is fine unless usage was lost
                 if self._observed > self._captured:
                     raise
             return self._capture_receipt
 
     async def _charge(self, *, final: bool) -> bool:
-        """Charges what was observed and not charged yet; returns whether there was anything."""
+        """Captures any new usage, and returns whether there was any."""
         if self._reading is not None and self._tariff is not None:
             await self._price(self._tariff)
         bill = self._bill
@@ -516,24 +521,24 @@ class Hold:
 
 
 class Reservation:
-    """A hold that is opened once, when this is awaited or entered."""
+    """A pending hold. Await it, or use it in `async with` to close it automatically."""
 
     def __init__(
         self,
         opened: Callable[[], Coroutine[Any, Any, Hold]],
         finisher: BackgroundTasks | None = None,
     ) -> None:
-        """Made by `client.holds.reserve` and `client.holds.serve`."""
+        """Wraps a function that places the hold."""
         self._opened = opened
         self._finisher = BackgroundTasks() if finisher is None else finisher
         self._hold: Hold | None = None
 
     def __await__(self) -> Generator[Any, None, Hold]:
-        """Opens the hold and returns it."""
+        """Places the hold and returns it."""
         return self._open().__await__()
 
     async def __aenter__(self) -> Hold:
-        """Opens the hold and returns it, and extends it until the block ends."""
+        """Places the hold and starts renewing it automatically."""
         hold = await self._open()
         hold.keep_open()
         return hold
@@ -544,7 +549,7 @@ class Reservation:
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        """Ends the hold, even if the task is cancelled meanwhile."""
+        """Captures the observed usage and closes the hold, even if the task is cancelled."""
         if self._hold is None:
             return
         what = f"Charging the hold {self._hold.id.hex()}"
@@ -554,7 +559,8 @@ class Reservation:
             if error is None:
                 raise
             error.add_note(f"The hold {self._hold.id.hex()} was not charged: {problem}")
-            if not isinstance(error, Exception):  # a cancellation or generator's end is not shown
+            # notes on CancelledError or GeneratorExit are never shown
+            if not isinstance(error, Exception):
                 report(what, problem)
 
     async def _open(self) -> Hold:
@@ -569,7 +575,7 @@ class Reservation:
 
 
 async def _give_back(opening: "asyncio.Task[Hold]") -> None:
-    """Releases a hold whose caller was cancelled while it was opened."""
+    """Releases a hold whose caller was cancelled while it was being placed."""
     await asyncio.wait([opening])
     if not opening.cancelled() and opening.exception() is None:
         await opening.result().end(is_complete=False)

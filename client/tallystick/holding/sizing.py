@@ -1,4 +1,4 @@
-"""Decides how much to reserve when the cost of a request is not known yet.
+"""Strategies that decide how much a hold reserves.
 
     past = PastCaptures()
     async with client.holds.reserve(
@@ -8,11 +8,10 @@
             used += chunk.cost
             await hold.observe(used)      # reserves more before it is needed
 
-A hold of the worst case (the highest possible price of the request) never needs to grow, but blocks
-money that other requests could use. `RollingP95` reserves what was enough for 95 of 100 past
-requests, and another slice when that runs short, so little money is idle. Neither charges more than
-is reserved. A strategy only computes numbers, without a clock, randomness or the ledger: the same
-past always leads to the same holds.
+`WorstCase` reserves the request's highest possible price. It never needs to grow, but ties up funds
+that other requests could use. `RollingP95` reserves the 95th percentile of past costs and adds
+slices as needed. Neither charges more than is reserved. Strategies are deterministic: they use no
+clock, randomness or ledger state.
 """
 
 from bisect import bisect_left, insort
@@ -22,46 +21,46 @@ from typing import Final, Protocol
 from tallystick.errors import InvalidArgument
 from tallystick_ledger.ids import AccountId
 
-# Captures that a process remembers for each label: enough for a meaningful 95th percentile.
+# Captures kept per label: enough for a meaningful 95th percentile.
 DEFAULT_WINDOW: Final = 1_000
-# Labels (a payee's models, say) remembered at once; the one not asked for longest goes first.
+# The maximum number of labels, such as a payee's models. The least recently updated is evicted.
 MAX_LABELS: Final = 4_096
-# With fewer past captures than this a percentile says nothing yet: the worst case is pinned.
+# With fewer samples, a percentile is unreliable, so the worst case is reserved.
 DEFAULT_SAMPLES: Final = 20
 DEFAULT_SLICE_PARTS: Final = 8
 _PERCENT: Final = 100
 
 
 class Sizing(Protocol):
-    """A strategy. Amounts are ints in the unit's smallest step."""
+    """A strategy for a hold's initial amount and later increases, in minor units."""
 
     def first(self, payee: AccountId, ceiling: int) -> int:
-        """Returns how much to reserve first: 1 to `ceiling`, the request's worst case."""
+        """Returns the initial amount, from 1 to `ceiling`, the request's worst-case cost."""
 
     def smaller(self, refused: int) -> int:
-        """Returns what to try after the payer could not pay `refused`; 0 to give up."""
+        """Returns a smaller amount to try after `refused` was rejected, or 0 to give up."""
 
     def more(self, observed: int, pinned: int, ceiling: int) -> int:
-        """Returns how much to add before `observed` exceeds `pinned`; 0 for nothing."""
+        """Returns the amount to add before `observed` exceeds `pinned`, or 0 for none."""
 
     def learn(self, payee: AccountId, amount: int) -> None:
-        """Notes the cost of a request that was served completely."""
+        """Records the final cost of a completed request."""
 
 
 class PastCaptures:
-    """The costs of the latest requests in this process, by payee and label.
+    """Recent captured amounts by payee and label, for sizing new holds.
 
-    After a restart, you can fill it from your own records with `add`.
+    The data is kept in memory. After a restart, you can refill it with `add`.
     """
 
     def __init__(self, window: int = DEFAULT_WINDOW) -> None:
-        """Starts empty.
+        """Creates an empty history.
 
         Args:
-            window: How many to remember for each payee and label.
+            window: The number of amounts to keep for each payee and label.
 
         Raises:
-            InvalidArgument: The window is less than 1.
+            InvalidArgument: `window` is less than 1.
         """
         if window < 1:
             raise InvalidArgument("A window of the past has at least one capture.")
@@ -69,7 +68,7 @@ class PastCaptures:
         self._past: OrderedDict[tuple[AccountId, str], _Past] = OrderedDict()
 
     def add(self, payee: AccountId, label: str, amount: int) -> None:
-        """Adds one capture, and drops the oldest beyond the window."""
+        """Records a captured amount, dropping the oldest if the window is full."""
         past = self._past.setdefault((payee, label), _Past())
         self._past.move_to_end((payee, label))
         past.add(amount, self._window)
@@ -77,15 +76,15 @@ class PastCaptures:
             self._past.popitem(last=False)
 
     def count(self, payee: AccountId, label: str) -> int:
-        """Returns how many captures are remembered."""
+        """Returns the number of amounts stored for a payee and label."""
         past = self._past.get((payee, label))
         return 0 if past is None else len(past.ordered)
 
     def percentile(self, payee: AccountId, label: str, percent: int) -> int:
-        """Returns the smallest remembered amount that `percent` of 100 captures did not exceed.
+        """Returns the nearest-rank percentile of the amounts for a payee and label.
 
         Raises:
-            LookupError: Nothing is remembered.
+            LookupError: No amounts are stored for this payee and label.
         """
         past = self._past.get((payee, label))
         if past is None:
@@ -95,7 +94,7 @@ class PastCaptures:
 
 
 class _Past:
-    """The last amounts, by age and by size."""
+    """A sliding window of amounts, kept in both insertion and sorted order."""
 
     __slots__ = ("by_age", "ordered")
 
@@ -111,32 +110,32 @@ class _Past:
 
 
 class WorstCase:
-    """Reserves the highest possible cost of the request at once."""
+    """A sizing strategy that reserves the maximum possible cost up front."""
 
     def first(self, payee: AccountId, ceiling: int) -> int:
-        """See `Sizing.first`."""
+        """Returns `ceiling`."""
         del payee
         return ceiling
 
     def smaller(self, refused: int) -> int:
-        """See `Sizing.smaller`."""
+        """Returns 0, because this strategy never tries a smaller hold."""
         del refused
         return 0
 
     def more(self, observed: int, pinned: int, ceiling: int) -> int:
-        """See `Sizing.more`."""
+        """Returns 0, because the maximum is already reserved."""
         del observed, pinned, ceiling
         return 0
 
     def learn(self, payee: AccountId, amount: int) -> None:
-        """See `Sizing.learn`."""
+        """Does nothing, because this strategy uses no history."""
 
 
 class RollingP95:
-    """Reserves what 95 of 100 past requests with this payee and label did not exceed.
+    """A sizing strategy that reserves the 95th percentile of past costs.
 
-    With too few past requests, it reserves the worst case. If the payer cannot pay that, it tries
-    half, and half again, down to one slice.
+    Costs are tracked per payee and label. With too few samples, it reserves the worst case. If the
+    payer cannot afford an amount, it halves the amount repeatedly, down to one slice.
     """
 
     def __init__(
@@ -149,19 +148,19 @@ class RollingP95:
         percent: int = 95,
         min_samples: int = DEFAULT_SAMPLES,
     ) -> None:
-        """Makes a strategy for any number of holds.
+        """Creates a strategy that can be shared by any number of holds.
 
         Args:
-            past: Past costs, which it reads and extends; strategies can share one.
+            past: The cost history to read and update. Strategies can share one.
             label: The kind of request, such as the model's name.
-            slice_size: How much to add at a time; None for an eighth of the worst case.
-            ahead: Grow when less than this is left; None for a quarter of a slice. Choose it larger
-                than what one `observe` adds, or the stream may have to be cut.
-            percent: The share of past requests that would not need to grow, 1 to 100.
-            min_samples: With fewer past requests, reserve the worst case.
+            slice_size: The amount to add at a time. Defaults to an eighth of the worst case.
+            ahead: The hold grows when less than this remains. Defaults to a quarter of a slice. Set
+                it above the most that one `observe` call adds, or streams may be cut short.
+            percent: The percentile to reserve, from 1 to 100.
+            min_samples: The number of samples below which the worst case is reserved.
 
         Raises:
-            InvalidArgument: An argument is out of its range.
+            InvalidArgument: An argument is out of range.
         """
         if not 1 <= percent <= _PERCENT:
             raise InvalidArgument("A percentile is 1 to 100.")
@@ -175,19 +174,19 @@ class RollingP95:
         self._min_samples = max(1, min_samples)
 
     def first(self, payee: AccountId, ceiling: int) -> int:
-        """See `Sizing.first`."""
+        """Returns the percentile of past costs, or `ceiling` if there are too few samples."""
         if self._past.count(payee, self._label) < self._min_samples:
             return ceiling
         usual = self._past.percentile(payee, self._label, self._percent)
         return min(ceiling, max(1, usual))
 
     def smaller(self, refused: int) -> int:
-        """See `Sizing.smaller`."""
+        """Returns half of `refused` but at least one slice, or 0 to give up."""
         least = self._slice_size or 1
         return max(least, refused // 2) if refused > least else 0
 
     def more(self, observed: int, pinned: int, ceiling: int) -> int:
-        """See `Sizing.more`."""
+        """Returns the whole slices needed to stay ahead of `observed`, up to `ceiling`."""
         size = self._slice_size or max(1, ceiling // DEFAULT_SLICE_PARTS)
         ahead = size // 4 if self._ahead is None else self._ahead
         missing = min(observed + ahead, ceiling) - pinned
@@ -196,5 +195,5 @@ class RollingP95:
         return min(-(-missing // size) * size, ceiling - pinned)
 
     def learn(self, payee: AccountId, amount: int) -> None:
-        """See `Sizing.learn`."""
+        """Records the final cost of a completed request."""
         self._past.add(payee, self._label, amount)

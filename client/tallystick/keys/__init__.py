@@ -1,1 +1,1 @@
-"""Signing keys: key files, and the choice of signer."""
+"""Key files and signers."""

@@ -1,4 +1,4 @@
-"""Signing keys in files.
+"""Reads and writes key files.
 
 A key file is TOML with mode 0600:
 
@@ -9,13 +9,13 @@ A key file is TOML with mode 0600:
     principal = "32 hexadecimal digits"
     seed = "64 hexadecimal digits"
 
-`seed` is the secret. `public_key` is checked against it, so that a damaged file is noticed before
-it signs. `principal` is the key's owner in the ledger. It is missing until the key is registered,
-and for the operators of the genesis, whose principals follow from the genesis. A file that
-contains only 64 hexadecimal digits is a bare seed, as `cluster up` writes it for the operator.
+`seed` is the secret. `public_key` is checked against it to detect corruption. `principal` is the
+key's owner. It is absent until the key is registered, and for genesis operators, whose principals
+are derived from the genesis. A file of just 64 hex digits is a bare seed, which `cluster up` writes
+for the operator.
 
-A file that other users can access is refused. Group access is accepted if the process belongs to
-the file's group, because container runtimes mount secrets that way (Kubernetes' `fsGroup`).
+Files that other users can access are rejected. Group access is allowed if the process is in the
+file's group, because container runtimes mount secrets that way (Kubernetes `fsGroup`).
 """
 
 import os
@@ -41,18 +41,18 @@ _BARE_SEED: Final = re.compile("[0-9a-fA-F]{64}")
 _KEY_FIELD: Final = re.compile(r"tallystick-key/|^\s*public_key\s*=", re.MULTILINE)
 _FIELDS: Final = ("format", "name", "public_key", "principal", "seed")
 _MODE: Final = 0o600
-# A key file has about 300 bytes; a much longer one is something else.
+# A key file is about 300 bytes, so a much longer file is not one.
 _MAX_BYTES: Final = 4096
 
 
 @dataclass(frozen=True, slots=True)
 class Signer:
-    """A signing key with its principal.
+    """A signing key together with the principal that it signs for.
 
     Attributes:
         key: The Ed25519 key.
-        principal: The key's owner, 16 bytes.
-        name: A name for people.
+        principal: The 16-byte ID of the key's owner.
+        name: A display name.
     """
 
     key: SigningKey
@@ -61,18 +61,18 @@ class Signer:
 
     @property
     def public_key(self) -> PublicKey:
-        """32 bytes, the public half."""
+        """The signer's 32-byte public key."""
         return self.key.public_key
 
 
 @dataclass(frozen=True, slots=True)
 class KeyFile:
-    """The content of a key file.
+    """The contents of a key file.
 
     Attributes:
         key: The Ed25519 key.
-        principal: The key's owner; None if not known.
-        name: A name for people.
+        principal: The key's owner, or None if unknown.
+        name: A display name.
     """
 
     key: SigningKey = field(repr=False)
@@ -80,7 +80,7 @@ class KeyFile:
     name: str = ""
 
     def encode(self) -> str:
-        """Returns the file's text."""
+        """Returns the key file's text, including the secret seed."""
         principal = "" if self.principal is None else f'principal = "{self.principal.hex()}"\n'
         return (
             "# Tallystick signing key. Whoever reads this file can sign with it.\n"
@@ -93,10 +93,11 @@ class KeyFile:
 
     @classmethod
     def decode(cls, text: str, where: str = "the key file") -> "KeyFile":
-        """Reads the file's text.
+        """Parses the text of a key file.
 
         Raises:
-            ConfigurationError: It is not a key file, or its parts contradict each other.
+            ConfigurationError: The text is not a key file, or its public key does not match its
+                seed.
         """
         if _BARE_SEED.fullmatch(text.strip()):
             return cls(SigningKey(bytes.fromhex(text.strip())))
@@ -125,13 +126,13 @@ class KeyFile:
         return cls(key, principal, name if isinstance(name, str) else "")
 
     def signer(self, fallback: PrincipalId | None = None) -> Signer:
-        """Returns the key with its principal.
+        """Returns a `Signer` for this key.
 
         Args:
-            fallback: The principal, if the file names none.
+            fallback: The principal to use if the file has none.
 
         Raises:
-            ConfigurationError: There is no principal.
+            ConfigurationError: Neither the file nor `fallback` gives a principal.
         """
         principal = self.principal or fallback
         if principal is None:
@@ -144,11 +145,11 @@ class KeyFile:
 
 
 def new_key_file(seed: bytes, name: str = "", principal: PrincipalId | None = None) -> KeyFile:
-    """Returns a new key file's content.
+    """Creates a `KeyFile` in memory from a 32-byte seed.
 
     Args:
         seed: 32 random bytes.
-        name: A name for people.
+        name: A display name.
         principal: The key's owner, if known.
     """
     return KeyFile(SigningKey(seed), principal, name)
@@ -157,10 +158,10 @@ def new_key_file(seed: bytes, name: str = "", principal: PrincipalId | None = No
 def existing_or_new(
     path: Path | str, name: str, random_bytes: Callable[[int], bytes] = MACHINE.random_bytes
 ) -> KeyFile:
-    """Reads a key file; creates it and its directory if it does not exist.
+    """Reads the key file at `path`, creating it with a new key if it is missing.
 
     Raises:
-        ConfigurationError: The file is not a key file, or cannot be written.
+        ConfigurationError: The file is not a valid key file, or cannot be written.
     """
     path = Path(path)
     if path.exists():
@@ -170,22 +171,22 @@ def existing_or_new(
     try:
         write_key_file(path, made)
     except ConfigurationError:
-        if path.exists():  # another command has just made one, which is as good
+        if path.exists():  # another process just created it, so use that key
             return read_key_file(path)
         raise
     return made
 
 
 def write_key_file(path: Path | str, key_file: KeyFile, *, replace: bool = False) -> None:
-    """Writes a key file atomically; only its owner can read it.
+    """Atomically writes a key file that only its owner can read.
 
     Args:
-        path: The file.
-        key_file: Its content.
-        replace: Whether to replace an existing file.
+        path: Where to write the file.
+        key_file: The contents to write.
+        replace: Whether to overwrite an existing file.
 
     Raises:
-        ConfigurationError: The file exists or cannot be written.
+        ConfigurationError: The file already exists or cannot be written.
     """
     path = Path(path)
     try:
@@ -199,10 +200,10 @@ def write_key_file(path: Path | str, key_file: KeyFile, *, replace: bool = False
 
 
 def read_key_file(path: Path | str) -> KeyFile:
-    """Reads a key file.
+    """Reads a key file after checking its permissions.
 
     Raises:
-        ConfigurationError: The file is missing, readable by others, or not a key file.
+        ConfigurationError: The file is missing, accessible to other users, or not a key file.
     """
     path = Path(path)
     try:
@@ -217,7 +218,7 @@ def read_key_file(path: Path | str) -> KeyFile:
 
 
 def is_key_file(path: Path) -> bool:
-    """Whether `path` is meant as a key file, valid or not, and is not a directory or other file."""
+    """Whether `path` appears to be a key file, even an invalid or unreadable one."""
     try:
         if not path.is_file():
             return path.exists() and not path.is_dir()  # a pipe can be read only once

@@ -1,4 +1,4 @@
-"""Chooses the keys that sign a client's envelopes and requests."""
+"""Chooses the key that signs each envelope or read request."""
 
 from typing import TYPE_CHECKING
 
@@ -13,11 +13,11 @@ if TYPE_CHECKING:
 
 
 class Signers:
-    """The signers and keys that one client knows.
+    """A client's default signer, read key and other known keys.
 
     Attributes:
-        read_principal: The read key's owner, if known.
-        choose: Returns the default signer instead of the client's own, if set.
+        read_principal: The read key's principal, if known.
+        choose: An optional callback that overrides the default signer.
     """
 
     def __init__(
@@ -27,10 +27,10 @@ class Signers:
         signer: Signer | SigningKey | None,
         read_key: Signer | SigningKey | None,
     ) -> None:
-        """Sets the client's own signer and read key; see `ClientCore`.
+        """Sets the default signer and the read key. See `ClientCore`.
 
         Raises:
-            ConfigurationError: The signer is a bare key that does not belong to an operator.
+            ConfigurationError: The signer is a bare key that is not an operator's.
         """
         self._ledger_id = ledger_id
         self._operators = () if genesis is None else tuple(genesis.operators)
@@ -44,19 +44,19 @@ class Signers:
 
     @property
     def default(self) -> Signer:
-        """The default signer.
+        """The default signer, honoring a client subclass's override.
 
         Raises:
-            ConfigurationError: There is no signer.
+            ConfigurationError: The client has no signer.
         """
         return self.own if self.choose is None else self.choose()
 
     @property
     def own(self) -> Signer:
-        """The signer that the client was made with, or the successor of its key.
+        """The client's configured signer, updated after a key rotation.
 
         Raises:
-            ConfigurationError: There is none.
+            ConfigurationError: The client has no signer.
         """
         if self._default is None:
             raise ConfigurationError(
@@ -65,10 +65,10 @@ class Signers:
         return self._default
 
     def get(self, signer: Signer | SigningKey | None) -> Signer:
-        """Returns the signer of a call, and remembers the key's owner.
+        """Resolves a `signer` argument to a `Signer`, and remembers its key.
 
         Raises:
-            ConfigurationError: There is none, or a bare key that does not belong to an operator.
+            ConfigurationError: No signer is available, or a bare key is not an operator's.
         """
         if signer is None:
             return self.default
@@ -86,29 +86,29 @@ class Signers:
         return self.get(Signer(signer, principal, "operator"))
 
     def operator_of(self, public_key: PublicKey) -> PrincipalId | None:
-        """Returns the principal of an operator's key in the genesis; None for other keys."""
+        """Returns the principal of a genesis operator's key, or None for other keys."""
         if public_key not in self._operators:
             return None
         return operator_principal(self._ledger_id, self._operators.index(public_key))
 
     def replace(self, old: Signer, key: SigningKey) -> None:
-        """Replaces the client's own key by another one, if `old` has that key."""
+        """Switches the default signer to `key` if it currently uses the key of `old`."""
         if self._default is not None and old.public_key == self._default.public_key:
             self._default = self.get(Signer(key, old.principal, old.name))
 
     def principal_of(self, public_key: PublicKey) -> PrincipalId | None:
-        """Returns the owner of a key that has signed here; None for others."""
+        """Returns the principal of a known key, or None."""
         return self._principals.get(public_key)
 
     def key_of(self, public_key: PublicKey) -> SigningKey | None:
-        """Returns a key that has signed here; None for others."""
+        """Returns the signing key for a known public key, or None."""
         return self._by_public_key.get(public_key)
 
     def principal_to_read(self, signer: Signer | SigningKey | None) -> PrincipalId:
-        """Returns the owner of the key that signs a read.
+        """Returns the principal of the key that signs a read request.
 
         Raises:
-            ConfigurationError: The owner is not known.
+            ConfigurationError: The key's principal is unknown.
         """
         if isinstance(signer, Signer):
             return signer.principal
@@ -123,14 +123,14 @@ class Signers:
     def key_to_read(
         self, signer: Signer | SigningKey | None, principal: PrincipalId | None = None
     ) -> SigningKey:
-        """Returns the key that signs a read.
+        """Returns the key that signs a read request.
 
         Args:
-            signer: The signer that the caller passed.
+            signer: The signer that the caller passed, if any.
             principal: The owner of the objects to read, if known.
 
         Raises:
-            ConfigurationError: There is none.
+            ConfigurationError: No key is available.
         """
         if signer is not None:
             return signer.key if isinstance(signer, Signer) else signer

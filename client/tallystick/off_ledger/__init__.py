@@ -1,1 +1,1 @@
-"""Documents that are signed without contacting the ledger: quotes and vouchers."""
+"""Signed documents that are exchanged off the ledger: quotes and vouchers."""

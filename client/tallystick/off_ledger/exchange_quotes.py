@@ -1,7 +1,7 @@
-"""Exchange quotes: a maker's signed offer to exchange one unit for another.
+"""Exchange quotes: signed offers to trade one unit for another.
 
     quote = make_exchange_quote(
-        maker, client.ledger_id, stock, till, 100, 3, cap=50_000, valid_for_s=60
+        maker, client.ledger_id, stock, revenue, 100, 3, cap=50_000, valid_for_s=60
     )
     text = quote.hex()                          # send it to the taker
     quote = ExchangeQuote.from_hex(text)        # the taker
@@ -9,8 +9,8 @@
     # pays 30, gets quote.output_of(30) = 1,000
     client.payments.exchange(mine, wallet, 30, quote=quote)
 
-One record makes both payments, so both happen or neither. A quote can be used many times, up to its
-cap. To withdraw it, revoke the key that signed it. It has 256 bytes, see format.md section 15.
+One record makes both payments atomically. A quote can be reused up to its cap. To withdraw it,
+revoke the key that signed it. The encoding is 256 bytes (format.md section 15).
 """
 
 from dataclasses import dataclass
@@ -34,11 +34,13 @@ _ANYONE: Final = PrincipalId(NO_ID)
 
 @dataclass(frozen=True, slots=True)
 class ExchangeQuote(SignedOffer[SignedExchange]):
-    """A signed exchange quote. The constructor checks the values, but not the signature.
+    """A maker's signed offer to exchange one unit for another at a fixed rate.
+
+    The constructor validates the fields, but not the signature.
 
     Attributes:
-        ledger_id: The ledger that it is for, 32 bytes.
-        signed: The signed part, which records include: key, accounts, taker, amounts, end.
+        ledger_id: The 32-byte ID of the ledger that the quote is valid on.
+        signed: The signed content that records embed: key, accounts, taker, amounts and expiry.
     """
 
     _MAGIC = MAGIC
@@ -46,10 +48,10 @@ class ExchangeQuote(SignedOffer[SignedExchange]):
     _SIGNED = SignedExchange
 
     def output_of(self, amount: int) -> int:
-        """Returns what the maker pays for an amount, rounded down as the ledger does.
+        """Returns what the taker receives for `amount`, rounded down as the ledger does.
 
         Raises:
-            InvalidArgument: The maker would pay nothing.
+            InvalidArgument: The result would be zero.
         """
         output = self.signed.output_of(require_amount(amount))
         if output == 0:
@@ -75,23 +77,23 @@ def make_exchange_quote(
     not_after_ns: TimestampNs | None = None,
     environment: Environment = MACHINE,
 ) -> ExchangeQuote:
-    """Signs an exchange quote: `give` for each `take`. Nothing is sent.
+    """Creates and signs an offer to pay `give` for each `take`. Nothing is sent.
 
     Args:
-        maker: A SPEND or OWNER key of the maker. What is given counts against its limits.
-        ledger_id: The ledger that it is for.
-        give_account: The maker's account that pays.
-        take_account: The maker's account that is paid, of another unit.
-        give: In the smallest step of the unit that is given.
-        take: In the smallest step of the unit that is taken.
-        cap: The most that is given in total.
-        taker: The only principal that may use it; zero for anyone who has it.
-        valid_for_s: How long it can be used, in seconds from now; at most 400 days.
-        not_after_ns: The same as a time, nanoseconds since 1970; wins over `valid_for_s`.
-        environment: Clock and randomness.
+        maker: The maker's SPEND or OWNER key. Payouts count against its spending limits.
+        ledger_id: The ledger that the quote is valid on.
+        give_account: The maker's account to debit.
+        take_account: The maker's account to credit, in a different unit.
+        give: The amount that the maker pays per `take`, in minor units.
+        take: The amount that the maker receives per `give`, in minor units.
+        cap: The maximum total that the maker pays.
+        taker: The only principal that may use the quote. Defaults to any holder.
+        valid_for_s: The quote's lifetime in seconds, at most 400 days.
+        not_after_ns: The expiry in Unix nanoseconds. Overrides `valid_for_s`.
+        environment: The clock and source of randomness.
 
     Raises:
-        InvalidArgument: A value is not valid, or there is no end.
+        InvalidArgument: A value is invalid, or no expiry was given.
         TypeError: An amount is not an int.
     """
     until_ns = end_of(valid_for_s, not_after_ns, environment)

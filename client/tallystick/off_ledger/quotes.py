@@ -1,4 +1,4 @@
-"""Quotes: prices that a provider signs for one principal, without the ledger.
+"""Quotes: prices that a provider signs for one customer, off the ledger.
 
     quote = make_quote(provider, client.ledger_id, alice, unit, lines, cap=9_000, valid_for_s=3_600)
     text = quote.hex()                          # send it to the beneficiary
@@ -8,8 +8,8 @@
     price = quote.price(model, usage)
     client.payments.meter(mine, theirs, price, model=model, usage=usage, quote=quote)
 
-A quote guarantees its prices until its end and up to its cap, even if the provider's cards change.
-It has 208 bytes and 80 for each line, see format.md section 14.
+A quote guarantees its prices until it expires or reaches its cap, even if the provider's rate cards
+change. The encoding is 208 bytes plus 80 per line (format.md section 14).
 """
 
 from collections.abc import Iterable
@@ -33,11 +33,14 @@ FORMAT_VERSION: Final = signed_offer.FORMAT_VERSION
 
 @dataclass(frozen=True, slots=True)
 class Quote(SignedOffer[SignedQuote]):
-    """A signed quote. The constructor checks the values, but not the signature.
+    """Prices that a provider has signed for one principal.
+
+    The constructor validates the fields, but not the signature.
 
     Attributes:
-        ledger_id: The ledger that it is for, 32 bytes.
-        signed: The signed part, which records include: key, beneficiary, unit, cap, end, lines.
+        ledger_id: The 32-byte ID of the ledger that the quote is valid on.
+        signed: The signed content that records embed: key, beneficiary, unit, cap, expiry and
+            lines.
     """
 
     _MAGIC = MAGIC
@@ -54,9 +57,9 @@ class Quote(SignedOffer[SignedQuote]):
         overrun: Overrun = Overrun.REJECT,
         debt_limit: int = 0,
     ) -> CardTerms:
-        """Returns the terms of a hold with this quote; see `CardTerms`.
+        """Returns the terms for a hold that is priced by this quote.
 
-        The quote's cap must also cover the debt limit.
+        See `CardTerms` for the arguments. The quote's cap must also cover the debt limit.
 
         Raises:
             InvalidArgument: There are too many tiers or regions, or a debt limit without DEBT.
@@ -67,10 +70,12 @@ class Quote(SignedOffer[SignedQuote]):
         return build(CardTerms, no_card, model, *permitted, end_user, overrun, beyond, self.id)
 
     def price(self, model: NameId, usage: ServedUsage) -> int:
-        """Returns the cost of usage, in the unit's smallest step, as the ledger will compute it.
+        """Returns the price of `usage` under this quote, in minor units.
+
+        The result matches the ledger's own calculation.
 
         Raises:
-            InvalidArgument: The quote has no price for it.
+            InvalidArgument: The quote has no price for this usage.
         """
         served = pricing.Served(model, usage.tier, usage.region, 0)
         try:
@@ -96,22 +101,22 @@ def make_quote(
     not_after_ns: TimestampNs | None = None,
     environment: Environment = MACHINE,
 ) -> Quote:
-    """Signs a quote. Nothing is sent.
+    """Creates and signs a price quote offline.
 
     Args:
-        provider: A PRICE or OWNER key of the provider.
-        ledger_id: The ledger that it is for.
-        beneficiary: The only principal that may redeem it.
-        unit: The unit of its prices.
-        lines: Its prices, at most 16.
-        cap: The most that it covers in total, in the unit's smallest step.
-        valid_for_s: How long it can be redeemed, in seconds from now; at most 400 days.
-        not_after_ns: The same as a time, nanoseconds since 1970; wins over `valid_for_s`.
-        environment: Clock and randomness.
+        provider: The provider's PRICE or OWNER key.
+        ledger_id: The ledger that the quote is valid on.
+        beneficiary: The only principal that may redeem the quote.
+        unit: The unit of the prices.
+        lines: The price lines, at most 16.
+        cap: The maximum total that the quote covers, in minor units.
+        valid_for_s: The quote's lifetime in seconds, at most 400 days.
+        not_after_ns: The expiry in Unix nanoseconds. Overrides `valid_for_s`.
+        environment: The clock and source of randomness.
 
     Raises:
-        InvalidArgument: A value is not valid, or there is no end.
-        TypeError: The cap is not an int.
+        InvalidArgument: A value is invalid, or no expiry was given.
+        TypeError: `cap` is not an int.
     """
     until_ns = end_of(valid_for_s, not_after_ns, environment)
     ordered = tuple(sorted(lines, key=lambda line: line.place))

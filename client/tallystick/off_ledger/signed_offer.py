@@ -1,4 +1,4 @@
-"""The common part of quotes and exchange quotes: what their makers sign without the ledger."""
+"""The encoding and signing shared by price quotes and exchange quotes."""
 
 import struct
 from dataclasses import dataclass
@@ -23,11 +23,13 @@ _Signed = TypeVar("_Signed", SignedQuote, SignedExchange)
 
 @dataclass(frozen=True, slots=True)
 class SignedOffer(Generic[_Signed]):
-    """A signed offer. The constructor checks the values, but not the signature.
+    """A signed quote together with the ID of the ledger that it is valid on.
+
+    The constructor validates the fields, but not the signature.
 
     Attributes:
-        ledger_id: The ledger that it is for, 32 bytes.
-        signed: The signed part, which records include.
+        ledger_id: The 32-byte ledger ID.
+        signed: The signed content that records embed.
     """
 
     _MAGIC: ClassVar[bytes]
@@ -39,36 +41,36 @@ class SignedOffer(Generic[_Signed]):
 
     @property
     def id(self) -> QuoteId:
-        """16 bytes that name it in records and effects."""
+        """The 16-byte ID that identifies the quote in records and effects."""
         return self.signed.quote_id
 
     def verify(self) -> None:
-        """Checks the signature by the ledger's own rule, without asking it.
+        """Verifies the quote's signature locally, using the same rule as the ledger.
 
-        Only the ledger knows whether the key belongs to the maker and is still valid.
+        This does not check that the key belongs to the maker or is still active.
 
         Raises:
-            InvalidQuote: The key in the quote did not sign it.
+            InvalidQuote: The signature is invalid.
         """
         signed = self.signed
         if not is_valid_signature(signed.key, signed.message(self.ledger_id), signed.signature):
             raise InvalidQuote(f"The key {signed.key.hex()} did not sign this quote.")
 
     def encode(self) -> bytes:
-        """Returns its bytes."""
+        """Returns the quote's binary encoding."""
         head = _HEAD.pack(self._MAGIC, FORMAT_VERSION, 0, self.ledger_id)
         return head + self.signed.body + self.signed.signature
 
     def hex(self) -> str:
-        """Returns its bytes as hexadecimal digits."""
+        """Returns the quote's encoding as a hex string."""
         return self.encode().hex()
 
     @classmethod
     def decode(cls, data: bytes) -> Self:
-        """Reads the bytes of `encode`. Call `verify` to check the signature.
+        """Decodes a quote from bytes, without verifying its signature.
 
         Raises:
-            InvalidArgument: The bytes are not such a quote.
+            InvalidArgument: The bytes are not a valid quote of this type.
         """
         if not cls._has_size(len(data)):
             raise InvalidArgument(f"{len(data)} bytes are not {cls._NAME}.")
@@ -79,10 +81,10 @@ class SignedOffer(Generic[_Signed]):
 
     @classmethod
     def from_hex(cls, text: str) -> Self:
-        """Reads the text of `hex`; like `decode`.
+        """Decodes a quote from a hex string, without verifying its signature.
 
         Raises:
-            InvalidArgument: The text is not such a quote.
+            InvalidArgument: The text is not a valid quote of this type.
         """
         try:
             data = bytes.fromhex(text.strip())
@@ -93,12 +95,12 @@ class SignedOffer(Generic[_Signed]):
 
     @classmethod
     def _has_size(cls, size: int) -> bool:
-        """Whether the bytes of such a quote can be so many."""
+        """Whether `size` is a valid encoded length for this kind of quote."""
         raise NotImplementedError
 
     @classmethod
     def _sign(cls, maker: Signer | SigningKey, ledger_id: LedgerId, *fields: object) -> Self:
-        """Signs an offer with these fields, which stand between its key and its signature."""
+        """Builds a quote from `fields` and signs it with the maker's key."""
         key = maker.key if isinstance(maker, Signer) else maker
         make = partial(cls._SIGNED, key.public_key, *fields)
         signature = key.sign(build(make, _NO_SIGNATURE).message(ledger_id))
@@ -108,10 +110,10 @@ class SignedOffer(Generic[_Signed]):
 def end_of(
     valid_for_s: float | None, not_after_ns: TimestampNs | None, environment: Environment
 ) -> TimestampNs:
-    """Returns when an offer ends: `not_after_ns`, or else so many seconds from now.
+    """Returns a quote's expiry, from either an absolute time or a duration.
 
     Raises:
-        InvalidArgument: Neither says when.
+        InvalidArgument: Both arguments are None.
     """
     if not_after_ns is not None:
         return not_after_ns

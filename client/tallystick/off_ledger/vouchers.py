@@ -1,12 +1,12 @@
-"""Vouchers: payments from a channel that the payer signs without the ledger.
+"""Vouchers: signed promises to pay from a payment channel.
 
     voucher = channel.voucher(1_250)            # the payer; nothing is sent
     text = voucher.hex()                        # send it to the payee
     voucher = Voucher.from_hex(text)            # the payee
-    voucher.verify(channel_key)                 # before it serves more
+    voucher.verify(channel_key)                 # before serving more
 
-A voucher names the total so far, so the payee needs to keep and redeem only the latest one. It has
-160 bytes, see format.md section 13.
+Amounts are cumulative, so the payee only needs to keep and redeem the latest voucher. The encoding
+is 160 bytes (format.md section 13).
 """
 
 import struct
@@ -31,14 +31,16 @@ commitment_to = vouchers.commitment_to
 
 @dataclass(frozen=True, slots=True)
 class Voucher:
-    """A signed voucher. The constructor checks the values, but not the signature.
+    """A payer's signed promise to pay a cumulative amount from a channel.
+
+    The constructor validates the fields, but not the signature.
 
     Attributes:
-        ledger_id: The ledger that the channel is on, 32 bytes.
-        channel: The channel's id, 16 bytes.
-        cumulative: The total that the channel pays *so far*, in the unit's smallest step.
-        commitment: 24 bytes for its purpose, see `commitment_to`; zeros for none.
-        signature: By the channel's key, 64 bytes.
+        ledger_id: The 32-byte ID of the channel's ledger.
+        channel: The channel's 16-byte ID.
+        cumulative: The total paid from the channel so far, in minor units.
+        commitment: 24 bytes that bind the voucher to a purpose, or zeros. See `commitment_to`.
+        signature: The 64-byte signature by the channel's key.
     """
 
     ledger_id: LedgerId
@@ -48,10 +50,10 @@ class Voucher:
     signature: Signature
 
     def __post_init__(self) -> None:
-        """Raises InvalidArgument for invalid values, and TypeError for an amount that is no int."""
+        """Raises InvalidArgument for an invalid field, or TypeError for a non-int amount."""
         require_amount(self.cumulative)
         parts = (self.ledger_id, self.channel, *self._amount)
-        build(vouchers.voucher_bytes, *parts)  # what the record does not hold is the ledger's id
+        build(vouchers.voucher_bytes, *parts)  # validates the ledger ID, which the record omits
         build(VoucherRecord, *parts[1:], self.signature)
 
     @classmethod
@@ -63,29 +65,29 @@ class Voucher:
         cumulative: int,
         commitment: bytes = NO_COMMITMENT,
     ) -> "Voucher":
-        """Signs a voucher with which the payee can redeem `cumulative` in total.
+        """Signs a voucher that lets the payee redeem a total of `cumulative`.
 
         Args:
-            key: The channel's key.
-            ledger_id: The ledger that the channel is on.
-            channel: The channel.
-            cumulative: The total so far, with earlier vouchers.
-            commitment: 24 bytes; see `commitment_to`.
+            key: The channel's signing key.
+            ledger_id: The ID of the channel's ledger.
+            channel: The channel's ID.
+            cumulative: The total so far, including earlier vouchers.
+            commitment: 24 bytes that bind the voucher to a purpose. See `commitment_to`.
 
         Raises:
-            InvalidArgument: A value is not valid.
-            TypeError: The amount is not an int.
+            InvalidArgument: A value is invalid.
+            TypeError: `cumulative` is not an int.
         """
         parts = (ledger_id, channel, require_amount(cumulative), commitment)
         return cls(*parts, build(vouchers.sign_voucher, key, *parts))
 
     def verify(self, key: PublicKey) -> None:
-        """Checks the signature by the ledger's own rule, without asking it.
+        """Verifies the voucher's signature locally, using the same rule as the ledger.
 
-        Only the ledger knows whether the channel exists, has this key, and has enough left.
+        This does not check that the channel exists, uses this key, or has enough funds.
 
         Args:
-            key: The channel's public key, 32 bytes.
+            key: The channel's 32-byte public key.
 
         Raises:
             InvalidVoucher: The key did not sign the voucher.
@@ -96,11 +98,11 @@ class Voucher:
 
     @property
     def record(self) -> VoucherRecord:
-        """The record that redeems it."""
+        """The ledger record that redeems this voucher."""
         return build(VoucherRecord, self.channel, *self._amount, self.signature)
 
     def encode(self) -> bytes:
-        """Returns its 160 bytes."""
+        """Returns the voucher's 160-byte encoding."""
         return _LAYOUT.pack(
             vouchers.MAGIC,
             vouchers.FORMAT_VERSION,
@@ -113,15 +115,15 @@ class Voucher:
         )
 
     def hex(self) -> str:
-        """Returns its bytes as 320 hexadecimal digits."""
+        """Returns the voucher's encoding as 320 hex digits."""
         return self.encode().hex()
 
     @classmethod
     def decode(cls, data: bytes) -> "Voucher":
-        """Reads the bytes of `encode`. Call `verify` to check the signature.
+        """Decodes a voucher from bytes, without verifying its signature.
 
         Raises:
-            InvalidArgument: The bytes are not a voucher.
+            InvalidArgument: The bytes are not a valid voucher.
         """
         if len(data) != VOUCHER_BYTES:
             raise InvalidArgument(f"A voucher has {VOUCHER_BYTES} bytes, not {len(data)}.")
@@ -140,10 +142,10 @@ class Voucher:
 
     @classmethod
     def from_hex(cls, text: str) -> "Voucher":
-        """Reads the text of `hex`; like `decode`.
+        """Decodes a voucher from a hex string, without verifying its signature.
 
         Raises:
-            InvalidArgument: The text is not a voucher.
+            InvalidArgument: The text is not a valid voucher.
         """
         try:
             data = bytes.fromhex(text.strip())

@@ -1,24 +1,26 @@
-"""Prices: books and cards, what a usage costs, and what an answer says was used.
+"""Price catalogs, usage parsing and exact charge calculation.
 
-    book = bundled_book(Bundled.GENAI)          # or open_book(path)
-    reading = read_usage(answer)                # OpenAI, Anthropic, Gemini, Bedrock, OpenTelemetry
-    charge = book.price("openai", reading.model, reading.usage, at_ns)
+Example:
+
+    catalog = bundled_book(Bundled.GENAI)       # or open_book(path)
+    reading = read_usage(response)              # OpenAI, Anthropic, Gemini, Bedrock, OpenTelemetry
+    charge = catalog.price("openai", reading.model, reading.usage, at_ns)
     charge.amount_nano, charge.exact, charge.parts
 
-Nothing here talks to a node, reads a clock or holds a float. Whatever is not certain is a typed
-error (`errors`), never a price of zero.
+This package never contacts a node, reads a clock or uses floats. Any uncertainty raises a typed
+error (see `errors`) and never results in a price of zero.
 
-| module | what it is |
+| module | contents |
 |---|---|
-| meters, usage | what is counted, disjoint; how much of it |
-| adapters | from the usage objects of several APIs to a usage |
-| lines, windows, card | a price line, its hours, a provider's card and the look-up in it |
-| pricing | the sum and the one rounding |
-| literals, drafts, litellm, genai, matching | reading the two public price books |
-| table | reading a price list of one's own |
-| ledger | a card's lines as a ledger knows them |
-| report | what an import refused, repaired, added and flagged |
-| book, load | all cards of a price book; opening one |
+| meters, usage | disjoint meters and their counts |
+| adapters | parsers for providers' usage objects |
+| lines, windows, card | price lines, their time windows, and rate card lookup |
+| pricing | the charge calculation, with a single rounding step |
+| literals, drafts, litellm, genai, matching | importers for the two public catalogs |
+| table | the importer for your own price table |
+| ledger | conversion of price lines to their ledger form |
+| report | the entries that an import rejected, repaired, added and flagged |
+| catalog, load | the price catalog, and how to open one |
 """
 
 from tallystick.prices.adapters import Dialect, Reading, detect, join_events, read_usage
@@ -42,7 +44,7 @@ from tallystick.prices.table import Seller
 from tallystick.prices.usage import Usage, parse_usage
 from tallystick.prices.windows import ALWAYS, Window
 
-Book = PriceCatalog  # its name until 0.3
+Book = PriceCatalog  # the class's name before 0.3
 
 __all__ = [
     "ALWAYS",

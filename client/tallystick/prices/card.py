@@ -1,20 +1,19 @@
-"""A card: one provider's prices in one unit, whole, immutable, without overlaps.
+"""Rate cards: price lookup and charge calculation.
 
-Looking up a price is exact: the served model, tier and region, then the lines that say ANY, in a
-fixed order that prefers what is more specific, model before tier before region. Whatever is not
-found is UNPRICED. Among lines with the same names, those count whose window covers the instant and
-whose threshold lies below the input length; the highest threshold wins. Overlaps are refused when
-the card is made, so that there is never a second candidate.
+Lookup is exact. It tries the served model, tier and region, then ANY lines, from most to least
+specific, with model before tier before region. Among lines with the same key, those whose window
+covers the time and whose threshold is below the input length qualify, and the highest threshold
+wins. Overlapping lines are rejected on construction, so the result is unique. If nothing matches,
+the usage is UNPRICED.
 
-Public price books leave out what the documentation of an API says anyway: that reasoning is billed
-as output, say (`meters.DOCUMENTED`). A card made of such a book has `gaps`, and bills these parts
-like their whole, unless the book has a price for them that could not be read. Where a book has
-prices for long requests and leaves one out, the card has a line without a price there (SAME_AS
-`unknown`), so that nobody is billed the price of short ones; a ledger refuses it likewise. It does
-not bill an answer of a region that it never mentions: where an API names one, it has a price of its
-own.
+Public catalogs omit what an API's documentation already states, such as that reasoning is billed as
+output (`meters.DOCUMENTED`). A card imported from one has `gaps` set, and bills such meters at
+their parent's price, unless the catalog had a price that could not be parsed. If a catalog has
+long-context prices but omits one, the card gets a SAME_AS `unknown` line, so that the short-context
+price is never charged instead; the ledger rejects it too. Such a card also rejects a region that it
+does not list, because an API names a region only if it is priced separately.
 
-A card that changes is another card: `digest` names the version, and a charge cites it.
+Cards are immutable. `digest` identifies a version, and each charge cites it.
 """
 
 import hashlib
@@ -38,13 +37,15 @@ _Key = tuple[str, Meter, str, str]
 
 @dataclass(frozen=True, slots=True)
 class Served:
-    """What was served: the facts of the answer, not of the question.
+    """The model, time, tier and region of a request, which select its prices.
+
+    These values come from the response, not from the request.
 
     Attributes:
-        model: The model that answered.
-        at_ns: When, ns since the epoch.
-        tier: The service tier given.
-        region: Where; empty when it is not known: then only lines for ANY region apply.
+        model: The model that served the request.
+        at_ns: The time of the request, in nanoseconds since the epoch.
+        tier: The service tier.
+        region: The region, or "" if unknown, in which case only ANY-region lines apply.
     """
 
     model: str
@@ -55,18 +56,18 @@ class Served:
 
 @dataclass(frozen=True, slots=True)
 class Card:
-    """A version of a provider's prices.
+    """One provider's prices in one unit, effective from a given time.
 
     Attributes:
-        provider: Whose prices.
-        unit: In which unit of account.
-        lines: All of them.
-        effective_from_ns: From when, ns since the epoch.
-        gaps: Model, meter and tier of each price that a public book has and that could not be read.
-            None for a card that says all that there is to say.
+        provider: The provider's name.
+        unit: The unit of the prices.
+        lines: The price lines.
+        effective_from_ns: When the card takes effect, in nanoseconds since the epoch.
+        gaps: The model, meter and tier of each catalog price that could not be parsed. None for a
+            complete card, to which no defaults apply.
 
     Raises:
-        LineRefused: Two lines overlap (OVERLAP), or a name is none (NAME).
+        LineRefused: Two lines overlap (OVERLAP), or a name is invalid (NAME).
     """
 
     provider: str
@@ -80,7 +81,7 @@ class Card:
     _digest: list[bytes] = field(init=False, repr=False, compare=False, default_factory=list)
 
     def __post_init__(self) -> None:
-        """Indexes the lines and looks for overlaps."""
+        """Validates the card and builds its lookup index."""
         for name in (self.provider, self.unit):
             if not is_name(name):
                 raise LineRefused(LineReason.NAME, repr(name))
@@ -91,7 +92,7 @@ class Card:
 
     @property
     def digest(self) -> bytes:
-        """SHA-256 over provider, unit, date and lines; their order does not matter."""
+        """The SHA-256 hash of the card's contents, independent of line order."""
         if not self._digest:
             state = hashlib.sha256(_DIGEST_PREFIX)
             head = f"{self.provider}\0{self.unit}\0{self.effective_from_ns}\n"
@@ -103,15 +104,15 @@ class Card:
 
     @property
     def models(self) -> frozenset[str]:
-        """The models that it names."""
+        """The names of the models that have their own price lines."""
         return self._models
 
     def lines_of(self, model: str) -> tuple[PriceLine, ...]:
-        """The lines that name a model."""
+        """Returns the price lines of one model."""
         return tuple(line for line in self.lines if line.model == model)
 
     def documented_parts(self, model: str) -> tuple[PriceLine, ...]:
-        """Lines that bill parts of a model's tokens like their whole, as its API documents it."""
+        """Returns SAME_AS lines for meters that are billed as part of another by default."""
         own = self.lines_of(model)
         found = []
         for tier in sorted({line.tier for line in own}):
@@ -124,10 +125,10 @@ class Card:
         return tuple(found)
 
     def find(self, meter: Meter, served: Served, input_length: int) -> PriceLine:
-        """The line that covers a meter.
+        """Returns the most specific price line for a meter, or raises `Unpriced`.
 
-        Raises:
-            Unpriced: There is none (NO_LINE), or none for this instant and length (NOT_NOW).
+        The reason is NO_LINE if there is no line, or NOT_NOW if none covers the time and input
+        length.
         """
         found = self._find(meter, served, input_length)
         if found is UnpricedReason.NO_LINE and self._has_price_of_whole(meter, served):
@@ -164,9 +165,10 @@ class Card:
         return UnpricedReason.NOT_NOW if is_known else UnpricedReason.NO_LINE
 
     def _has_price_of_whole(self, meter: Meter, served: Served) -> bool:
-        """Whether the API documents that a meter is billed like its whole, and no price is lost.
+        """Returns whether a meter with no price line is billed at its parent's price.
 
-        Models that speak have a price for each kind of input, so that none stands for another.
+        Does not apply if the catalog's price was unparsable, nor to the input of speech models,
+        which price each input type separately.
         """
         if meter not in _wholes(served.model) or self.gaps is None:
             return False
@@ -175,10 +177,9 @@ class Card:
         return not is_lost and (meter.group is Group.OUTPUT_TOKENS or not speaks)
 
     def price(self, usage: Usage, served: Served) -> Charge:
-        """What a usage costs.
+        """Calculates the charge for a usage, or raises `Unpriced`.
 
-        Raises:
-            Unpriced: Some meter that was used has no price; nothing is billed then.
+        Nothing is billed if any used meter has no price.
         """
         place = (served.model, served.region)
         if self.gaps is not None and served.region and place not in self._regions:
@@ -207,12 +208,12 @@ class Card:
 
 
 def _wholes(model: str) -> Mapping[Meter, Meter]:
-    """Which parts are billed like which whole, by the documentation of a model's API."""
+    """Maps each meter to the meter that it is billed as by default for this model."""
     return _OF_SPEECH if SPEAKS.search(model) else DOCUMENTED
 
 
 def overlap(lines: Iterable[PriceLine]) -> tuple[PriceLine, PriceLine] | None:
-    """The first two lines of one key that price the same minute and threshold, if any."""
+    """Returns two lines that price the same usage at the same time, or None."""
     seen: dict[tuple[_Key, int], list[PriceLine]] = {}
     for line in lines:
         group = seen.setdefault((line.key, line.above), [])

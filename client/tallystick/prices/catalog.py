@@ -1,9 +1,9 @@
-"""A price book: the cards of many providers, and how to find a model in them.
+"""The price catalog: rate cards of many providers, with model name lookup.
 
-A book is what an importer made out of one file. Cards have dates: the latest that is in effect at
-the instant applies. Model names are found exactly; where the book brings rules (`matching`), the
-first rule that matches the name wins, and a provider may fall back on another's cards once (Azure
-sells OpenAI's models at prices that only OpenAI's list states).
+A catalog is the result of importing one file. The latest card in effect at a given time applies.
+Model names must match exactly, unless the catalog has rules (see `matching`), in which case the
+first matching rule wins. A provider can fall back to another provider's cards, one level deep:
+Azure sells OpenAI's models at prices that only OpenAI's list states.
 """
 
 from collections.abc import Collection, Iterator, Mapping
@@ -22,12 +22,12 @@ from tallystick.texts.amounts import format_amount
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """Where a model's prices stand.
+    """The provider and model that a model name resolves to in a price catalog.
 
     Attributes:
-        provider: Whose card; another's than asked for where the provider falls back.
-        model: The model's name in it.
-        is_guess: Whether the book does not name what was asked for, and this only looks like it.
+        provider: The provider whose card has the prices, which may be a fallback provider.
+        model: The model's name on that card.
+        is_guess: Whether the catalog lacks the requested name and this is only a similar one.
     """
 
     provider: str
@@ -37,13 +37,7 @@ class Found:
 
 @dataclass(frozen=True, slots=True)
 class Offer:
-    """What one provider takes for a usage.
-
-    Attributes:
-        provider: Who.
-        model: Which model.
-        charge: What it costs there.
-    """
+    """The charge for a usage with one provider and model."""
 
     provider: str
     model: str
@@ -52,13 +46,13 @@ class Offer:
 
 @dataclass(frozen=True, slots=True)
 class PriceCatalog:
-    """An imported price book.
+    """A collection of rate cards imported from one source, with its import report.
 
     Attributes:
-        name: Which book.
-        cards: All versions, sorted by provider, unit and date.
-        report: What the import did.
-        rules: How model names are found, by provider; none: exactly.
+        name: The catalog's name.
+        cards: All card versions, sorted by provider, unit and date.
+        report: The import report.
+        rules: Model name matching rules by provider. Without rules, names must match exactly.
     """
 
     name: str
@@ -68,14 +62,14 @@ class PriceCatalog:
 
     @property
     def providers(self) -> tuple[str, ...]:
-        """The providers that have a card."""
+        """The names of the providers in the catalog."""
         return tuple(dict.fromkeys(card.provider for card in self.cards))
 
     def card(self, provider: str, at_ns: int, unit: str = "USD") -> Card:
-        """The card in effect.
+        """Returns the provider's rate card that is in effect at `at_ns`.
 
         Raises:
-            UnknownModel: The provider has none, or not yet.
+            UnknownModel: The provider has no card in effect at that time.
         """
         best: Card | None = None
         for card in self.cards:
@@ -87,15 +81,15 @@ class PriceCatalog:
         return best
 
     def unit_of(self, provider: str) -> str:
-        """The unit of a provider's prices: USD if some are in it."""
+        """Returns the unit of a provider's prices, preferring USD if there are several."""
         units = [card.unit for card in self.cards if card.provider == provider]
         return units[0] if units and "USD" not in units else "USD"
 
     def later(self, card: Card, models: Collection[str]) -> tuple[Card, ...]:
-        """The cards that follow one of this book and change the price of some of these models."""
+        """Returns the provider's later cards that change the prices of `models`."""
         found = []
         said = _said(card, models)
-        for each in self.cards:  # a provider's are in the order of their dates
+        for each in self.cards:  # each provider's cards are sorted by date
             is_next = (each.provider, each.unit) == (card.provider, card.unit)
             if is_next and _date(each) > _date(card) and _said(each, models) != said:
                 found.append(each)
@@ -103,10 +97,10 @@ class PriceCatalog:
         return tuple(found)
 
     def find(self, provider: str, model: str) -> Found:
-        """Finds a model by the name that a caller or an answer uses.
+        """Resolves a model name using the catalog's matching rules and fallback providers.
 
         Raises:
-            UnknownModel: No rule, and no card, knows it.
+            UnknownModel: The model is not found.
         """
         for place in self._places(provider):
             rules = self.rules.get(place)
@@ -115,7 +109,7 @@ class PriceCatalog:
             if name is not None and known:
                 return Found(place, name, rules is not None and not rules.names(model, name))
             if name is not None and rules is not None:
-                break  # the first rule that matches decides, also where it leads to no price
+                break  # the first matching rule wins, even if it leads to no price
         raise UnknownModel(f"The book {self.name} has no prices of {provider} for {model}.")
 
     def price(
@@ -129,14 +123,13 @@ class PriceCatalog:
         region: str = "",
         unit: str = "USD",
     ) -> Charge:
-        """What a usage costs at a provider.
+        """Calculates the charge for a usage of a provider's model at a given time.
 
-        Where the book does not name the model, and one of its rules guessed another, a note of the
-        charge says so.
+        If the model was matched only approximately, the charge has a note that says so.
 
         Raises:
-            UnknownModel: The book does not know the model.
-            Unpriced: Some meter has no price.
+            UnknownModel: The model is not in the catalog.
+            Unpriced: A used meter has no price.
         """
         found = self.find(provider, model)
         card = self.card(found.provider, at_ns, unit)
@@ -155,7 +148,7 @@ class PriceCatalog:
         region: str = "",
         unit: str = "USD",
     ) -> Iterator[Offer | Unpriced]:
-        """The price of each model of each card, or why it has none."""
+        """Prices a usage with every model, yielding an `Unpriced` error where that fails."""
         for provider in self.providers:
             try:
                 card = self.card(provider, at_ns, unit)
@@ -170,12 +163,12 @@ class PriceCatalog:
                     yield Offer(provider, model, charge)
 
     def items_of(self, found: Found) -> tuple[Item, ...]:
-        """The import's notes about a model: what it refused, repaired, added and flagged."""
+        """Returns the import report's items about one model."""
         entries = {found.model, f"{found.provider} {found.model}"}
         return tuple(item for item in self.report.items if item.entry in entries)
 
     def doubts(self, found: Found, unit: str) -> list[str]:
-        """A model's prices that look like typing errors, in words."""
+        """Returns a warning for each of a model's prices that is implausibly high or low."""
         return [
             f"{item.what} {item.literal} is {format_amount(int(item.became), unit, 9)} for a "
             f"million; {item.reason.value}"
@@ -201,11 +194,9 @@ def cards_of(
     lines: Mapping[tuple[str, str, int], list[PriceLine]],
     gaps: Mapping[str, set[tuple[str, Meter, str]]] | None = None,
 ) -> tuple[Card, ...]:
-    """Cards of a public book.
+    """Builds sorted rate cards from lines grouped by provider, unit and start time.
 
-    Args:
-        lines: By provider, unit and date; in this order come the cards.
-        gaps: By provider, what could not be read; see `Card.gaps`.
+    `gaps` holds each provider's unparsable prices. See `Card.gaps`.
     """
     gaps = {} if gaps is None else gaps
     return tuple(

@@ -1,12 +1,14 @@
-"""What can go wrong with prices, as types; none of them is ever a silent zero.
+"""Errors raised when importing prices, reading usage or calculating charges.
 
-TallystickError
-└── PriceError
-    ├── Unpriced         no line prices what was used: refuse, do not bill zero
-    ├── UnknownModel     the book has no such provider or model
-    ├── LineRefused      this is no price line, or it overlaps another
-    ├── UsageRefused     a usage object that contradicts itself or leaves out what matters
-    └── BookUnreadable   a file that is no price book of this kind
+A missing price always raises and is never billed as zero.
+
+    TallystickError
+    └── PriceError
+        ├── Unpriced         no price line covers the usage
+        ├── UnknownModel     the catalog has no such provider or model
+        ├── LineRefused      a price line is invalid or overlaps another
+        ├── UsageRefused     a usage object is inconsistent or incomplete
+        └── BookUnreadable   a file is not a valid price catalog
 """
 
 from enum import Enum
@@ -15,13 +17,13 @@ from tallystick.errors import TallystickError
 
 
 class PriceError(TallystickError):
-    """Something about prices; nothing was billed."""
+    """Base class for errors about prices and usage. Nothing was billed."""
 
     code = "PRICE"
 
 
 class UnpricedReason(Enum):
-    """Why a meter has no price."""
+    """The reason that a usage has no price."""
 
     NO_LINE = "no line for this model and meter in this tier and region"
     NOT_NOW = "lines exist, but none covers this instant and input length"
@@ -36,12 +38,12 @@ class UnpricedReason(Enum):
 
 
 class Unpriced(PriceError):  # noqa: N818 - says what happened
-    """No price line covers a meter that was used.
+    """A usage includes a meter for which the rate card has no price.
 
     Attributes:
-        provider: Whose card was asked.
-        model: The model that served.
-        meter: Name of the meter.
+        provider: The provider whose card was searched.
+        model: The model that served the request.
+        meter: The meter's name.
         reason: Why there is no price.
     """
 
@@ -57,14 +59,14 @@ class Unpriced(PriceError):  # noqa: N818 - says what happened
 
 
 class UnknownModel(PriceError):  # noqa: N818 - says what happened
-    """The book has no card of this provider, or the card no such model."""
+    """The price catalog has no such provider or model."""
 
     code = "UNKNOWN_MODEL"
     default_advice = "`PriceCatalog.providers` and `Card.models` list what there is."
 
 
 class LineReason(Enum):
-    """Why something is no price line."""
+    """The reason that a price line is invalid."""
 
     NAME = "a name is empty, too long or holds control characters"
     PRICE_RANGE = "the price is no integer of 64 bits"
@@ -78,7 +80,7 @@ class LineReason(Enum):
 
 
 class LineRefused(PriceError):  # noqa: N818 - says what happened
-    """A price line, or a pair of them, that no card may hold."""
+    """A price line is invalid, or overlaps another line on the same rate card."""
 
     code = "LINE_REFUSED"
     default_advice = "Correct the line."
@@ -89,7 +91,7 @@ class LineRefused(PriceError):  # noqa: N818 - says what happened
 
 
 class UsageReason(Enum):
-    """Why a usage object is refused."""
+    """The reason that a response's usage cannot be read."""
 
     NO_USAGE = "there is no usage object"
     UNKNOWN_SHAPE = "no known API reports usage in this shape"
@@ -109,11 +111,11 @@ class UsageReason(Enum):
 
 
 class UsageRefused(PriceError):  # noqa: N818 - says what happened
-    """A usage object that cannot be turned into disjoint meters without guessing.
+    """The usage in an API response is missing, inconsistent or ambiguous.
 
     Attributes:
-        reason: Why.
-        field: Which field of the body, such as `usage.prompt_tokens_details`; empty if it is none.
+        reason: Why the usage was rejected.
+        field: The offending field, such as `usage.prompt_tokens_details`, or "".
     """
 
     code = "USAGE_REFUSED"
@@ -126,7 +128,7 @@ class UsageRefused(PriceError):  # noqa: N818 - says what happened
 
 
 class BookUnreadable(PriceError):  # noqa: N818 - says what happened
-    """A file that is not the price book it should be."""
+    """A price catalog file is missing or malformed."""
 
     code = "BOOK_UNREADABLE"
     default_advice = "Check the path, and which of the two books it is."

@@ -1,20 +1,21 @@
-"""Imports the price book of genai-prices (`data.v2.json`).
+"""Imports price catalogs in Pydantic's genai-prices format.
 
-A list of providers with their models, in USD per million tokens or per thousand calls. One card per
-provider and date comes out; models are found by the book's rules (see `matching`).
+The file (`data.v2.json`) lists providers and their models, in USD per million tokens or per
+thousand calls. The import creates one card per provider and date. Models are found by the catalog's
+rules (see `matching`).
 
-What is peculiar, and what is done:
+Special cases:
 
-- A price may be `{base, tiers: [{start, price}]}`: a cliff on the request's input tokens. The book
-  does not say what holds at exactly `start`. Here the tier applies *above* it, as every band does:
-  a request of exactly `start` tokens pays the lower tier's price.
-- `prices` may be a list of alternatives, each maybe with a start date or with hours of the day: the
-  last whose condition holds wins, whole; where none holds, the first. Each start date makes a new
-  version of the provider's card; hours become windows that do not overlap.
-- An empty price object means free or unknown alike: refused.
-- A token of a kind that has no price of its own (cached, audio) is billed as what it is part of.
-  Lines for that are written only with the policy `same_as_parents`, and reported. What the APIs
-  document needs no line and no policy; see `Card.gaps`.
+- A price may be `{base, tiers: [{start, price}]}`, with tiers by the request's input tokens. The
+  format does not define the price at exactly `start`. Here a tier applies *above* `start`, like
+  every other band.
+- `prices` may be a list of alternatives, each with an optional start date or hours of the day. The
+  last one whose condition holds applies in full, or the first if none does. Each start date creates
+  a new card version, and hours become non-overlapping windows.
+- An empty price object could mean free or unknown, so it is rejected.
+- The format bills a token type without its own price (cached, audio) at its parent's price. Such
+  lines are added, and reported, only with the `same_as_parents` policy. Defaults that the APIs
+  document need no line; see `Card.gaps`.
 """
 
 import hashlib
@@ -37,7 +38,7 @@ from tallystick.prices.windows import WHOLE_WEEK, WeekSet
 
 NAME: Final = "genai"
 
-# Powers of ten from the book's units to nano-units per million of the meter.
+# Powers of ten that convert catalog prices to nano-units per million of the meter.
 _PER_MILLION: Final = 9
 _PER_THOUSAND: Final = 12
 
@@ -73,18 +74,18 @@ _UNIX_EPOCH: Final = date(1970, 1, 1).toordinal()
 
 
 def meter_of(what: str) -> Meter | None:
-    """The meter that a field of a price object prices, if there is one."""
+    """Returns the meter for a genai-prices field name, or None if it is unknown."""
     return _UNITS[what][0] if what in _UNITS else None
 
 
 @dataclass(frozen=True, slots=True)
 class Alternative:
-    """One element of a model's prices.
+    """One set of a model's prices, with the date and hours in which it applies.
 
     Attributes:
-        prices: Its price object.
-        from_ns: From when it may apply.
-        week: When in the week.
+        prices: The price object.
+        from_ns: The earliest time at which the prices apply.
+        week: The minutes of the week in which they apply.
     """
 
     prices: Mapping[str, Json]
@@ -93,7 +94,7 @@ class Alternative:
 
 
 class ConditionUnreadable(ValueError):  # noqa: N818 - says what happened
-    """A condition of another shape; `reason` says which kind."""
+    """A conditional price in a genai-prices catalog is malformed."""
 
     def __init__(self, reason: Reason) -> None:
         super().__init__(reason.value)
@@ -101,17 +102,14 @@ class ConditionUnreadable(ValueError):  # noqa: N818 - says what happened
 
 
 def import_genai(data: bytes, policy: ImportPolicy | None = None) -> PriceCatalog:
-    """Reads the book.
+    """Parses a genai-prices JSON file into a price catalog.
 
     Args:
-        data: The JSON file, unpacked.
-        policy: What may be done beyond reading. Default: nothing.
-
-    Returns:
-        The book, with its report.
+        data: The uncompressed JSON file.
+        policy: The repairs and additions to allow. Default: none.
 
     Raises:
-        BookUnreadable: It is no such file.
+        BookUnreadable: The data is not a genai-prices catalog.
     """
     raw = parse_json(data)
     if not isinstance(raw, list) or not raw:
@@ -130,7 +128,7 @@ def import_genai(data: bytes, policy: ImportPolicy | None = None) -> PriceCatalo
         lines.update(found.lines())
         gaps[name] = reader.take_gaps()
         rules[name] = ModelRules(tuple(found.rules), _fallbacks(provider))
-    report.items[:] = dict.fromkeys(report.items)  # a card's next version says the same again
+    report.items[:] = dict.fromkeys(report.items)  # remove duplicates from successive card versions
     if policy is None or not policy.as_written:
         apply_changes(lines, report)
     cards = cards_of(lines, gaps)
@@ -141,7 +139,7 @@ def import_genai(data: bytes, policy: ImportPolicy | None = None) -> PriceCatalo
 
 
 class _Provider:
-    """Reads one provider's models."""
+    """Collects one provider's models and converts them to price lines."""
 
     def __init__(self, name: str, reader: Reader, stated: Json) -> None:
         self.rules: list[tuple[Rule, str]] = []
@@ -151,7 +149,7 @@ class _Provider:
         self._models: dict[str, list[Alternative]] = {}
 
     def model(self, value: Json) -> None:
-        """Takes one model: its rule, and its prices if it has any."""
+        """Adds one model entry, or reports it as rejected."""
         model = value.get("id") if isinstance(value, Mapping) else None
         if not isinstance(value, Mapping) or not isinstance(model, str) or not is_name(model):
             self._reader.refuse(Reason.NAME, f"{self._name} {model}")
@@ -180,7 +178,7 @@ class _Provider:
                 self._reader.refuse(Reason.EMPTY_PRICES, entry, what)
 
     def lines(self) -> dict[tuple[str, str, int], list[PriceLine]]:
-        """All lines, by card: one card for each date on which some price changes."""
+        """Returns the price lines, grouped by provider, unit and start time."""
         starts = {each.from_ns for listed in self._models.values() for each in listed}
         made: dict[tuple[str, str, int], list[PriceLine]] = {}
         for from_ns in sorted(starts | {0}):
@@ -190,12 +188,12 @@ class _Provider:
                 entry = f"{self._name} {model}"
                 for unit, lines in self._reader.lines_of(entry, model, drafts, talks=talks).items():
                     made.setdefault((self._name, unit, from_ns), []).extend(lines)
-            if made:  # a card without lines, too, ends the one before
+            if made:  # even an empty card supersedes the previous one
                 made.setdefault((self._name, "USD", from_ns), [])
         return made
 
     def _drafts(self, entry: str, alternatives: list[Alternative], at_ns: int) -> Iterator[Draft]:
-        """The prices at an instant: each minute's from the last alternative that covers it."""
+        """Yields the prices in effect at `at_ns`. Later alternatives take precedence."""
         left = WHOLE_WEEK
         shares: list[WeekSet] = []
         for alternative in reversed(alternatives):
@@ -203,7 +201,7 @@ class _Provider:
             shares.insert(0, left & week)
             left -= week
         if shares:
-            shares[0] |= left  # where none applies, the first does
+            shares[0] |= left  # the first alternative is the fallback
         for alternative, share in zip(alternatives, shares, strict=True):
             if share:
                 for draft in self._prices(entry, alternative.prices):
@@ -224,7 +222,7 @@ class _Provider:
                 yield Draft(label, str(literal), meter, price, above=above)
 
     def _steps(self, entry: str, what: str, value: Json) -> list[tuple[int, Json]]:
-        """Pairs of threshold and price: one, or those of a tiered price."""
+        """Returns a tiered price as (threshold, price) pairs, or [] if it is malformed."""
         if not isinstance(value, Mapping):
             return [(0, value)]
         tiers = value.get("tiers")
@@ -296,7 +294,7 @@ def _alternatives(value: Json) -> Iterator[Alternative]:
 
 
 def _date_ns(value: Json) -> int:
-    """The instant at which a date begins in UTC."""
+    """Parses an ISO date as midnight UTC, in nanoseconds since the epoch."""
     try:
         days = date.fromisoformat(value if isinstance(value, str) else "").toordinal() - _UNIX_EPOCH
     except ValueError as error:
@@ -307,17 +305,17 @@ def _date_ns(value: Json) -> int:
 
 
 def _hours(start: Json, end: Json) -> WeekSet:
-    """Hours of each day, from a start to an end that is not inside."""
+    """Returns the minutes of the week in a daily time range, excluding its end."""
     first, last = _minute(start), _minute(end)
     if first == last:
-        return WeekSet()  # from an instant to itself: no time, as the book's own code has it
+        return WeekSet()  # equal start and end mean an empty range, as in genai-prices itself
     length = (last - first) % MINUTES_PER_DAY
     days = (day * MINUTES_PER_DAY + first for day in range(7))
     return WeekSet.of((begin, begin + length) for begin in days)
 
 
 def _minute(value: Json) -> int:
-    """The minute of the day in UTC; a time without an offset is UTC."""
+    """Parses an ISO time as minutes after midnight UTC. The default offset is UTC."""
     try:
         parsed = time.fromisoformat(value if isinstance(value, str) else "")
     except ValueError as error:

@@ -1,12 +1,12 @@
-"""What both importers share: policies, reading one price, and turning drafts into lines.
+"""Validation and line building shared by the price catalog importers.
 
-An importer reads numbers into *drafts*: a price, and where it applies. When an entry is complete,
-`lines_of` decides about zeros, which takes the whole entry to judge, looks at prices that are
-obviously wrong, and makes lines. Each decision is an item of the report.
+An importer reads each number into a *draft*: a price and the conditions under which it applies.
+Once an entry is complete, `lines_of` handles zeros (which depends on the whole entry), flags
+implausible prices and builds the lines. Every decision is recorded in the report.
 
-A refused price stays as a draft without a price, because it holds a place: nothing else may be
-taken for it. Without it, long requests would get the price of short ones whenever a band cannot be
-read, and a meter whose own price cannot be read would be billed like its parent.
+A rejected price remains as a draft with no price, so that nothing else takes its place. Otherwise
+an unparsable band would give long requests the short-request price, and a meter with an unparsable
+price would be billed like its parent.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -26,7 +26,7 @@ from tallystick.prices.report import Action, ImportReport, Reason
 from tallystick.prices.windows import ALWAYS, WHOLE_WEEK, WeekSet
 
 TOKENS: Final = (Group.INPUT_TOKENS, Group.OUTPUT_TOKENS)
-# Counted like tokens, by the million.
+# Meters whose unit prices are as small as those of tokens.
 _SMALL: Final = frozenset(
     {Meter.CHARACTER_IN, Meter.CHARACTER_OUT, Meter.PIXEL_IN, Meter.PIXEL_OUT}
 )
@@ -35,14 +35,15 @@ _REPAIRED: Final = {Repair.NOISE: Reason.NOISE, Repair.QUOTIENT: Reason.QUOTIENT
 
 @dataclass(frozen=True, slots=True)
 class ImportPolicy:
-    """What an import may do beyond reading; all of it off unless asked for, and reported.
+    """The repairs and additions that a catalog import is allowed to make.
+
+    All are off by default, and every change is reported.
 
     Attributes:
-        repair: Take the nearest price for those that are not whole (see `literals`).
-        free_zeros: Take a zero for free, unless the entry shows that it is unknown.
-        same_as_parents: Where a token meter has no price but the meter it is part of has one,
-            write a SAME_AS line.
-        as_written: Leave out the changes of prices that the book does not have (see `changes`).
+        repair: Round inexact prices to the nearest valid value (see `literals`).
+        free_zeros: Treat a zero price as free, unless the entry indicates that it is unknown.
+        same_as_parents: Add a SAME_AS line for an unpriced token meter whose parent has a price.
+        as_written: Do not apply the announced price changes in `overrides`.
     """
 
     repair: bool = False
@@ -53,19 +54,19 @@ class ImportPolicy:
 
 @dataclass(frozen=True, slots=True)
 class Draft:
-    """A price and where it applies, before it is a line.
+    """A price read from a catalog, before validation turns it into price lines.
 
     Attributes:
-        what: Field of the entry that it came from.
-        literal: The number as the file has it.
-        meter: What is counted.
-        price: Nano-units per million, 0 allowed; None where it was refused.
-        unit: Unit of account.
-        tier: Service tier.
-        above: Threshold of the input length.
-        week: Minutes of the week.
-        region: Where it applies; ANY for everywhere.
-        at_least: What a request is billed for if it used less.
+        what: The entry field that the price came from.
+        literal: The number as written in the file.
+        meter: The meter that is priced.
+        price: Nano-units per million, possibly 0. None if the price was rejected.
+        unit: The currency or other unit of account.
+        tier: The service tier.
+        above: The input length above which the price applies.
+        week: The minutes of the week in which the price applies.
+        region: The region, or ANY.
+        at_least: The minimum quantity billed per request.
     """
 
     what: str
@@ -81,12 +82,12 @@ class Draft:
 
     @property
     def slot(self) -> tuple[str, Meter, str, str]:
-        """The fields that its bands and windows share."""
+        """The unit, meter, tier and region, which all bands of one price share."""
         return self.unit, self.meter, self.tier, self.region
 
 
 class Reader:
-    """Reads the prices of one file into a report."""
+    """Converts catalog prices to price lines and records each decision in a report."""
 
     def __init__(self, report: ImportReport, policy: ImportPolicy) -> None:
         self.report = report
@@ -95,11 +96,11 @@ class Reader:
         self._gaps: set[tuple[str, Meter, str]] = set()
 
     def refuse(self, reason: Reason, entry: str, what: str = "", literal: object = "") -> None:
-        """Notes that something is not imported."""
+        """Records a rejected entry or price in the report."""
         self.report.note(Action.REFUSED, reason, entry, what, literal)
 
     def refuses_currency(self, entry: str, *places: Json) -> bool:
-        """Refuses an entry if it, or what it is in, names another currency than USD."""
+        """Rejects an entry and returns True if it names a currency other than USD."""
         for place in places:
             for key, value in place.items() if isinstance(place, Mapping) else ():
                 if key.lower() == "currency" and value and str(value).strip().upper() != "USD":
@@ -108,16 +109,13 @@ class Reader:
         return False
 
     def price(self, entry: str, what: str, value: Json, power: int) -> int | None:
-        """Reads one price as nano-units per million.
+        """Converts a catalog number to nano-units per million, or returns None if invalid.
 
         Args:
-            entry: Which entry of the file.
-            what: Which field of it.
-            value: What the file has there.
-            power: Power of ten from the book's unit to nano-units per million.
-
-        Returns:
-            The price, or None when it was refused.
+            entry: The entry's name, for the report.
+            what: The field's name, for the report.
+            value: The field's value.
+            power: The power of ten that converts the value to nano-units per million.
         """
         number = parse_number(value)
         if number is None:
@@ -147,14 +145,13 @@ class Reader:
     def lines_of(
         self, entry: str, model: str, drafts: Iterable[Draft], *, talks: bool
     ) -> dict[str, list[PriceLine]]:
-        """Makes an entry's lines, by unit of account.
+        """Validates a model's draft prices and returns its price lines by unit.
 
         Args:
-            entry: Which entry of the file.
-            model: The model's name in the lines.
-            drafts: Its prices and places without one; of the same slot, band and window at most
-                one.
-            talks: Whether it answers in text, so that output below input looks wrong.
+            entry: The entry's name, for the report.
+            model: The model name to put in the lines.
+            drafts: The entry's drafts, with at most one per slot, band and window.
+            talks: Whether the model generates text. If so, output cheaper than input is flagged.
         """
         read = self._without_repeated_parts(entry, list(drafts))
         self._flag(entry, read, talks=talks and entry in self._priced)
@@ -175,7 +172,7 @@ class Reader:
         return {unit: lines for unit, lines in made.items() if lines}
 
     def _gaps_in(self, entry: str, lines: list[PriceLine]) -> list[PriceLine]:
-        """Lines without a price, above thresholds that other tokens of the entry have one for."""
+        """Returns placeholder lines for long-context bands that a token meter lacks."""
         bands: dict[PriceLine, set[int]] = {}
         for line in lines:
             if line.meter.group in TOKENS and line.same_as is None:
@@ -196,14 +193,14 @@ class Reader:
         return found
 
     def take_gaps(self) -> set[tuple[str, Meter, str]]:
-        """Model, meter and tier of each price that got no line since this was asked last."""
+        """Returns and clears the prices that were rejected since the last call."""
         gaps, self._gaps = self._gaps, set()
         return gaps
 
     def _without_repeated_parts(self, entry: str, drafts: list[Draft]) -> list[Draft]:
-        """Drops prices of parts that repeat their whole's, for short requests only.
+        """Drops an unbanded price that only repeats its banded parent's base price.
 
-        The API documents that they cost the same, so that the whole's other bands hold for them.
+        The API documents that both cost the same, so the parent's other bands should apply too.
         """
         kept = []
         for draft in drafts:
@@ -220,7 +217,7 @@ class Reader:
         return kept
 
     def _without_zeros(self, entry: str, drafts: list[Draft]) -> Iterator[Draft]:
-        """Passes on what has a price or is free by policy; an entry of zeros says nothing."""
+        """Drops invalid prices, and zero prices unless the policy treats them as free."""
         priced_below = {draft.slot for draft in drafts if draft.price and not draft.above}
         for draft in drafts:
             if draft.price is None:
@@ -238,7 +235,7 @@ class Reader:
                 yield draft
 
     def _without_holes(self, entry: str, kept: list[Draft], lost: list[Draft]) -> Iterator[Draft]:
-        """Passes on what is not below a band that was refused."""
+        """Drops a price if a higher band of the same meter was rejected."""
         for draft in kept:
             above = [d for d in lost if d.slot == draft.slot and d.above > draft.above]
             if any(draft.week & other.week for other in above):
@@ -274,7 +271,7 @@ class Reader:
         lines: list[PriceLine],
         own: set[tuple[str, Meter, str]],
     ) -> list[PriceLine]:
-        """SAME_AS lines; what has a price of its own in the file, read or not, gets none."""
+        """Returns SAME_AS lines that bill unpriced meters at their parent's price."""
         added = []
         for tier in sorted({line.tier for line in lines}):
             priced = frozenset(line.meter for line in lines if line.tier == tier)
@@ -296,7 +293,10 @@ class Reader:
 
 
 def doubt_of(draft: Draft) -> Reason | None:
-    """Why a price looks like a slip of the pen, if it does; those made by factors repeat others."""
+    """Returns why a price looks implausible, or None if it looks normal.
+
+    Regional and fast-tier prices are skipped, because they are derived from other prices.
+    """
     if not draft.price or draft.unit != "USD" or draft.region != ANY or draft.tier == "fast":
         return None
     is_token = draft.meter.group in TOKENS
@@ -307,10 +307,9 @@ def doubt_of(draft: Draft) -> Reason | None:
 
 
 def nearest_priced(meter: Meter, priced: frozenset[Meter]) -> Meter | None:
-    """The meter that `meter` is part of and that has a price; None if none, or if two are as near.
+    """Returns a meter's nearest priced ancestor, or None if it is missing or ambiguous.
 
-    Cached audio is part of cached tokens and of audio tokens: with a price for both and none of its
-    own, which of them applies is not ours to guess.
+    For example, cached audio has two parents. If both have a price, the choice is ambiguous.
     """
     level = SAME_AS.get(meter, ())
     while level:

@@ -1,16 +1,17 @@
-"""From a card of a price book to the PRICE records of a ledger, and what a usage costs by them.
+"""Converts a catalog's rate card to the PRICE records that the ledger stores.
+
+Example:
 
     terms = ledger_card(card, names, exponent=9, models=["gpt-x"])
     await client.cards.publish(unit, terms.lines, length_meters=terms.length_meters)
     terms.price(usage, served, names)     # as the ledger will price it
 
-A ledger knows models, meters, tiers and regions by the ids of registered NAMEs; `Names` says which
-is which. What a card of a ledger cannot say is refused, never approximated: a line for any model, a
-least quantity, or a price that is not whole in the unit's smallest step.
+The ledger identifies models, meters, tiers and regions by the IDs of registered NAMEs, which
+`Names` provides. Anything that the ledger cannot express is rejected, never approximated: a
+wildcard model, a minimum quantity, or a price that is not a whole number of minor units.
 
-A ledger rounds each charge to the unit's smallest step. In a unit of cents a request of a thousand
-tokens costs nothing, and so do a million of them. So a unit is refused whose step is too coarse for
-a card: a request of `SMALL_REQUEST` tokens has to be billed within one per cent.
+The ledger rounds each charge to a minor unit, so with cents, small requests would cost nothing. A
+unit is therefore rejected unless a request of `SMALL_REQUEST` tokens is billed to within 1%.
 """
 
 from collections import Counter
@@ -30,22 +31,18 @@ from tallystick_ledger import pricing
 from tallystick_ledger.ids import NO_ID, CardId, NameId
 from tallystick_ledger.records import NameKind, Price, ServedUsage
 
-BOOK_EXPONENT: Final = 9  # books count in nano-units
+BOOK_EXPONENT: Final = 9  # catalog prices are in nano-units
 SMALL_REQUEST: Final = 1_000  # tokens
-_STEPS_WITHIN_A_PER_CENT: Final = 50  # rounding is off by at most half a step
+_STEPS_WITHIN_A_PER_CENT: Final = 50  # the rounding error is at most half a minor unit
 _NO_CARD = CardId(NO_ID)
 _Key = TypeVar("_Key", bound=str | Meter)
 
 
 @dataclass(frozen=True, slots=True)
 class Names:
-    """Ids of the NAMEs that a card's words are registered as.
+    """The ledger IDs of model, meter, tier and region names.
 
-    Attributes:
-        models: By the model's name in the book.
-        meters: By meter; their registered text is the meter's label.
-        tiers: By the tier's name.
-        regions: By the region's name.
+    Each mapping is keyed by the name in the catalog. Meters are registered under their labels.
     """
 
     models: Mapping[str, NameId]
@@ -56,26 +53,28 @@ class Names:
 
 @dataclass(frozen=True, slots=True)
 class LedgerCard:
-    """The lines of a card as a ledger knows them.
+    """A rate card in ledger form: PRICE records and the meters that count as input.
 
     Attributes:
-        lines: In order; `publish_card` puts in which card they are of.
-        length_meters: The meters of tokens that go in, ascending by id.
+        lines: The PRICE records, in order. `publish_card` fills in their card ID.
+        length_meters: The IDs of the input token meters, in ascending order.
     """
 
     lines: tuple[Price, ...]
     length_meters: tuple[NameId, ...]
 
     def price(self, usage: Usage, served: Served, names: Names) -> int:
-        """What a usage costs, in the unit's smallest step: the amount that a CAPTURE expects.
+        """Returns the amount in minor units that the ledger would charge for a usage.
+
+        This is the amount that a CAPTURE must state.
 
         Args:
-            usage: All that was used so far.
-            served: What was served; `at_ns` is the time of the hold.
-            names: The registered names.
+            usage: The cumulative usage so far.
+            served: The model, tier and region. `at_ns` is when the hold was created.
+            names: The registered name IDs.
 
         Raises:
-            Unpriced: The card has no price for some meter.
+            Unpriced: A used meter has no price on the card.
         """
         if usage.is_split_by(line.above for line in self.lines):
             reason = UnpricedReason.SEVERAL_BANDS
@@ -92,12 +91,9 @@ class LedgerCard:
 
 
 def parts_of(card: Card, models: Iterable[str], limit: int) -> list[list[str]]:
-    """Cuts models into runs whose lines fit into a card of a ledger each.
+    """Splits models into groups whose lines each fit on a card of `limit` lines.
 
-    Args:
-        card: Of a price book.
-        models: In the order that they come in.
-        limit: Lines that fit; a model with more has a run of its own.
+    Order is preserved. A model with more than `limit` lines gets a group of its own.
     """
     models = list(models)
     counts = Counter(line.model for line in _lines_for(card, models))
@@ -113,17 +109,16 @@ def parts_of(card: Card, models: Iterable[str], limit: int) -> list[list[str]]:
 
 
 def at_rate(card: Card, unit: str, rate: str, exponent: int = BOOK_EXPONENT) -> Card:
-    """A card in another unit of account.
+    """Converts a card's prices to another unit at an exchange rate, rounding half up.
 
     Args:
-        card: Of a price book.
-        unit: What the other unit is called.
-        rate: How much of it one of the card's unit is, as a decimal: `0.92`.
-        exponent: Decimal exponent of the other unit. Prices are rounded to its smallest step, half
-            up.
+        card: A card from a price catalog.
+        unit: The symbol of the target unit.
+        rate: The amount of the target unit per unit of the card, such as `0.92`.
+        exponent: The target unit's decimals, to which prices are rounded.
 
     Raises:
-        InvalidArgument: The rate is not above zero, or makes a price of zero.
+        InvalidArgument: The rate is not positive, or rounds a price to zero.
     """
     factor = parse_number(Literal(rate.strip()))
     if factor is None or factor.digits <= 0:
@@ -142,7 +137,7 @@ def at_rate(card: Card, unit: str, rate: str, exponent: int = BOOK_EXPONENT) -> 
 
 
 def names_wanted(card: Card, models: Iterable[str]) -> list[tuple[NameKind, str]]:
-    """Kinds and texts of the names that a ledger needs for a card's lines for some models."""
+    """Returns the names that must be registered to publish the prices of `models`."""
     found: set[tuple[NameKind, str]] = set()
     for line in _lines_for(card, models):
         found |= {(NameKind.MODEL, line.model), (NameKind.METER, line.meter.label)}
@@ -153,14 +148,14 @@ def names_wanted(card: Card, models: Iterable[str]) -> list[tuple[NameKind, str]
 
 
 def _lines_for(card: Card, models: Iterable[str]) -> list[PriceLine]:
-    """All lines of a card for some models, and those that its API's documentation adds."""
+    """Returns the lines of `models`, including their default SAME_AS lines."""
     wanted = frozenset(models)
     own = [line for line in card.lines if line.model in wanted]
     return own + [part for model in sorted(wanted) for part in card.documented_parts(model)]
 
 
 def names_of(found: Mapping[tuple[NameKind, str], NameId]) -> Names:
-    """What `Client.names.ensure` found, as `ledger_card` takes it."""
+    """Groups registered name IDs by kind."""
 
     def by_text(kind: NameKind) -> dict[str, NameId]:
         return {text: name for (each, text), name in found.items() if each is kind}
@@ -177,17 +172,14 @@ def names_of(found: Mapping[tuple[NameKind, str], NameId]) -> Names:
 def ledger_card(
     card: Card, names: Names, *, exponent: int = BOOK_EXPONENT, models: Iterable[str] | None = None
 ) -> LedgerCard:
-    """Translates a card, or its lines for some models.
+    """Converts a rate card to ledger form, for a unit with `exponent` decimals.
 
-    Args:
-        card: Of a price book.
-        names: The registered names.
-        exponent: Decimal exponent of the ledger's unit.
-        models: Those to take; None for all.
+    `models` selects the models to include, and defaults to all.
 
     Raises:
-        InvalidArgument: A line is for any model or has a least quantity, a name is not registered,
-            a price is not whole, or the unit is too coarse for small requests.
+        InvalidArgument: A line has a wildcard model or a minimum quantity, a name is not
+            registered, a price is not a whole number of minor units, or the unit has too few
+            decimals.
     """
     wanted = None if models is None else frozenset(models)
     lines = [line for line in card.lines if wanted is None or line.model in wanted]
@@ -202,7 +194,10 @@ def ledger_card(
 
 
 def _check_step(card: Card, model: str, exponent: int) -> None:
-    """Refuses a unit in which the rounding of each charge would be more than one per cent."""
+    """Raises `InvalidArgument` if the unit has too few decimals for a model's prices.
+
+    The rounding error of a small request must not exceed 1%.
+    """
     if exponent >= BOOK_EXPONENT:
         return
     step = power_of_ten(15 - exponent)
@@ -210,7 +205,7 @@ def _check_step(card: Card, model: str, exponent: int) -> None:
     tokens = [line for line in lines if line.meter.group in TOKENS]
     usual = [line.price for line in tokens if line.meter is Meter.INPUT]
     usual = usual or [line.price for line in tokens]
-    # What requests cost, in millionths of a nano-unit as `Charge.micro_nano` has it.
+    # Request costs in millionths of a nano-unit, as in `Charge.micro_nano`.
     costs = [min(usual) * SMALL_REQUEST] if usual else []
     costs += [line.price for line in lines if line.meter.group not in TOKENS and line.price % step]
     if costs and min(costs) < _STEPS_WITHIN_A_PER_CENT * step:
@@ -228,10 +223,10 @@ def _check_step(card: Card, model: str, exponent: int) -> None:
 
 
 def served_usage(usage: Usage, served: Served, names: Names) -> ServedUsage:
-    """A usage as a CAPTURE says it.
+    """Converts a usage to ledger form, with name IDs for its meters, tier and region.
 
     Raises:
-        InvalidArgument: A meter that was used is not registered.
+        InvalidArgument: A used meter is not registered.
     """
     lines = sorted((_name(names.meters, meter), count) for meter, count in usage)
     any_tier = NameId(NO_ID)

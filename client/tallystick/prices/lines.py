@@ -1,18 +1,18 @@
-"""A price line: what one meter costs, for whom, when, and from which input length on.
+"""The price line: the price of one meter for a model, tier and region.
 
-A line belongs to a card, which has one provider and one unit of account (USD, say, or a token). It
-applies when all of these hold:
+A line belongs to a card, which has one provider and one unit, such as USD. The line applies when
+all of these conditions hold:
 
-| field | applies when |
+| field | condition |
 |---|---|
-| model, tier, region | equal to what was *served*; `ANY` with the flag ANY applies to all |
-| meter | that meter was used |
-| above | the request's input length is greater than it (`>`): the whole request gets this price |
-| window | the instant lies inside |
+| model, tier, region | equals the *served* value; `ANY`, with the flag ANY, matches all |
+| meter | the meter was used |
+| above | the input length is strictly greater; the price then applies to the whole request |
+| window | the time of the request is inside it |
 
-The price is an integer of nano-units per million of the meter. Zero is a price only with FREE, so
-that a hole in a price list is never a gift. A SAME_AS line has no price of its own but that of
-another meter under the same circumstances.
+The price is an integer number of nano-units per million of the meter. Zero requires the FREE flag,
+so that a missing price never makes usage free. A SAME_AS line uses another meter's price under the
+same conditions.
 """
 
 from dataclasses import dataclass
@@ -24,14 +24,14 @@ from tallystick.prices.limits import MAX_NAME_BYTES, MAX_U64
 from tallystick.prices.meters import Meter
 from tallystick.prices.windows import ALWAYS, Window
 
-# Stands for every model, tier or region; no name may look like it.
+# Wildcard for any model, tier or region. It is not a valid name.
 ANY: Final = "*"
-# What a request gets that asks for no particular service tier.
+# The default service tier.
 STANDARD: Final = "standard"
 
 
 class LineFlag(IntFlag):
-    """What a line says beyond its price."""
+    """Flags that mark a price line as free, an alias, or a wildcard."""
 
     NONE = 0
     FREE = 1
@@ -41,22 +41,22 @@ class LineFlag(IntFlag):
 
 @dataclass(frozen=True, slots=True)
 class PriceLine:
-    """One line of a card; immutable and checked.
+    """The price of one meter for a model, tier, region, input length and time window.
 
     Attributes:
-        model: The model's name, or ANY.
-        meter: What is counted.
-        price: Nano-units per million of the meter, u64; 0 with FREE and SAME_AS only.
-        tier: Service tier, or ANY.
-        region: Region, or ANY.
-        above: Applies to requests whose input length is greater; 0 also to those of length 0.
-        window: When.
-        flags: FREE, SAME_AS, ANY.
-        same_as: The meter whose price applies, with SAME_AS.
-        at_least: Fewer of the meter in a request cost as much as this many; 0 for no such rule.
+        model: The model name, or ANY.
+        meter: The meter that is priced.
+        price: Nano-units per million of the meter, as a u64. Zero only with FREE or SAME_AS.
+        tier: The service tier, or ANY.
+        region: The region, or ANY.
+        above: The input length above which the line applies. 0 matches every length.
+        window: The times of the week at which the line applies.
+        flags: Any of FREE, SAME_AS and ANY.
+        same_as: With SAME_AS, the meter whose price applies.
+        at_least: The minimum quantity billed per request, or 0 for none.
 
     Raises:
-        LineRefused: It is no line; see `LineReason`.
+        LineRefused: The line is invalid. See `LineReason`.
     """
 
     model: str
@@ -71,7 +71,6 @@ class PriceLine:
     at_least: int = 0
 
     def __post_init__(self) -> None:
-        """Checks what the class promises."""
         for name in (self.model, self.tier, self.region):
             if name != ANY and not is_name(name):
                 raise LineRefused(LineReason.NAME, repr(name))
@@ -101,11 +100,14 @@ class PriceLine:
 
     @property
     def key(self) -> tuple[str, Meter, str, str]:
-        """The names that a lookup must match exactly."""
+        """The model, meter, tier and region by which the line is looked up."""
         return self.model, self.meter, self.tier, self.region
 
     def canonical(self) -> bytes:
-        """Its bytes for a digest: NUL-separated, NUL being in no name."""
+        """Returns the line's canonical encoding, which is hashed into the card's digest.
+
+        Fields are separated by NUL, which no name can contain.
+        """
         window = self.window
         fields = (
             self.model,
@@ -125,7 +127,7 @@ class PriceLine:
 
 
 def is_name(text: str) -> bool:
-    """Whether a text can name a model, tier, region or provider; ANY cannot."""
+    """Returns whether `text` is a valid provider, model, tier or region name."""
     return (
         text != ANY
         and 0 < len(text.encode("utf-8", "surrogatepass")) <= MAX_NAME_BYTES

@@ -1,27 +1,29 @@
-"""Imports LiteLLM's price book, `model_prices_and_context_window.json`.
+"""Imports price catalogs in LiteLLM's JSON format.
 
-An object: model name to entry; the entry names its provider in `litellm_provider` and prices single
-tokens, images, seconds and so on in USD. One card per provider comes out (and one more where prices
-are in Databricks units), with the entry's whole name as the model, exactly as callers write it.
+`model_prices_and_context_window.json` maps model names to entries. Each entry names its provider in
+`litellm_provider` and gives USD prices per token, image, second and so on. The import creates one
+card per provider, plus one for prices in Databricks units. The model name is the entry's full key,
+exactly as callers send it.
 
-What is peculiar, and what is done:
+Special cases:
 
-- `sample_spec` and `fallback_generalizations` are documentation and rules: skipped.
-- A missing price stays missing. A zero is refused unless the policy says otherwise; see `drafts`.
-  What is refused leaves its place empty: no other band, window or meter steps in.
-- `above_Nk` fields and `tiered_pricing` ranges become bands. A band applies above its threshold,
-  to the whole request; a range's lower end is its threshold, and ranges must follow one another
-  from 0.
-- `off_peak_pricing` overrides some prices in windows: these get the windows, the usual prices the
-  rest of the week. Hours are UTC. A weekday is that of the instant itself (not of the window's
-  start), in UTC or in the zone that the block names, which must be one without daylight saving.
-- `input_cost_per_token_cache_hit` is a second name of the cache-read price: equal, or both are
-  refused.
-- Web searches have a price for each of three context sizes: equal, or refused as a variant.
-- Factors for a region (`us`, `eu`) or for fast answers multiply all prices of tokens, and nothing
-  else. They make prices for that region, or for the tier `fast`, if all of these are whole.
-- `openai/container` has what a session of running code costs with any model of the provider.
-- Groq bills at least ten seconds of audio for a request, says its price page and not the book.
+- `sample_spec` and `fallback_generalizations` are not models and are skipped.
+- A missing price stays missing, and a zero is rejected unless the policy allows it (see
+  `importing`). No other band, window or meter substitutes for a rejected price.
+- `above_Nk` fields and `tiered_pricing` ranges become bands. A band applies to the whole request
+  above its threshold, which is the range's lower bound. Ranges must be contiguous from 0.
+- `off_peak_pricing` overrides some prices during its windows, and the regular prices cover the rest
+  of the week. Hours are in UTC. The weekday is that of the request, not of the window's start, in
+  UTC or in the block's zone, which must not have daylight saving time.
+- `input_cost_per_token_cache_hit` is an alias of the cache-read price. If they differ, both are
+  rejected.
+- Web search has a price for each of three context sizes. If they differ, it is rejected as a
+  variant.
+- Multipliers for a region (`us`, `eu`) or for fast mode apply to token prices only. They create
+  prices for that region or for the tier `fast`, provided that all results are exact.
+- `openai/container` gives the price of a code session for all of the provider's models.
+- Groq bills at least ten seconds of audio per request. This is on its pricing page, not in the
+  file.
 """
 
 import hashlib
@@ -45,9 +47,9 @@ from tallystick.prices.windows import WHOLE_WEEK, WeekSet
 NAME: Final = "litellm"
 _NOT_MODELS: Final = frozenset({"sample_spec", "fallback_generalizations"})
 _TALKING: Final = frozenset({"chat", "completion", "responses"})
-# Zones that have had one offset from UTC for decades: minutes east.
+# Zones whose UTC offset has been fixed for decades, in minutes east.
 _FIXED_ZONES: Final = {"UTC": 0, "Asia/Shanghai": 480}
-# What a request is billed for at least.
+# Minimum quantity billed per request, by provider and meter.
 _LEAST: Final = {("groq", Meter.AUDIO_SECOND_IN): 10}
 _REGIONAL: Final = re.compile(r"regional_processing_uplift_multiplier_(?:us|eu)")
 _SEARCH_SIZES: Final = frozenset(
@@ -58,17 +60,14 @@ Entry = Mapping[str, Json]
 
 
 def import_litellm(data: bytes, policy: ImportPolicy | None = None) -> PriceCatalog:
-    """Reads the book.
+    """Parses a LiteLLM price file into a price catalog.
 
     Args:
-        data: The JSON file, unpacked.
-        policy: What may be done beyond reading. Default: nothing.
-
-    Returns:
-        The book, with its report.
+        data: The uncompressed JSON file.
+        policy: The repairs and additions to allow. Default: none.
 
     Raises:
-        BookUnreadable: It is no such file.
+        BookUnreadable: The data is not a LiteLLM catalog.
     """
     raw = parse_json(data)
     if not isinstance(raw, Mapping) or not raw:
@@ -95,7 +94,7 @@ def import_litellm(data: bytes, policy: ImportPolicy | None = None) -> PriceCata
 
 
 def _count_token_prices(report: ImportReport, entry: Json) -> None:
-    """Counts the numbers in an entry, of whatever kind, that price a token."""
+    """Adds an entry's token prices to the report's total and exact counts."""
     if isinstance(entry, list):
         for each in entry:
             _count_token_prices(report, each)
@@ -111,14 +110,14 @@ def _count_token_prices(report: ImportReport, entry: Json) -> None:
 
 
 class _Importer:
-    """Reads entries one by one."""
+    """Converts LiteLLM model entries to price lines."""
 
     def __init__(self, reader: Reader) -> None:
         self.reader = reader
         self._report = reader.report
 
     def entry(self, name: str, entry: Json) -> dict[tuple[str, str], list[PriceLine]]:
-        """The lines of an entry, by provider and unit."""
+        """Returns one model entry's price lines, by provider and unit."""
         if name in _NOT_MODELS:
             self._report.note(Action.SKIPPED, Reason.NOT_A_MODEL, name)
             return {}
@@ -161,7 +160,7 @@ class _Importer:
         yield from off_peak
 
     def _field(self, name: str, what: str, value: Json, mode: str) -> Iterator[Draft]:
-        """The drafts of one top-level field."""
+        """Yields the draft prices in one field of an entry."""
         if what == "tiered_pricing":
             yield from self._ranges(name, value, mode)
         elif what == "search_context_cost_per_query":
@@ -180,7 +179,7 @@ class _Importer:
         yield _draft(what, value, field, price, above or field.above)
 
     def _ranges(self, name: str, value: Json, mode: str) -> Iterator[Draft]:
-        """The bands of a `tiered_pricing` list."""
+        """Yields the prices in `tiered_pricing`, whose ranges must be contiguous from 0."""
         ranges = value if isinstance(value, list) else []
         at = 0
         drafts: list[Draft] = []
@@ -211,7 +210,7 @@ class _Importer:
         yield _draft(what, literal, Field(Meter.WEB_SEARCH), price, 0)
 
     def _multiplied(self, name: str, entry: Entry, drafts: list[Draft]) -> list[Draft]:
-        """Prices for fast answers and for regions, out of the usual ones."""
+        """Returns the fast-tier and regional prices that an entry's multipliers define."""
         listed = entry.get("provider_specific_entry")
         factors = listed if isinstance(listed, Mapping) else {}
         made: list[Draft] = []
@@ -239,7 +238,7 @@ class _Importer:
         tier: str = "",
         region: str = ANY,
     ) -> list[Draft]:
-        """Drafts for a tier or region: those of tokens times a factor, if all are whole."""
+        """Multiplies token prices by a factor. Returns [] if any result is inexact."""
         factor = parse_number(value)
         made = []
         for draft in drafts:
@@ -276,7 +275,7 @@ class _Importer:
                     yield replace(draft, what=f"off_peak_pricing.{what}", week=week)
 
     def _once(self, name: str, drafts: Iterator[Draft]) -> list[Draft]:
-        """Drops second names, and both of two that contradict each other."""
+        """Removes duplicate prices and rejects conflicting ones."""
         found: dict[tuple[object, ...], list[Draft]] = {}
         for draft in drafts:
             found.setdefault((*draft.slot, draft.above, draft.week), []).append(draft)
@@ -305,7 +304,7 @@ def _draft(what: str, value: Json, field: Field, price: int | None, above: int) 
 
 
 def _unread(blocks: list[Json], mode: str) -> Iterator[Draft]:
-    """Drafts without a price for unreadable blocks, above all readable bands."""
+    """Yields placeholders for a malformed block, so its base prices are rejected too."""
     for block in blocks:
         for what, value in block.items() if isinstance(block, Mapping) else ():
             field = classify(what, mode) if is_price(what) else Reason.NO_METER
@@ -314,7 +313,7 @@ def _unread(blocks: list[Json], mode: str) -> Iterator[Draft]:
 
 
 def _bounds(value: Json) -> tuple[int, int]:
-    """A range's ends, or (-1, -1)."""
+    """Parses a two-element range, or returns (-1, -1) if it is malformed."""
     if isinstance(value, list) and len(value) == 2:
         numbers = [parse_number(each) for each in value]
         ends = [None if number is None else number.scaled(0) for number in numbers]
@@ -328,7 +327,7 @@ def _has_other_range(each: Json) -> bool:
 
 
 def _week_of(block: Mapping[str, Json]) -> WeekSet | None:
-    """The minutes of the week in which off-peak prices hold; None if that cannot be read."""
+    """Returns the off-peak minutes of the week, or None if they are malformed."""
     zone = block.get("weekday_timezone", "UTC")
     rules = block.get("windows")
     if rules is None:
@@ -348,7 +347,7 @@ def _week_of(block: Mapping[str, Json]) -> WeekSet | None:
 
 
 def _hours(value: Json) -> WeekSet | None:
-    """`"16:30-00:30"`, or several: these hours on each day."""
+    """Parses daily `HH:MM-HH:MM` ranges, or returns None if they are malformed."""
     spans = value if isinstance(value, list) else [value]
     week = WeekSet()
     for span in spans:
@@ -366,7 +365,7 @@ def _hours(value: Json) -> WeekSet | None:
 
 
 def _days(value: Json) -> WeekSet | None:
-    """ISO weekdays, 1 to 7; all of them where none are named."""
+    """Parses ISO weekdays (1 to 7), defaulting to all. Returns None if malformed."""
     if value is None:
         return WHOLE_WEEK
     if not isinstance(value, list) or not value:

@@ -1,14 +1,15 @@
-"""What each price field of LiteLLM's book means: 140-odd names, one grammar.
+"""Maps LiteLLM's price field names to meters, tiers and bands.
+
+The roughly 140 field names follow one grammar:
 
     field  = base [ "_above_1hr" | "_above_12hr" ] [ "_above_" N "k_tokens" ] [ "_" tier ]
 
-`base` names the meter, the hours a cache's lifetime, N the input length above which the whole
-request has this price, and the tier a service tier (`batches` is the tier `batch`). A few bases
-depend on the entry's mode: a second is one of audio in a transcription model, one of video in a
-video model.
+`base` is the meter, the hours are a cache lifetime, N is the input length above which the price
+applies to the whole request, and `tier` is a service tier (`batches` means `batch`). A few bases
+depend on the entry's mode: seconds are audio for a transcription model and video for a video model.
 
-Fields that look like a price but that no line can hold are listed with the reason. `classify` knows
-every such field of the book by name or form; one that is new to it is NO_METER, never skipped.
+For a price-like field that no line can express, `classify` returns the reason. An unrecognised
+field is reported as NO_METER and never silently skipped.
 """
 
 import re
@@ -20,9 +21,9 @@ from tallystick.prices.meters import Meter
 from tallystick.prices.report import Reason
 
 USD: Final = "USD"
-DBU: Final = "DBU"  # Databricks units: another unit of account, another card
+DBU: Final = "DBU"  # Databricks units, which go on a separate card
 
-# A unit of account's nano-units per million of the meter, from units per piece: 10^6 x 10^9.
+# Power of ten from units per item to nano-units per million items: 10^6 x 10^9.
 PER_PIECE: Final = 15
 
 _FORM: Final = re.compile(
@@ -39,7 +40,7 @@ _BASES: Final[dict[str, Meter]] = {
     "input_cost_per_image_token": Meter.INPUT_IMAGE,
     "input_cost_per_video_token": Meter.INPUT_VIDEO,
     "cache_read_input_token_cost": Meter.CACHE_READ,
-    "input_cost_per_token_cache_hit": Meter.CACHE_READ,  # its second name
+    "input_cost_per_token_cache_hit": Meter.CACHE_READ,  # an alias
     "cache_read_input_audio_token_cost": Meter.CACHE_READ_AUDIO,
     "cache_read_input_image_token_cost": Meter.CACHE_READ_IMAGE,
     "explicit_cache_read_input_token_cost": Meter.CACHE_READ_EXPLICIT,
@@ -72,7 +73,7 @@ _BASES: Final[dict[str, Meter]] = {
 }
 _HOURS: Final = {"1hr": Meter.CACHE_WRITE_1H, "12hr": Meter.CACHE_WRITE_12H}
 
-# A second of what: by the entry's mode.
+# The meter of a per-second price depends on the entry's mode.
 _SECONDS: Final[dict[tuple[str, str], Meter]] = {
     ("input_cost_per_second", "audio_transcription"): Meter.AUDIO_SECOND_IN,
     ("input_cost_per_second", "realtime"): Meter.AUDIO_SECOND_IN,
@@ -89,13 +90,9 @@ _PRICE_LIKE: Final = re.compile(r".*(?:cost|price|multiplier).*")
 
 @dataclass(frozen=True, slots=True)
 class Field:
-    """What a field prices.
+    """The meter, tier, band and unit that a LiteLLM price field refers to.
 
-    Attributes:
-        meter: What is counted.
-        tier: Service tier.
-        above: Threshold of the input length in tokens.
-        unit: Unit of account.
+    `above` is the input length threshold, in tokens.
     """
 
     meter: Meter
@@ -105,17 +102,17 @@ class Field:
 
 
 def is_price(name: str) -> bool:
-    """Whether a field's name sounds like money."""
+    """Returns whether a field name looks like a price or a price multiplier."""
     return _PRICE_LIKE.fullmatch(name.lower()) is not None
 
 
 def is_token_price(name: str) -> bool:
-    """Whether a field prices a single token."""
+    """Returns whether a field name denotes a per-token price."""
     return "token" in name and "cost" in name and "per_1k" not in name
 
 
 def classify(name: str, mode: str) -> Field | Reason:
-    """Returns what a numeric field prices, or why no line can express it."""
+    """Returns the meaning of a price field, or the reason that it is unsupported."""
     form = _FORM.fullmatch(name)
     if form is not None:
         meter = _BASES.get(form["base"]) or _SECONDS.get((form["base"], mode))

@@ -1,16 +1,15 @@
-"""Numbers as a price book writes them, without ever making a float of one.
+"""Parses JSON numbers exactly, without converting them to floats.
 
-`1.5e-08` USD per token is exactly 15,000,000 nano-USD per million tokens; as a float it is
-15,000,000.000000002 or 14,999,999.999999998, depending on who multiplies first. So a JSON number
-is kept as the text that stood in the file, taken apart into an integer and a power of ten, and
-scaled by moving the point. What does not come out whole is not rounded here: it is inexact, and
-the importer decides, by a rule with a name, what becomes of it.
+`1.5e-08` USD per token is exactly 15,000,000 nano-USD per million tokens, but floating-point
+arithmetic gives 15,000,000.000000002 or 14,999,999.999999998, depending on the order of operations.
+Each JSON number is therefore kept as text, split into an integer and a power of ten, and scaled by
+shifting the decimal point. A result that is not an integer is *inexact*, and the importer's policy
+decides how to handle it.
 
-`repair` is that rule. Prices with 16 or 17 significant digits are not prices that anybody set.
-Either they are *noise*, a short decimal that went through a float and came back longer
-(`5.0000000000000004e-08`): then rounding to 15 significant digits gives the short one back,
-because a double keeps 15. Or they are *quotients*, a price in another currency divided by a rate
-(`1.142857142857143e-07`): then the nearest nano-unit per million is taken.
+`repair` handles two causes of prices with 16 or 17 significant digits. *Noise* is a short decimal
+that passed through a float (`5.0000000000000004e-08`); rounding to the 15 digits that a double
+preserves recovers it. A *quotient* results from currency conversion (`1.142857142857143e-07`), and
+is rounded to the nearest nano-unit per million.
 """
 
 import re
@@ -26,32 +25,30 @@ from tallystick_ledger.config.text_files import decode_text
 from tallystick_ledger.errors import SavedTextError
 
 _NUMBER: Final = re.compile(r"(-?)([0-9]+)(?:\.([0-9]+))?(?:[eE]([+-]?[0-9]+))?")
-# What a double surely keeps of a decimal (DBL_DIG).
+# Decimal digits that a double always preserves (DBL_DIG).
 _DOUBLE_DIGITS: Final = 15
 
 Json = str | int | bool | None | list["Json"] | Mapping[str, "Json"]
 
 
 class Literal(str):
-    """A JSON number with a fraction or an exponent, as the text that stood in the file."""
+    """The source text of a JSON number that has a fraction or an exponent."""
 
     __slots__ = ()
 
 
 @dataclass(frozen=True, slots=True)
 class Exact:
-    """A decimal number: `digits` times ten to the `exponent`.
+    """An exact decimal number: `digits` times 10 to the power of `exponent`.
 
-    Attributes:
-        digits: All significant digits, with the sign, without trailing zeros.
-        exponent: Power of ten.
+    `digits` carries the sign and has no trailing zeros.
     """
 
     digits: int
     exponent: int
 
     def scaled(self, power: int) -> int | None:
-        """The number times ten to the `power`, if that is whole."""
+        """Returns the number times 10**power, or None if that is not an integer."""
         shift = self.exponent + power
         if shift >= 0:
             return self.digits * power_of_ten(shift)
@@ -59,7 +56,7 @@ class Exact:
         return None if rest else whole
 
     def scaled_half_up(self, power: int) -> int:
-        """The same, rounded half up."""
+        """Returns the number times 10**power, rounded half up to an integer."""
         shift = self.exponent + power
         if shift >= 0:
             return self.digits * power_of_ten(shift)
@@ -67,7 +64,7 @@ class Exact:
         return (2 * self.digits + divisor) // (2 * divisor)
 
     def to_digits(self, count: int) -> "Exact":
-        """Rounded half up to so many significant digits; not for negative numbers."""
+        """Rounds a non-negative number half up to `count` significant digits."""
         surplus = len(str(self.digits)) - count
         if surplus <= 0:
             return self
@@ -76,14 +73,14 @@ class Exact:
 
 
 class Repair(Enum):
-    """What was wrong with an inexact price."""
+    """The kind of rounding that was applied to an inexact price."""
 
     NOISE = "a short decimal that went through a float"
     QUOTIENT = "a quotient of currencies, rounded to the nearest nano-unit per million"
 
 
 def parse_number(value: Json) -> Exact | None:
-    """Reads a JSON number; None if it is none, or absurdly long."""
+    """Parses a JSON number exactly. Returns None if it is invalid or out of range."""
     if isinstance(value, bool) or not isinstance(value, int | Literal):
         return None
     text = str(value)
@@ -98,7 +95,7 @@ def parse_number(value: Json) -> Exact | None:
 
 
 def repair(number: Exact, power: int) -> tuple[int, Repair]:
-    """The whole number nearest to what was meant, for one that `scaled(power)` finds inexact."""
+    """Rounds an inexact price, and returns it with the kind of rounding applied."""
     short = number.to_digits(_DOUBLE_DIGITS).scaled(power)
     if short is not None:
         return short, Repair.NOISE
@@ -106,10 +103,10 @@ def repair(number: Exact, power: int) -> tuple[int, Repair]:
 
 
 def parse_json(data: bytes) -> Json:
-    """Reads a file of JSON with every number that is no plain integer kept as its text.
+    """Parses JSON, keeping non-integer numbers as `Literal` text.
 
     Raises:
-        BookUnreadable: It is no JSON, or holds NaN or Infinity, or a key twice; says where.
+        BookUnreadable: The JSON is invalid, or contains NaN, Infinity or a duplicate key.
     """
     try:
         parsed: Json = documents.parse_json(decode_text(data), parse_float=Literal)
@@ -119,7 +116,7 @@ def parse_json(data: bytes) -> Json:
 
 
 def power_of_ten(exponent: int) -> int:
-    """Ten to a power that is not negative, as the integer that it is."""
+    """Returns 10**exponent as an integer. `exponent` must not be negative."""
     return int("1" + "0" * exponent)
 
 

@@ -1,9 +1,8 @@
-"""Opens a price book: one of those that come with the package, or a file.
+"""Loads price catalogs from files, bytes or the bundled snapshots.
 
-A file is JSON, maybe compressed with gzip, or a table of one's own. Which of the two books it is
-shows in its shape: LiteLLM's is an object of models, genai-prices' a list of providers. Sizes
-are bounded before anything is unpacked, because a few kilobytes can unpack to more than the memory
-holds.
+A file is JSON, optionally gzip-compressed, or a CSV or TOML price table. LiteLLM's format is a JSON
+object of models, and that of genai-prices is a list of providers. Decompression is size-limited to
+guard against gzip bombs.
 """
 
 import gzip
@@ -29,18 +28,19 @@ _SPREADSHEETS: Final = (b"PK\x03\x04", b"\xd0\xcf\x11\xe0")
 
 
 class Bundled(Enum):
-    """The books that come with the package; `data/NOTICE.md` has sources, dates and licences."""
+    """The public price catalogs that ship with the package.
+
+    `data/NOTICE.md` lists their sources, dates and licences.
+    """
 
     LITELLM = data.LITELLM
     GENAI = data.GENAI
 
 
 def bundled_book(which: Bundled, policy: ImportPolicy | None = None) -> PriceCatalog:
-    """Imports a book that comes with the package.
+    """Loads one of the bundled price catalogs.
 
-    Args:
-        which: Which of them.
-        policy: What the import may do beyond reading. Default: nothing.
+    `policy` enables repairs and additions, which are off by default.
     """
     return import_book(data.read(which.value), policy)
 
@@ -48,15 +48,15 @@ def bundled_book(which: Bundled, policy: ImportPolicy | None = None) -> PriceCat
 def open_book(
     path: Path, policy: ImportPolicy | None = None, seller: Seller | None = None
 ) -> PriceCatalog:
-    """Imports a book from a file.
+    """Loads a price catalog from a file, which may be gzip-compressed.
 
     Args:
-        path: A JSON file of LiteLLM's or genai-prices', maybe with gzip, or a table in CSV or TOML.
-        policy: What the import may do beyond reading. Default: nothing.
-        seller: Whose prices a table of one's own has; other books say it.
+        path: A LiteLLM or genai-prices JSON file, or a CSV or TOML price table.
+        policy: The repairs and additions to allow. Default: none.
+        seller: The provider and default unit, for a price table.
 
     Raises:
-        BookUnreadable: There is no such file, or it is no price list, or too large.
+        BookUnreadable: The file is missing, invalid or too large.
     """
     try:
         with path.open("rb") as file:
@@ -69,15 +69,15 @@ def open_book(
 def import_book(
     content: bytes, policy: ImportPolicy | None = None, seller: Seller | None = None
 ) -> PriceCatalog:
-    """Imports a book by its shape.
+    """Parses a LiteLLM, genai-prices, CSV or TOML catalog, detecting the format.
 
     Args:
-        content: The file, unpacked.
-        policy: What the import may do beyond reading. Default: nothing.
-        seller: Whose prices a table of one's own has; other books say it.
+        content: The uncompressed file contents.
+        policy: The repairs and additions to allow. Default: none.
+        seller: The provider and default unit, for a price table.
 
     Raises:
-        BookUnreadable: It is no price list.
+        BookUnreadable: The content is not a valid price catalog.
     """
     if content.startswith(_SPREADSHEETS):
         raise BookUnreadable(

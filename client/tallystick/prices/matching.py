@@ -1,17 +1,16 @@
-"""How a model is found by the name that a caller or an answer uses.
+"""The rules by which genai-prices matches model names.
 
-A rule is a tree: `equals`, `starts_with`, `ends_with`, `contains`, `regex`, and `or`, `and` of
-rules. Names are compared in lower case, regular expressions are tried on the lower-cased name as
-they stand. A provider's models are asked in the book's order and the first that matches wins. A
-name with a compact date that nothing matches (`gpt-5.2-20251211`) is tried once more with dashes.
+A rule is a tree of `or` and `and` nodes with `equals`, `starts_with`, `ends_with`, `contains` and
+`regex` leaves. Names are lowercased before matching, and patterns are used unchanged. A provider's
+models are tried in catalog order, and the first match wins. An unmatched name with a compact date
+(`gpt-5.2-20251211`) is retried with dashes.
 
-A rule that only compares a part of a name also finds models that came out later than the book:
-`claude-opus-5-5` begins like `claude-opus-5`. `ModelRules.names` tells the book's own names from
-such guesses.
+A partial match can also catch models released after the catalog: `claude-opus-5-5` starts with
+`claude-opus-5`. `ModelRules.names` distinguishes known names from such guesses.
 
-Rules come out of a file, so their depth, the length of names, and the length and shape of patterns
-are bounded: a pattern has no groups and at most one open repetition (`*`, `+`, `?`, `{1,}`), which
-leaves nothing that could take exponential time.
+Rules are untrusted input, so their depth, name length and pattern complexity are limited. A pattern
+has no groups and at most one unbounded repetition (`*`, `+`, `?`, `{1,}`), which rules out
+exponential backtracking.
 """
 
 import re
@@ -29,7 +28,7 @@ from tallystick.prices.limits import (
 from tallystick.prices.literals import Json
 
 _FIXED_COUNT: Final = re.compile(r"\{[0-9]{1,2}\}")
-# What may stand around a model's name: a region and maker before it, a date and version behind it.
+# Decorations around a model name: region and vendor prefixes, date and version suffixes.
 _AROUND: Final = re.compile(
     r"^(?:[a-z]+\.)+|[-@](?:20\d\d-?\d\d-?\d\d|latest|default)|-v\d+(?::\d+)?$"
 )
@@ -37,22 +36,22 @@ _COMPACT_DATE: Final = re.compile(r"-(20[0-9]{2})([0-9]{2})([0-9]{2})(?=-|:|$)")
 
 
 def bare_name(model: str) -> str:
-    """A model's name without its provider, region, date and version, in lower case."""
+    """Lowercases a model name and strips its provider, region, date and version."""
     return _AROUND.sub("", model.lower().rpartition("/")[2])
 
 
 class RuleUnreadable(ValueError):  # noqa: N818 - says what happened
-    """A rule of another shape than the known ones, too deep, or with a bad pattern."""
+    """A model matching rule is malformed or too complex."""
 
 
 @dataclass(frozen=True, slots=True)
 class Rule:
-    """One node of a rule tree.
+    """A condition on a model name: a text match, or an and/or of other rules.
 
     Attributes:
         kind: `equals`, `starts_with`, `ends_with`, `contains`, `regex`, `or` or `and`.
-        text: What a leaf compares with, in lower case; a pattern as it stands.
-        parts: The rules of `or` and `and`.
+        text: The lowercase text to compare with, or the unmodified regex pattern.
+        parts: The operands of `or` and `and`.
     """
 
     kind: str
@@ -60,12 +59,12 @@ class Rule:
     parts: tuple["Rule", ...] = ()
 
     def names(self, name: str) -> bool:
-        """Whether a name, in lower case, stands in the rule as a whole."""
+        """Returns whether the rule lists `name` as an exact match."""
         is_equal = self.kind == "equals" and self.text == name
         return is_equal or any(part.names(name) for part in self.parts)
 
     def matches(self, name: str) -> bool:
-        """Whether a name, in lower case, matches."""
+        """Returns whether a lowercase model name satisfies the rule."""
         if self.kind == "or":
             return any(part.matches(name) for part in self.parts)
         if self.kind == "and":
@@ -84,18 +83,18 @@ _LEAVES: Final[dict[str, Callable[[str, str], bool]]] = {
 
 @dataclass(frozen=True, slots=True)
 class ModelRules:
-    """How one provider's models are found.
+    """One provider's model matching rules and fallback providers.
 
     Attributes:
-        models: Pairs of rule and model, asked in this order.
-        fallbacks: Providers to ask next, each without its own fallbacks.
+        models: Pairs of rule and model, tried in order.
+        fallbacks: The providers to try next. Their own fallbacks are not followed.
     """
 
     models: tuple[tuple[Rule, str], ...]
     fallbacks: tuple[str, ...] = ()
 
     def find(self, name: str) -> str | None:
-        """The model that a name means here, if any."""
+        """Returns the model of the first rule that matches `name`, or None."""
         if len(name) > MAX_MODEL_CHARACTERS:
             return None
         lowered = name.lower()
@@ -106,9 +105,9 @@ class ModelRules:
         return found
 
     def names(self, name: str, model: str) -> bool:
-        """Whether the book says that a name means this model; else `find` only guessed it.
+        """Returns whether `name` is a known name of `model`, not just a pattern match.
 
-        A provider's prefix, a date and the like around a name make no other model.
+        Provider prefixes, date suffixes and similar decorations are ignored.
         """
         rules = [rule for rule, each in self.models if each == model]
         said = any(rule.names(name.lower()) for rule in rules)
@@ -119,11 +118,7 @@ class ModelRules:
 
 
 def parse_rule(value: Json, depth: int = 0) -> Rule:
-    """Reads a rule.
-
-    Raises:
-        RuleUnreadable: It is none.
-    """
+    """Parses a matching rule, raising `RuleUnreadable` if it is invalid."""
     if not isinstance(value, Mapping) or len(value) != 1 or depth > MAX_RULE_DEPTH:
         raise RuleUnreadable(repr(value))
     ((kind, content),) = value.items()
@@ -160,5 +155,5 @@ def _dashed(match: re.Match[str]) -> str:
     try:
         date(year, month, day)
     except ValueError:
-        return match[0]  # eight digits, but no date
+        return match[0]  # eight digits, but not a valid date
     return f"-{year:04}-{month:02}-{day:02}"

@@ -1,18 +1,18 @@
-"""The registry of meters: what is counted, each token and each second exactly once.
+"""The standard meters: the quantities that a price can apply to.
 
-Meters are *disjoint*. A prompt token that was read from a cache counts on `cache_read` and nowhere
-else; an output token of hidden reasoning on `reasoning` and nowhere else. So a charge is a plain
-sum over meters, and nothing is ever subtracted where money is computed. Whoever reports usage in
-another way (OpenAI counts cached tokens among `prompt_tokens`, Anthropic does not) is translated
-at the door, by `tallystick.prices.adapters`.
+Meters are *disjoint*: a cached prompt token counts only as `cache_read`, and a hidden reasoning
+token only as `reasoning`. A charge is therefore a plain sum, with no subtraction.
+`tallystick.prices.adapters` converts other conventions, such as OpenAI's inclusion of cached tokens
+in `prompt_tokens`.
 
-Numbers are what stands in ledger records (u16) and never change; 0 is no meter. The high byte is
-the group: 0x01 tokens that go in, 0x02 tokens that come out, 0x03 counted things, 0x04 time, 0x05
-data. The *input length* of a request, which decides the price band, is the sum of group 0x01: it
-follows from the usage itself and cannot contradict it.
+Meter numbers (u16) are stored in ledger records and never change; 0 means no meter. The high byte
+is the group: 0x01 input tokens, 0x02 output tokens, 0x03 counted items, 0x04 time, 0x05 data. A
+request's *input length*, which selects the price band, is the sum of group 0x01, so it always
+agrees with the usage.
 
-`SAME_AS` names which meters a finer one is part of, such as audio prompt tokens of prompt tokens.
-Nothing is billed by it. An importer that is told so writes SAME_AS lines from it, and says it did.
+`SAME_AS` maps each specific meter to its parents, such as audio input to input. It does not affect
+billing directly: an importer uses it to add SAME_AS lines when its policy says so, and reports
+them.
 """
 
 import re
@@ -22,7 +22,7 @@ from typing import Final
 
 
 class Meter(IntEnum):
-    """A meter's number. `METERS` has its unit and meaning."""
+    """A billable quantity, such as input tokens. `METERS` describes each one."""
 
     INPUT = 0x0101
     INPUT_AUDIO = 0x0102
@@ -75,17 +75,17 @@ class Meter(IntEnum):
 
     @property
     def label(self) -> str:
-        """The name that people write: `cache_read`."""
+        """The meter's lowercase name, such as `cache_read`."""
         return self.name.lower()
 
     @property
     def group(self) -> "Group":
-        """The group, from the number's high byte."""
+        """The group that the meter belongs to."""
         return Group(self >> 8)
 
 
 class Group(IntEnum):
-    """The high byte of a meter's number."""
+    """A category of meters, stored in the high byte of a meter's number."""
 
     INPUT_TOKENS = 1
     OUTPUT_TOKENS = 2
@@ -96,12 +96,7 @@ class Group(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class MeterInfo:
-    """What a meter counts.
-
-    Attributes:
-        unit: The thing counted, singular.
-        meaning: A sentence.
-    """
+    """A meter's unit of measure and its description."""
 
     unit: str
     meaning: str
@@ -154,7 +149,7 @@ METERS: Final[dict[Meter, MeterInfo]] = {
     Meter.DATA_GB: MeterInfo("gigabyte", "gigabytes (10^9 bytes) of data"),
 }
 
-# Each meter's wholes, nearest first level only; chains end at INPUT or OUTPUT.
+# Each meter's direct parents. Every chain ends at INPUT or OUTPUT.
 SAME_AS: Final[dict[Meter, tuple[Meter, ...]]] = {
     Meter.INPUT_AUDIO: (Meter.INPUT,),
     Meter.INPUT_IMAGE: (Meter.INPUT,),
@@ -177,10 +172,10 @@ SAME_AS: Final[dict[Meter, tuple[Meter, ...]]] = {
     Meter.CITATION: (Meter.OUTPUT,),
 }
 
-# Parts of a whole that have the whole's price by the documentation of the APIs, so that no price
-# list repeats it. OpenAI, Anthropic and Google bill reasoning as output. Google bills images,
-# videos and what its tools bring as text, and so does OpenAI with images. Anthropic's price for
-# writes to the cache is that of five minutes. Audio always has prices of its own.
+# Meters that the APIs document as billed at their parent's price, so price lists omit them. OpenAI,
+# Anthropic and Google bill reasoning as output. Google bills images, video and tool input as text,
+# and so does OpenAI for images. Anthropic's default cache write price is the 5-minute one. Audio is
+# always priced separately.
 DOCUMENTED: Final[dict[Meter, Meter]] = {
     Meter.REASONING: Meter.OUTPUT,
     Meter.INPUT_IMAGE: Meter.INPUT,
@@ -191,7 +186,7 @@ DOCUMENTED: Final[dict[Meter, Meter]] = {
     Meter.CACHE_WRITE_5M: Meter.CACHE_WRITE,
 }
 
-# Models that turn text into speech and make nothing else: a price of output is one of audio there.
+# Text-to-speech models, whose output price is the price of audio output.
 SPEAKS: Final = re.compile(r"(?:^|[-_./])tts(?:[-_.]|$)", re.IGNORECASE)
 
 BY_LABEL: Final[dict[str, Meter]] = {meter.label: meter for meter in Meter}

@@ -1,14 +1,14 @@
-"""What vendors say of their prices and the public books do not have, or have wrongly.
+"""Announced price changes that the public catalogs do not include.
 
-A book is what its authors collected on a day. LiteLLM's has no dates at all: a price that is only
-promotional stays in it until somebody edits the file. genai-prices has dates, and keeps one that
-the vendor has cancelled since. `CHANGES` has what the vendors themselves say, with the source.
+A catalog is a snapshot. LiteLLM's has no dates, so a promotional price stays until someone edits
+the file. genai-prices has dates, but includes a change that the vendor has since cancelled.
+`CHANGES` lists the vendors' own announcements, with sources.
 
-A change applies to the tiers whose price for prompt tokens is the one that it replaces. So a newer
-copy of a book, which has the new price already, stays as it is. Each line that changes is an item
-of the import's report, and each date makes a new version of the provider's card.
+A change applies only to tiers whose input price equals the one it replaces, so a newer catalog that
+already has the new price is unaffected. Each changed line is reported, and each date creates a new
+card version.
 
-`SAME_TIERS` has service tiers that cost what the usual one does.
+`SAME_TIERS` lists the service tiers that cost the same as the standard tier.
 """
 
 from collections.abc import Iterator, Mapping
@@ -32,14 +32,14 @@ SAME_TIERS: Final = {"groq": "flex"}
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """A price change of some models.
+    """An announced price change for a set of models.
 
     Attributes:
-        date: The day in UTC on which it begins: 2027-01-01.
-        models: Provider and model, as the books name them.
-        replaces: Price of a million prompt tokens before it, in nano-USD, by service tier.
-        factors: New price by old price, for tokens that go in and for those that come out.
-        source: Who says so, and where.
+        date: The UTC date on which the change takes effect, such as 2027-01-01.
+        models: The affected providers and models, as the catalogs name them.
+        replaces: The previous price per million input tokens, in nano-USD, by service tier.
+        factors: The ratio of new to old price, for input and for output tokens.
+        source: Where the change was announced.
     """
 
     date: str
@@ -50,7 +50,7 @@ class Change:
 
     @property
     def from_ns(self) -> int:
-        """When it begins, ns since the epoch."""
+        """The start of the change's date in UTC, in nanoseconds since the epoch."""
         return int(datetime.fromisoformat(self.date).replace(tzinfo=UTC).timestamp()) * NANO
 
 
@@ -59,7 +59,7 @@ def _times(factor: Fraction, output: Fraction | None = None) -> Mapping[Group, F
 
 
 def _google(*models: str) -> frozenset[tuple[str, str]]:
-    """Google's models as both books name them, for both of Google's APIs."""
+    """Returns the provider and model names under which catalogs list Gemini models."""
     names = {
         "google": "",
         "gemini": "gemini/",
@@ -121,11 +121,9 @@ CHANGES: Final = (
 
 
 def apply_changes(lines: Lines, report: ImportReport) -> None:
-    """Puts the known changes into the lines of a book.
+    """Applies the known price changes to `lines` in place and reports each one.
 
-    Args:
-        lines: By provider, unit and date; each date has all lines of its card.
-        report: Where each changed price is noted.
+    `lines` is keyed by provider, unit and date, and each entry holds a complete card.
     """
     for (provider, _, _), listed in lines.items():
         if provider in SAME_TIERS:
@@ -143,14 +141,15 @@ def apply_changes(lines: Lines, report: ImportReport) -> None:
             for date in sorted({*dates, change.from_ns}):
                 listed = lines.get((provider, unit, date), []) if date >= change.from_ns else []
                 for place, line in list(_changed(listed, provider, change)):
-                    if (*line.key, line.above) not in noted:  # the next card says the same again
+                    # later card versions repeat the same change
+                    if (*line.key, line.above) not in noted:
                         _note(report, change, listed[place], line)
                         noted.add((*line.key, line.above))
                     listed[place] = line
 
 
 def _at_tier(lines: list[PriceLine], tier: str, report: ImportReport) -> Iterator[PriceLine]:
-    """The usual prices for another tier, of the models that have none for it."""
+    """Yields copies of the standard lines for `tier`, for models that lack that tier."""
     there = {line.model for line in lines if line.tier == tier}
     for model in sorted({line.model for line in lines} - there):
         report.note(Action.ADDED, Reason.SAME_TIER, model, tier)
@@ -162,7 +161,7 @@ def _at_tier(lines: list[PriceLine], tier: str, report: ImportReport) -> Iterato
 def _changed(
     lines: list[PriceLine], provider: str, change: Change
 ) -> Iterator[tuple[int, PriceLine]]:
-    """The lines that a change concerns, as they are after it, with their places."""
+    """Yields the index and new value of each line that a change affects."""
     tiers = {
         (line.model, line.tier)
         for line in lines

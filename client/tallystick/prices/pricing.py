@@ -1,9 +1,9 @@
-"""The price of a usage: one sum in integers, one rounding.
+"""Exact charge calculation, with a single rounding step.
 
-Each meter's count times its line's price is an integer number of *micro-nano* units (nano-units per
-million). They are summed without loss, in 256 bits where the width is fixed, and divided by a
-million once, half up. So a request split over forty meters is not rounded forty times, and the
-order of summing cannot matter. The exact value before rounding is kept as a rational.
+Each meter's count times its price is an integer number of *micro-nano* units (millionths of a
+nano-unit). These are summed exactly, in 256 bits where the width is fixed, and divided by a million
+once, rounding half up. The result therefore does not depend on the number or order of meters. The
+unrounded value is available as a fraction.
 """
 
 from collections.abc import Iterable
@@ -19,13 +19,13 @@ from tallystick.prices.meters import Group, Meter
 
 @dataclass(frozen=True, slots=True)
 class Part:
-    """One meter's share of a charge.
+    """One meter's contribution to a charge.
 
     Attributes:
-        meter: What was used.
-        count: How much.
-        line: The line that covers it.
-        priced_by: The line that has the price: `line`, or where its SAME_AS leads.
+        meter: The meter that was used.
+        count: The quantity used.
+        line: The price line that covers the meter.
+        priced_by: The line that supplies the price: `line`, or its SAME_AS target.
     """
 
     meter: Meter
@@ -35,16 +35,19 @@ class Part:
 
     @property
     def billed(self) -> int:
-        """How much is paid for: the count, or the least that the line bills."""
+        """The billed quantity: the count, or the line's minimum if that is higher."""
         return max(self.count, self.priced_by.at_least)
 
     @property
     def micro_nano(self) -> int:
-        """What is billed times price: millionths of a nano-unit."""
+        """The exact cost, in millionths of a nano-unit."""
         return self.billed * self.priced_by.price
 
     def as_json(self) -> dict[str, str]:
-        """For programs and receipts; with `billed` where that is more than the count."""
+        """Returns the part as JSON data, with numbers as strings.
+
+        `billed` is included only if it exceeds the count.
+        """
         said = {
             "meter": self.meter.label,
             "count": str(self.count),
@@ -56,13 +59,13 @@ class Part:
 
 @dataclass(frozen=True, slots=True)
 class Charge:
-    """What a usage costs, and why.
+    """The cost of a usage, itemised by meter.
 
     Attributes:
-        unit: Unit of account, such as USD.
-        card: Digest of the card that was applied: which version of the prices this is.
-        parts: One for each meter used, by the meter's number.
-        notes: What people have to know before they rely on it.
+        unit: The currency or other unit, such as USD.
+        card: The digest of the rate card version that was applied.
+        parts: One part per meter used, in meter order.
+        notes: Warnings to read before relying on the charge.
     """
 
     unit: str
@@ -72,34 +75,33 @@ class Charge:
 
     @property
     def micro_nano(self) -> int:
-        """The exact sum, in millionths of a nano-unit."""
+        """The exact total, in millionths of a nano-unit."""
         return sum(part.micro_nano for part in self.parts)
 
     @property
     def exact(self) -> Fraction:
-        """The price in nano-units before rounding."""
+        """The exact total in nano-units, before rounding."""
         return Fraction(self.micro_nano, PRICE_UNITS)
 
     @property
     def amount_nano(self) -> int:
-        """The price in nano-units, rounded half up, once."""
+        """The total in nano-units, rounded half up."""
         return self.amount(9)
 
     def amount(self, exponent: int) -> int:
-        """The price in the smallest step of a unit of account, rounded half up, once.
+        """Returns the total in minor units with `exponent` decimals, rounded half up.
 
-        Args:
-            exponent: The unit's decimal exponent: 9 for money, 0 for standard tokens.
+        The exponent is 9 for money and 0 for standard tokens.
 
         Raises:
-            InvalidArgument: No unit has such an exponent.
+            InvalidArgument: The exponent is out of range.
         """
         if type(exponent) is not int or not 0 <= exponent <= MAX_UNIT_EXPONENT:
             raise InvalidArgument(f"{exponent!r} is no unit's exponent.", advice="Money has 9.")
         return round_half_up(self.micro_nano * power_of_ten(exponent), power_of_ten(15))
 
     def as_json(self) -> dict[str, object]:
-        """For programs and receipts: integers as text, so that nothing makes floats of them."""
+        """Returns the charge as JSON data, with numbers as strings."""
         return {
             "unit": self.unit,
             "card": self.card.hex(),
@@ -109,12 +111,12 @@ class Charge:
         }
 
     def exact_of(self, groups: Iterable[Group]) -> Fraction:
-        """The share of some groups of meters, in nano-units before rounding."""
+        """Returns the exact cost of the meters in `groups`, in nano-units."""
         wanted = frozenset(groups)
         total = sum(part.micro_nano for part in self.parts if part.meter.group in wanted)
         return Fraction(total, PRICE_UNITS)
 
 
 def round_half_up(dividend: int, divisor: int) -> int:
-    """The quotient's nearest integer, the greater of two; for what is not below zero."""
+    """Divides a non-negative integer and rounds half up."""
     return (2 * dividend + divisor) // (2 * divisor)

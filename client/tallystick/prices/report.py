@@ -1,7 +1,7 @@
-"""What an import did: every number that was refused, repaired or flagged, with its reason.
+"""The report of a price catalog import.
 
-Nothing disappears. A price in the file is either a line of the book, or an item here that says why
-not; an item may also say of a line that it looks wrong. Counts per reason go into the summary.
+No price is silently dropped: each one becomes either a price line or a report item that explains
+why not. An item can also flag a line as implausible. The summary counts the items by reason.
 """
 
 from collections import Counter
@@ -11,7 +11,7 @@ from enum import Enum
 
 
 class Action(Enum):
-    """What was done."""
+    """The action that an import took on an entry or price."""
 
     REFUSED = "refused"
     REPAIRED = "repaired"
@@ -21,7 +21,10 @@ class Action(Enum):
 
 
 class Reason(Enum):
-    """Why, in words. The name is what counts and reports use."""
+    """The reason that an import rejected, changed or flagged an entry or price.
+
+    Reports and counts use the member's name. The value is a human-readable explanation.
+    """
 
     NOT_A_MODEL = "the entry is documentation or a rule, not a model"
     NO_PRICE = "the entry has no price at all; missing is not zero"
@@ -62,15 +65,15 @@ class Reason(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Item:
-    """One thing that was not simply imported.
+    """One decision that an import made about an entry or price.
 
     Attributes:
-        action: What was done.
-        reason: Why.
-        entry: Which entry of the file.
-        what: Which field or meter of it.
-        literal: The value as the file has it.
-        became: The value that a line got, where one did.
+        action: The action taken.
+        reason: The reason for it.
+        entry: The name of the catalog entry.
+        what: The entry's field or meter.
+        literal: The value as written in the file.
+        became: The resulting value in the price line, if any.
     """
 
     action: Action
@@ -81,7 +84,7 @@ class Item:
     became: str = ""
 
     def as_json(self) -> dict[str, str]:
-        """For programs."""
+        """Returns the item as JSON data."""
         return {
             "action": self.action.value,
             "reason": self.reason.name,
@@ -94,18 +97,18 @@ class Item:
 
 @dataclass(slots=True)
 class ImportReport:
-    """What became of a file; filled while it is read.
+    """The totals and individual decisions of one price catalog import.
 
     Attributes:
-        book: Which book: `litellm` or `genai`.
-        source_sha256: Of the unpacked file.
-        entries: Entries seen, models or not.
-        models: Entries that got at least one line.
-        token_prices: Numbers in the file that price a token, wherever they stand.
-        exact_token_prices: Those of them that are whole nano-units per million as written.
-        cards: Cards made.
-        lines: Lines made, SAME_AS lines by policy included.
-        items: Whatever else there is to say.
+        book: The catalog format, such as `litellm` or `genai`.
+        source_sha256: The hash of the uncompressed file.
+        entries: The number of entries, including those that are not models.
+        models: The number of entries that produced at least one line.
+        token_prices: The number of token prices anywhere in the file.
+        exact_token_prices: How many of those are whole nano-units per million as written.
+        cards: The number of cards created.
+        lines: The number of lines created, including SAME_AS lines added by policy.
+        items: The individual decisions.
     """
 
     book: str
@@ -127,11 +130,11 @@ class ImportReport:
         literal: object = "",
         became: object = "",
     ) -> None:
-        """Adds an item."""
+        """Adds an item to the report."""
         self.items.append(Item(action, reason, entry, what, str(literal), str(became)))
 
     def counts(self, actions: Iterable[Action] = tuple(Action)) -> dict[str, dict[str, int]]:
-        """Items per action and reason, the most frequent first."""
+        """Returns the number of items for each action and reason."""
         counted: dict[str, dict[str, int]] = {}
         for action in actions:
             tally = Counter(item.reason.name for item in self.items if item.action is action)
@@ -140,7 +143,7 @@ class ImportReport:
         return counted
 
     def summary(self) -> str:
-        """One line: what there is, and counts per reason."""
+        """Returns a one-line summary of the import."""
         parts = [
             f"{self.lines:,} lines in {self.cards:,} cards for {self.models:,} models",
             f"token prices {self.token_prices:,}, exact {self.exact_token_prices:,}",
@@ -151,11 +154,11 @@ class ImportReport:
         return "; ".join(parts)
 
     def as_json(self) -> dict[str, object]:
-        """For programs, with all items."""
+        """Returns the totals and all items as JSON data."""
         return {**self.totals(), "items": [item.as_json() for item in self.items]}
 
     def totals(self) -> dict[str, object]:
-        """For programs, without the items."""
+        """Returns the totals as JSON data, without the items."""
         return {
             "book": self.book,
             "source_sha256": self.source_sha256,

@@ -1,21 +1,23 @@
-"""Reads a price list as people keep it: a table with a row for each model, in CSV or TOML.
+"""Imports a seller's own price table from CSV or TOML.
+
+A table has one row or section per model:
 
     model;input;output            ["acme-large"]
     acme-large;1,50;6             input = 1.50
                                   output = 6
 
 Prices are per million tokens, unless a title, heading, unit column, note or the price itself
-declares another scale (see `table_units`); then they are converted exactly. A table does not name
-its seller, and may not name its currency: `Seller` does. Unlike a public price book it is read
-whole or not at all, since its owner is there to correct it. Anything ambiguous is an error with its
-line number.
+declares another scale (see `table_units`), in which case they are converted exactly. `Seller`
+supplies the provider and the default currency. Unlike a public catalog, a table is imported
+entirely or not at all, since its owner can fix it. Anything ambiguous is an error with a line
+number.
 
-Numbers are read like all amounts (`tallystick.texts.amounts`), with one more rule: where a table
-has decimal commas, or semicolons between its cells, `1.500` may be fifteen hundred. A zero is no
-price, because spreadsheets write one for a formula over an empty cell; `free` says what is free.
+Numbers are parsed like other amounts (`tallystick.texts.amounts`), except that `1.500` is ambiguous
+in a table with decimal commas or semicolon delimiters. Zero is rejected, because spreadsheets
+produce it for formulas over empty cells; write `free` instead.
 
-A table is about tokens. Cached tokens without a price of their own cost what other prompt tokens
-do; parts of which an API documents that they are billed like their whole are (`meters.DOCUMENTED`).
+Tables price tokens only. Cached tokens without their own price cost the same as other input tokens,
+and the meters in `meters.DOCUMENTED` are billed like their parents.
 """
 
 import csv
@@ -62,24 +64,25 @@ _DASHES: Final = frozenset({"-", "--", "\N{EN DASH}", "\N{EM DASH}", "\N{EM DASH
 _NOT_APPLICABLE: Final = frozenset({"n/a", "na", "不支持", "无"})
 _DELIMITERS: Final = ",;\t|"
 _TOTALS: Final = frozenset({"total", "totals", "sum", "summe", "合计", "总计"})
-# Any comma in a title but that of an unquoted "per 1,000 tokens".
+# Matches any comma in a title, except a thousands separator as in "per 1,000 tokens".
 _CELL_BOUNDARY: Final = re.compile("(?<![0-9]),+|,+(?![0-9]{3}(?![0-9]))")
 _FOOTNOTE: Final = re.compile(r"(?i)[*#]|notes?\b|source\b|注|备注")
 _TOML_COMMENT: Final = re.compile(r"""(?:[^#"']|"(?:[^"\\]|\\.)*"|'[^']*')*#(.*)""")
-# For each supported scale, the decimals of a price that make it nano-units per million tokens.
+# For each supported scale, the power of ten that converts a price to nano-units per million tokens.
 _EXPONENTS: Final = {10**power: BOOK_EXPONENT + 6 - power for power in range(10)}
 _STATE_SCALE: Final = (
     "prices are per million tokens by default, so state the scale of each price in its heading, "
     "as in 'input per 1K tokens' or 'input per 1M tokens'"
 )
-_MAGNITUDE: Final = re.compile(r"[0-9] ?[KME]\b|[0-9]E[0-9]")  # 3K is not 3 of a unit K
+# 3K is a magnitude, not 3 of a unit called K
+_MAGNITUDE: Final = re.compile(r"[0-9] ?[KME]\b|[0-9]E[0-9]")
 _SYMBOL: Final = re.compile("[A-Z][A-Z0-9._-]*")
 _DECIMAL_COMMA: Final = re.compile(r"\D*[0-9. ]*(?:\b0,[0-9]+|,[0-9]{1,2}|,[0-9]{4,})\D*")
 _MAYBE_THOUSANDS: Final = re.compile(r"\D*[1-9][0-9]{0,2}\.[0-9]{3}\D*")
-# Billed like their whole where a table has no price for them.
+# Meters that are billed like their parent if the table has no price for them.
 _PARTS: Final = (*DOCUMENTED, Meter.CACHE_READ, Meter.CACHE_WRITE)
 
-# As spreadsheets save small numbers: 5E-05.
+# Scientific notation, as spreadsheets write small numbers: 5E-05.
 _SCIENTIFIC: Final = re.compile(r"[0-9](?:[.,][0-9]+)?[eE][+-]?[0-9]{1,2}")
 
 _Complain = Callable[[str, str], SavedTextError]
@@ -87,12 +90,7 @@ _Complain = Callable[[str, str], SavedTextError]
 
 @dataclass(frozen=True, slots=True)
 class Seller:
-    """What a table does not say.
-
-    Attributes:
-        provider: Whose prices these are.
-        unit: Their unit of account, if the table names none.
-    """
+    """The provider name and default unit for a price table."""
 
     provider: str = "own"
     unit: str = "USD"
@@ -100,7 +98,7 @@ class Seller:
 
 @dataclass(frozen=True, slots=True)
 class _Label:
-    """The units found in one place of the file, and a function that builds an error about it."""
+    """The units stated in one place in a table, and how to report an error there."""
 
     units: Units
     error: Callable[[str], SavedTextError]
@@ -108,12 +106,12 @@ class _Label:
 
 @dataclass(frozen=True, slots=True)
 class _Row:
-    """A model with its prices as they are written.
+    """One model's row in a price table.
 
     Attributes:
-        model: The model's name.
+        model: The model name.
         cells: The text of each meter's price.
-        complain: Makes an error out of a heading, or nothing, and what is wrong there.
+        complain: Builds an error from a heading (or "") and a message.
         headings: The heading of each meter's price.
         labels: The row's notes and unit cells.
     """
@@ -127,7 +125,7 @@ class _Row:
 
 @dataclass(frozen=True, slots=True)
 class _Price:
-    """A price: its number, and all labels that apply to it, the most general first."""
+    """One price cell with the unit labels that apply to it, most general first."""
 
     row: _Row
     meter: Meter
@@ -137,11 +135,11 @@ class _Price:
 
 @dataclass(slots=True)
 class _Table:
-    """A parsed file.
+    """A parsed price table, before its units are resolved.
 
     Attributes:
-        has_commas: Whether decimals seem to begin with a comma.
-        labels: Titles, footnotes and comments.
+        has_commas: Whether the table appears to use decimal commas.
+        labels: The titles, footnotes and comments.
     """
 
     has_commas: bool = False
@@ -150,20 +148,16 @@ class _Table:
 
 
 def is_table(text: str) -> bool:
-    """Whether a text is no JSON, as public price books are."""
+    """Returns whether `text` is a CSV or TOML table rather than a JSON catalog."""
     start = text.lstrip()
     return not start.startswith("{") and (not start.startswith("[") or _is_toml(text))
 
 
 def import_table(text: str, seller: Seller | None = None) -> PriceCatalog:
-    """Reads a table.
-
-    Args:
-        text: In CSV or TOML.
-        seller: Whose prices these are.
+    """Parses a CSV or TOML price table into a catalog with one rate card.
 
     Raises:
-        SavedTextError: It is no such table, or something in it has no single meaning; says where.
+        SavedTextError: The table is invalid or ambiguous. The error gives the location.
     """
     seller = seller or Seller()
     text = unicodedata.normalize("NFC", text)
@@ -208,7 +202,7 @@ def _prices(row: _Row, table: _Table) -> Iterator[_Price]:
 
 
 def _declared_scale(price: _Price) -> tuple[int, _Label] | None:
-    """Returns the scale of a price and the label that declares it, or None if no label does."""
+    """Returns a price's declared scale and the label that declares it, or None."""
     found: tuple[int, _Label] | None = None
     for label in price.labels:
         for scale in sorted(label.units.scales):
@@ -221,7 +215,7 @@ def _declared_scale(price: _Price) -> tuple[int, _Label] | None:
 
 
 def _check_scales(prices: Sequence[_Price]) -> None:
-    """Refuses to use the default scale where the list suggests another one."""
+    """Rejects a price with no stated scale if "per million" is not a safe default."""
     declared = [_declared_scale(price) for price in prices]
     unusual = next((each for each in declared if each and each[0] != MILLION), None)
     for price, found in zip(prices, declared, strict=True):
@@ -244,7 +238,7 @@ def _per(scale: int) -> str:
 
 
 def _currency(prices: Sequence[_Price], seller: Seller, *, is_chinese: bool) -> str:
-    """Returns the one currency that all labels agree on, or the seller's if they name none."""
+    """Returns the table's single currency, which defaults to the seller's unit."""
     labels = [label for price in prices for label in price.labels]
     possible: Currency = ()
     source: _Label | None = None
@@ -269,9 +263,9 @@ def _currency(prices: Sequence[_Price], seller: Seller, *, is_chinese: bool) -> 
 
 
 def _resolve_sign(possible: Currency, source: _Label, seller: Seller, *, is_chinese: bool) -> str:
-    """Picks one of the currencies that a sign such as `$` can stand for."""
+    """Resolves an ambiguous currency sign, such as `$` or `¥`, to a currency code."""
     candidates: Currency
-    if possible == DOLLAR:  # lists of USD prices are common wherever other dollars are used
+    if possible == DOLLAR:  # USD price lists are common even in countries that use other dollars
         candidates = ("USD", seller.unit) if seller.unit in DOLLAR[1:] else ("USD",)
     elif seller.unit in possible:
         candidates = (seller.unit,)
@@ -285,7 +279,7 @@ def _resolve_sign(possible: Currency, source: _Label, seller: Seller, *, is_chin
 
 
 def _draft(price: _Price, table: _Table, unit: str) -> Draft:
-    """Converts a price to nano-units per million tokens, without rounding."""
+    """Converts a price cell to nano-units per million tokens."""
     meter, number = price.meter, price.number
     cell, error = price.row.cells[meter], price.labels[-1].error
     if number.casefold() in _FREE:
@@ -306,13 +300,16 @@ def _draft(price: _Price, table: _Table, unit: str) -> Draft:
 
 
 def _is_missing(meter: Meter, cell: str) -> bool:
-    """Whether a cell says that there is no such price. For input and output, n/a means unknown."""
+    """Returns whether a cell is empty or has a placeholder such as a dash.
+
+    For input and output, n/a means unknown and does not count as missing.
+    """
     is_optional = meter not in {Meter.INPUT, Meter.OUTPUT}
     return not cell or cell in _DASHES or (is_optional and cell.casefold() in _NOT_APPLICABLE)
 
 
 def _unit_label(text: str, error: Callable[[str], SavedTextError]) -> _Label:
-    """Parses the value of a unit column or key, such as `usd`, `1K tokens` or `EUR/1M`."""
+    """Parses a unit column or key value, such as `usd`, `1K tokens` or `EUR/1M`."""
     is_one_token = re.fullmatch(r"(?i)1|(?:1 )?tokens?", text)
     units = label_units("per token" if is_one_token else text)
     symbol = units.rest.strip(" /").upper()
@@ -326,7 +323,7 @@ def _unit_label(text: str, error: Callable[[str], SavedTextError]) -> _Label:
 
 
 def _without_exponent(cell: str, exponent: int) -> str:
-    """Writes a number such as 5E-05 with all its digits; leaves others alone."""
+    """Rewrites a number in scientific notation as a plain decimal."""
     found = parse_number(Literal(cell.replace(",", "."))) if _SCIENTIFIC.fullmatch(cell) else None
     steps = None if found is None else found.scaled(exponent)
     return cell if steps is None else format_amount(steps, "", exponent)
@@ -350,7 +347,7 @@ def _lines(model: str, drafts: list[Draft]) -> Iterator[PriceLine]:
 
 
 def _is_toml(text: str) -> bool:
-    """Whether the first line that says something is a section, or a key with its value."""
+    """Returns whether the first non-comment line looks like TOML."""
     lines = (line.strip() for line in text.split("\n"))
     first = next((line for line in lines if line and not line.startswith("#")), "")
     return bool(re.match(r"""\[["'\w][^\[{]*\]\s*(#.*)?$|[\w"'.-]+\s*=\s*[^,;|\s]""", first))
@@ -397,7 +394,7 @@ def _toml_row(text: str, model: str, values: Mapping[str, object]) -> _Row:
 
 
 def _toml_comments(text: str) -> Iterator[_Label]:
-    """Yields comments at the top as titles. What a later comment applies to is unclear."""
+    """Yields the units in TOML comments. Only comments at the top declare units."""
     is_top = True
     for number, line in enumerate(text.split("\n"), start=1):
         is_top = is_top and not re.match(r"\s*\[|[^#]*[{.]", line)
@@ -470,7 +467,7 @@ def _is_unit_row(row: Sequence[str]) -> bool:
 
 
 def _is_footnote(row: Sequence[str]) -> bool:
-    """Whether a row at the end of the table is a remark, and not a model that lacks prices."""
+    """Returns whether a trailing row is a footnote rather than a model."""
     cells = [cell for cell in row if cell]
     if len(cells) > 1:
         return False
@@ -493,7 +490,10 @@ def _row_labels(cells: Sequence[tuple[Heading, str]], complain: _Complain) -> It
 def _columns(
     headings: Sequence[Heading], line: int, table: _Table, rows: Sequence[Sequence[str]]
 ) -> tuple[int, dict[Meter, _Label]]:
-    """Returns the index of the model column and the price headings; adds others to the titles."""
+    """Validates the headings and returns the model column and the price columns.
+
+    Units in the other headings are added to the table's labels.
+    """
     model = min((each for each in headings if each.role is Role.MODEL), key=lambda each: each.rank)
     columns: dict[Meter, _Label] = {}
     for index, heading in enumerate(headings):
@@ -513,7 +513,7 @@ def _columns(
 
 
 def _find_head(text: str) -> tuple[str, int, list[Heading]]:
-    """Finds the delimiter, and the line and cells of the headings; titles may stand above."""
+    """Finds the header row and returns the delimiter, line number and headings."""
     without_prices = None
     for delimiter in _DELIMITERS:
         for line, cells in _csv_rows(text, delimiter, strict=False):
@@ -533,7 +533,7 @@ def _find_head(text: str) -> tuple[str, int, list[Heading]]:
 
 
 def _csv_rows(text: str, delimiter: str, *, strict: bool = True) -> Iterator[tuple[int, list[str]]]:
-    """Yields the rows with the number of their last line."""
+    """Yields each CSV row's last line number and its stripped cells."""
     reader = csv.reader(io.StringIO(text, newline=""), delimiter=delimiter, strict=strict)
     try:
         for cells in reader:

@@ -1,8 +1,8 @@
-"""Works out what a column of a price list contains from its heading.
+"""Interprets the column headings of a price table.
 
-A heading is reduced to a set of words: its scale, currency and filler words ("price", "tokens") are
-removed, and synonyms and translations are replaced. A set that is not listed here is unknown, and
-the list is refused, because the column could be a price or a condition such as a region.
+A heading is reduced to a set of words by removing its scale, currency and filler words ("price",
+"tokens") and normalising synonyms and translations. An unrecognised heading causes the table to be
+rejected, because the column could be a price or a condition such as a region.
 """
 
 import re
@@ -17,7 +17,7 @@ from tallystick_ledger.config.documents import did_you_mean
 
 
 class Role(Enum):
-    """The content of a column."""
+    """The role of a column in a price table."""
 
     MODEL = auto()
     PRICE = auto()
@@ -72,7 +72,7 @@ _PRICES: Final = {
     frozenset({"cache", "miss", "input"}): Meter.INPUT,
     frozenset({"reasoning", "output"}): Meter.REASONING,
 }
-# If a list has several of these columns, the first one here has the name that clients send.
+# Model column headings, in order of preference for the name that clients send.
 _MODELS: Final = [
     frozenset(each.split())
     for each in ("api model id", "api model name", "api model", "api name", "model id", "model")
@@ -94,11 +94,11 @@ class Heading:
     """A parsed column heading.
 
     Attributes:
-        text: As in the file.
-        role: The content of the column.
+        text: The heading as written in the file.
+        role: The column's role.
         units: The scale and currency in the heading.
-        meter: What a PRICE column prices.
-        rank: Among MODEL columns, the one with the lowest rank is used.
+        meter: The meter of a PRICE column.
+        rank: The precedence of a MODEL column. The lowest rank is used.
     """
 
     text: str
@@ -109,7 +109,7 @@ class Heading:
 
     @property
     def advice(self) -> str:
-        """The message for an UNKNOWN column."""
+        """The error text for an unrecognised heading, with a suggestion if possible."""
         words = _words(self.units.rest)
         similar = did_you_mean("_".join(words), _METERS)
         if similar and not {"input", "output", "cache"} & set(words):
@@ -121,11 +121,11 @@ class Heading:
 
 
 def parse_heading(text: str) -> Heading:
-    """Parses a column heading, or a key of a model in TOML."""
+    """Determines the role, meter and units of a CSV heading or a TOML key."""
     units = label_units(text)
     words = frozenset(_words(units.rest))
     if words not in _PRICES:
-        for code in re.findall(r"\b[A-Z]{3}\b", units.rest):  # a unit of the seller's own
+        for code in re.findall(r"\b[A-Z]{3}\b", units.rest):  # a custom unit of the seller
             if words - {code.lower()} in _PRICES:
                 words -= {code.lower()}
                 units = replace(units, currencies=units.currencies | {(code,)})

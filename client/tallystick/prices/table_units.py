@@ -1,4 +1,4 @@
-"""Finds the scale ("per 1K tokens") and the currency in the text of a price list.
+"""Finds currencies and scales, such as "USD per 1M tokens", in a price table.
 
 The scale is the number of tokens that a price is for. Text either *declares* a scale or currency,
 as in the title "Prices in EUR per 1K tokens", or only *mentions* one, as in "1K tokens are about
@@ -13,7 +13,7 @@ from typing import Final, TypeAlias
 
 MILLION: Final = 1_000_000
 Currency: TypeAlias = tuple[str, ...]
-"""The codes that a currency sign or word can stand for, the most common first."""
+"""The currency codes that a sign or word can stand for, most common first."""
 
 DOLLAR: Final[Currency] = ("USD", "CAD", "AUD", "NZD", "SGD", "HKD", "TWD", "MXN")
 YEN_SIGN: Final[Currency] = ("CNY", "JPY")
@@ -88,7 +88,7 @@ _QUANTITY: Final = re.compile(
     re.IGNORECASE,
 )
 _FOR: Final = frozenset({"for", "pour"})
-# Phrases about limits and context lengths, which say nothing about prices.
+# Phrases about limits and context lengths, which are unrelated to prices.
 _SIZE_BEFORE: Final = re.compile(
     r"(?:context|window|length|limit|max(?:imum)?|min(?:imum)?|up to|over|above|[<>≤≥]|上下文)\W*$",
     re.IGNORECASE,
@@ -105,14 +105,14 @@ _FILLER: Final = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class Units:
-    """The scales and currencies in a text.
+    """The scales and currencies found in a piece of text.
 
     Attributes:
-        scales: Declared numbers of tokens per price. 0 stands for anything but tokens.
-        currencies: Declared currencies.
+        scales: The declared numbers of tokens per price. 0 means a unit other than tokens.
+        currencies: The declared currencies.
         mentioned_scales: Scales that may or may not apply to the prices.
-        mentioned_currencies: Likewise.
-        rest: The text without the above.
+        mentioned_currencies: Currencies that may or may not apply to the prices.
+        rest: The remaining text.
     """
 
     scales: frozenset[int] = frozenset()
@@ -123,11 +123,11 @@ class Units:
 
     @property
     def is_only_units(self) -> bool:
-        """Whether the text says nothing else, like "All prices in USD per 1K tokens"."""
+        """Whether the text contains nothing but units and filler words."""
         return not re.search(r"[^\W_]", without_filler(self.rest))
 
     def as_mentions(self) -> "Units":
-        """Returns a copy in which nothing is declared."""
+        """Returns a copy in which all declared units count only as mentioned."""
         return Units(
             mentioned_scales=self.scales | self.mentioned_scales,
             mentioned_currencies=self.currencies | self.mentioned_currencies,
@@ -135,12 +135,12 @@ class Units:
 
 
 def without_filler(text: str) -> str:
-    """Removes words such as "price" and "tokens", which any label in a price list can have."""
+    """Removes filler words such as "price" and "per"."""
     return _FILLER.sub(" ", text)
 
 
 def label_units(text: str) -> Units:
-    """Parses a column heading or a unit cell, where every quantity is a declaration."""
+    """Extracts the units from a heading or unit cell, treating all as declared."""
     text = re.sub(r"(?<=[a-z]{2})(?=[A-Z0-9])|(?<=[0-9][KM])(?=[A-Z][a-z])", " ", _normal(text))
     text = re.sub(r"(?<=[A-Z]{3})(?=[A-Z][a-z]{2})", " ", text)
     scales: set[int] = set()
@@ -158,7 +158,7 @@ def label_units(text: str) -> Units:
 
 
 def price_units(text: str) -> Units:
-    """Parses a price such as `$0.003 / 1K tokens`; `rest` is the number."""
+    """Extracts the units from a price cell, leaving the number in `rest`."""
     text = text if re.search("[²³¹⁰-₟¼-¾]", text) else _normal(text)  # 1.5² is not 1.52
     suffix = re.search(r"/|每|\bper\b", text, re.IGNORECASE)
     scales: frozenset[int] = frozenset()
@@ -171,7 +171,7 @@ def price_units(text: str) -> Units:
 
 
 def title_units(text: str) -> Units:
-    """Parses a title or footnote, which applies to the whole list."""
+    """Extracts the declared and merely mentioned units from a title or comment."""
     text = re.sub(r"(?:https?://|www\.)\S+", "", text)
     label = label_units(text)
     if label.is_only_units:
@@ -204,7 +204,7 @@ def title_units(text: str) -> Units:
 
 
 def note_units(text: str) -> Units:
-    """Parses a note on one row. It declares units only if it says nothing else."""
+    """Extracts the units from a note, which declares them only if it has nothing else."""
     units = title_units(text)
     is_explicit = re.search(r"(?i)per|tok|[/每]", text) or not units.scales  # "1M" may be a size
     return units if units.is_only_units and is_explicit else units.as_mentions()
@@ -215,7 +215,7 @@ def _normal(text: str) -> str:
 
 
 def _scale_of(match: re.Match[str]) -> int | None:
-    """Returns the number of tokens in a quantity, 0 for other units, or None if it is no scale."""
+    """Returns a quantity's token count, 0 for other units, or None if not a scale."""
     digits, word = match["number"], match["multiplier"]
     is_rate = bool(match["per"] or match["suffix"])
     if match["text"] or match["other"]:
@@ -240,7 +240,7 @@ def _scale_of(match: re.Match[str]) -> int | None:
 
 
 def _is_declaration(match: re.Match[str], scale: int) -> bool:
-    """Whether a rate in a sentence clearly is the scale of the list's prices."""
+    """Returns whether a "per N" phrase in running text declares the table's scale."""
     before, after = match.string[: match.start()], match.string[match.end() :]
     if not scale or _AMOUNT_BEFORE.search(before):  # "fine-tuning costs $0.008 per 1K tokens"
         return False
@@ -261,7 +261,7 @@ def _take_currencies(text: str) -> tuple[frozenset[Currency], str]:
 
 
 def _is_part_of_amount(match: re.Match[str]) -> bool:
-    """Whether a currency clearly belongs to an amount in the text: $5, 1.50 EUR, 9 EUR per call."""
+    """Returns whether a currency sign belongs to an amount, as in "$5"."""
     before, after = match.string[: match.start()], match.string[match.end() :]
     if not match[0][-1].isalpha() and after[:1].isdigit():
         return True

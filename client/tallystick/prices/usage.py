@@ -1,7 +1,7 @@
-"""A usage: how much of each meter was used. Integers, disjoint, order without meaning.
+"""Usage: the quantity consumed of each meter.
 
-`Usage({Meter.INPUT: 1200, Meter.OUTPUT: 80})`, or as people write it, `input=1200,output=80`.
-A count of zero is the same as none. Usages add; they are never subtracted.
+Write `Usage({Meter.INPUT: 1200, Meter.OUTPUT: 80})`, or `input=1200,output=80` as text. A zero
+count is the same as an absent one. Usages can be added but not subtracted.
 """
 
 import re
@@ -19,15 +19,15 @@ _COUNT: Final = re.compile(r"[0-9]{1,20}")
 
 @final
 class Usage:
-    """Counts by meter; immutable.
+    """An immutable mapping from disjoint meters to the quantities used.
 
     Args:
-        counts: How much of each meter.
-        lengths: Where an answer took several calls: how many tokens went into each. Price bands
-            look at these, and not at their sum. They do not matter when usages are compared.
+        counts: The quantity of each meter.
+        lengths: The input tokens of each model call, if a response took several. Price bands use
+            these instead of their sum. Ignored in comparisons.
 
     Raises:
-        UsageRefused: A count is no `int` of 0 to 2^64 - 1 (NOT_A_COUNT).
+        UsageRefused: A count is not an `int` from 0 to 2^64 - 1 (NOT_A_COUNT).
     """
 
     __slots__ = ("_counts", "_lengths")
@@ -43,7 +43,7 @@ class Usage:
         return self._counts.get(meter, 0)
 
     def __iter__(self) -> Iterator[tuple[Meter, int]]:
-        """Pairs of meter and count, by the meter's number, without zeros."""
+        """Yields each used meter and its count, in meter order."""
         return iter(self._counts.items())
 
     def __add__(self, other: "Usage") -> "Usage":
@@ -63,29 +63,29 @@ class Usage:
         return f"Usage({self})"
 
     def __str__(self) -> str:
-        """As `parse_usage` reads it."""
+        """Formats the usage as `parse_usage` accepts it."""
         return ",".join(f"{meter.label}={count}" for meter, count in self)
 
     @property
     def input_length(self) -> int:
-        """Tokens that went in, cached or not: what price bands look at."""
+        """The total number of input tokens of all kinds, which selects the price band."""
         return sum(count for meter, count in self if meter.group is Group.INPUT_TOKENS)
 
     @property
     def lengths(self) -> tuple[int, ...]:
-        """The input length of each call; a single one unless several calls were given."""
+        """The input length of each model call in the request."""
         return self._lengths or (self.input_length,)
 
     def is_split_by(self, thresholds: Iterable[int]) -> bool:
-        """Whether a threshold lies between some call's length and the sum of all calls."""
+        """Returns whether a threshold lies between the shortest call and the total input."""
         return any(min(self.lengths) <= each < self.input_length for each in thresholds if each)
 
 
 def parse_usage(text: str) -> Usage:
-    """Reads `input=1200,cache_read=8000,output=80`.
+    """Parses a usage such as `input=1200,output=80`.
 
     Raises:
-        InvalidArgument: A meter is unknown or named twice, or a count is no integer of 64 bits.
+        InvalidArgument: A meter is unknown or repeated, or a count is not a valid u64.
     """
     counts: dict[Meter, int] = {}
     label = ""

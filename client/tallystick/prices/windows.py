@@ -1,12 +1,12 @@
-"""Windows of the week in UTC, and exact arithmetic on sets of the week's minutes.
+"""Weekly time windows in which a price applies, and set operations on them.
 
-A `Window` is what a price line holds: a start and an end minute of the day and the ISO weekdays on
-which it *starts*. One that ends at or before its start crosses midnight into the next day, also
-from Sunday into Monday. `ALWAYS` is the whole week.
+A `Window`, as stored in a price line, has a start and an end minute of the day and the ISO weekdays
+on which it *starts*. If it ends at or before its start, it crosses midnight, including from Sunday
+to Monday. `ALWAYS` is the whole week.
 
-A `WeekSet` is any union of such windows, as sorted, disjoint, half-open intervals of the week's
-10,080 minutes (0 is Monday 00:00 UTC). Importers compute with these: the peak price applies on the
-complement of the off-peak windows, so that no two lines overlap.
+A `WeekSet` is a union of windows, as half-open intervals of the week's 10,080 minutes (0 is Monday
+00:00 UTC). Importers use it to apply the peak price to the complement of the off-peak windows, so
+that no two lines overlap.
 """
 
 from collections.abc import Iterable, Iterator
@@ -24,23 +24,19 @@ _DAY_NAMES: Final = ("Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun")
 
 @dataclass(frozen=True, slots=True, order=True)
 class Window(pricing.Window):
-    """A recurring part of the week, UTC, with the fields of the ledger's `Window`."""
+    """A daily time range in UTC on selected weekdays."""
 
     def __post_init__(self) -> None:
-        """Checks the fields.
-
-        Raises:
-            LineRefused: WINDOW.
-        """
+        """Raises `LineRefused` (WINDOW) if the fields are invalid."""
         if not self.is_valid:
             raise LineRefused(LineReason.WINDOW, repr(self))
 
     def week_set(self) -> "WeekSet":
-        """The minutes of the week that it covers."""
+        """Returns the minutes of the week that the window covers."""
         return WeekSet.of((start, start + self.length) for start in self.starts)
 
     def __str__(self) -> str:
-        """As people read it: `Mon-Fri 16:30-00:30 UTC`."""
+        """Formats the window, as in `Mon-Fri 16:30-00:30 UTC`."""
         if self == ALWAYS:
             return "always"
         days = [day for day in range(7) if self.weekdays >> day & 1]
@@ -58,17 +54,16 @@ ALWAYS: Final = Window()
 
 @dataclass(frozen=True, slots=True)
 class WeekSet:
-    """A set of minutes of the week.
+    """A set of minutes of the week, stored as sorted, disjoint intervals.
 
-    Attributes:
-        intervals: Half-open, sorted, disjoint, not touching, within 0 to 10,080.
+    The intervals are half-open, non-adjacent, and within 0 to 10,080.
     """
 
     intervals: tuple[tuple[int, int], ...] = ()
 
     @classmethod
     def of(cls, intervals: Iterable[tuple[int, int]]) -> "WeekSet":
-        """Any half-open intervals, those past the week's end wrapped around."""
+        """Builds a set from half-open intervals, which may wrap past the end of the week."""
         pieces: list[tuple[int, int]] = []
         for start, end in intervals:
             if end <= MINUTES_PER_WEEK:
@@ -108,7 +103,10 @@ class WeekSet:
         yield at, MINUTES_PER_WEEK
 
     def windows(self) -> tuple[Window, ...]:
-        """Windows that do not overlap and make it up; equal hours of several days are one."""
+        """Returns non-overlapping windows that cover exactly this set.
+
+        Days with the same hours share one window.
+        """
         if self == WHOLE_WEEK:
             return (ALWAYS,)
         days: dict[tuple[int, int], int] = {}
@@ -123,7 +121,7 @@ class WeekSet:
 
 
 def _join_over_midnight(days: dict[tuple[int, int], int]) -> None:
-    """Makes one window of evening hours and the next days' morning hours, where days agree."""
+    """Merges a range that ends at midnight with one that starts the next morning."""
     for (start, end), mask in list(days.items()):
         if end != MINUTES_PER_DAY or not start:
             continue

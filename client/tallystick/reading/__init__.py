@@ -1,1 +1,1 @@
-"""Reads from the nodes, and decodes the answers into frozen values."""
+"""Result types and helpers for read requests."""

@@ -1,4 +1,4 @@
-"""The trail: reads with AUDIT keys, and envelopes of operators."""
+"""Entries of the audit log: auditors' reads and operators' actions."""
 
 from dataclasses import dataclass
 
@@ -10,17 +10,17 @@ from tallystick_proto.v1 import ledger_pb2
 
 @dataclass(frozen=True, slots=True)
 class AuditRead:
-    """One call with an AUDIT key.
+    """One read request that an AUDIT key made to a node.
 
     Attributes:
-        number: Its place in the node's trail.
-        timestamp_ns: When, by the node's clock.
-        key: Whose.
-        method: Name of the RPC, such as GetAccounts.
-        asked: The request in words.
-        concerned: Ids of what was asked for, of the accounts that it concerns, and their owners.
-        concerns_more: Whether the node noted only some of these.
-        answered: Whether the key got what it asked for.
+        number: The entry's position in the node's audit log.
+        timestamp_ns: The time of the request, by the node's clock.
+        key: The AUDIT key that made the request.
+        method: The RPC's name, such as GetAccounts.
+        asked: A text summary of the request.
+        concerned: The IDs of the requested objects, the related accounts, and their owners.
+        concerns_more: Whether `concerned` was truncated.
+        answered: Whether the request succeeded.
     """
 
     number: int
@@ -35,12 +35,12 @@ class AuditRead:
 
 @dataclass(frozen=True, slots=True)
 class ReadsPage:
-    """A part of one node's trail.
+    """A page of one node's audit log.
 
     Attributes:
-        reads: In the order that was asked for; fewer than asked for where no more follow.
-        complete_since_ns: Older reads may be missing.
-        raft_id: Which node it is.
+        reads: The entries, in the requested order. A short page is the last one.
+        complete_since_ns: The time before which entries may be missing.
+        raft_id: The node's Raft ID.
     """
 
     reads: tuple[AuditRead, ...]
@@ -50,13 +50,13 @@ class ReadsPage:
 
 @dataclass(frozen=True, slots=True)
 class OperatorAct:
-    """An envelope that an operator signed, or an AUDIT key of one.
+    """An envelope signed by an operator, or by an operator's AUDIT key.
 
     Attributes:
-        operator: The operator's place in the genesis, from 1; 0 for one that joined later.
-        sequence: Sequence number of its first record.
-        timestamp_ns: Timestamp of its first record; each record behind it is 1 ns later.
-        info: The envelope and what became of it.
+        operator: The operator's position in the genesis, from 1, or 0 if added later.
+        sequence: The sequence number of the first record.
+        timestamp_ns: The timestamp of the first record. Each following record is 1 ns later.
+        info: The envelope and its outcome.
     """
 
     operator: int
@@ -66,10 +66,10 @@ class OperatorAct:
 
 
 def decode_act(act: ledger_pb2.OperatorAct) -> OperatorAct:
-    """Reads one act.
+    """Converts an `OperatorAct` protobuf message.
 
     Raises:
-        ProtocolError: Its envelope is unusable.
+        ProtocolError: The envelope is malformed.
     """
     found = act.envelope
     return OperatorAct(
@@ -81,7 +81,7 @@ def decode_act(act: ledger_pb2.OperatorAct) -> OperatorAct:
 
 
 def decode_reads(answer: ledger_pb2.ListReadsResponse) -> ReadsPage:
-    """Reads a node's answer."""
+    """Converts a `ListReads` response to a `ReadsPage`."""
     reads = (
         AuditRead(
             read.number,

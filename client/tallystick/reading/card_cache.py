@@ -1,8 +1,8 @@
-"""Keeps the rate cards that a client has read: published ones never change.
+"""The client's rate card cache.
 
-Only a card's row can change: it says when another card supersedes it. That happens at least a
-minute after the other card's publication. So the client uses a row for half a minute, and then
-reads it again; the lines stay.
+A published card's price lines never change. Only its row does, when another card supersedes it with
+at least one minute's notice. Rows are therefore refreshed after 30 seconds, while lines stay
+cached.
 """
 
 from collections import OrderedDict
@@ -18,7 +18,10 @@ _Key = tuple[CardId, NameId | None]
 
 
 class CardCache:
-    """Cards by id and model; None as the model stands for all lines. Drops the least used first."""
+    """An LRU cache of published rate cards, keyed by card and model.
+
+    A model of None stands for the whole card.
+    """
 
     def __init__(self) -> None:
         self._cards: Final[OrderedDict[_Key, ListedCard]] = OrderedDict()
@@ -27,7 +30,7 @@ class CardCache:
         self._in_force: Final[dict[tuple[PrincipalId, NameId | str], _Key]] = {}
 
     def get(self, card: CardId, model: NameId | None) -> ListedCard | None:
-        """Returns a card as it was read, whole or for this model; None if it is not here."""
+        """Returns a cached rate card with the prices for `model`, or None."""
         found, whole = self._cards.get((card, model)), self._cards.get((card, None))
         if found is None and whole is not None:
             found = replace(whole, lines=tuple(each for each in whole.lines if each.model == model))
@@ -37,35 +40,38 @@ class CardCache:
         return found
 
     def recent(self, card: CardId, model: NameId | None, now_ns: int) -> ListedCard | None:
-        """Returns a card if its row was read recently enough."""
+        """Returns a cached rate card only if its row was read recently."""
         found = self.get(card, model)
         is_recent = 0 <= now_ns - self._read_at_ns.get((card, model), 0) < limits.CARD_ROW_NS
         return found if is_recent else None
 
     def in_force(self, owner: PrincipalId, model: NameId | str, now_ns: int) -> ListedCard | None:
-        """Returns the card with which a provider sells a model, if it was read recently."""
+        """Returns the owner's current rate card for a model, if recently cached."""
         key = self._in_force.get((owner, model))
         return None if key is None else self.recent(*key, now_ns)
 
     def sells(self, owner: PrincipalId, model: NameId | str, key: _Key) -> None:
-        """Notes the card with which a provider sells a model."""
+        """Records which rate card currently prices an owner's model."""
         if len(self._in_force) >= limits.MAX_CARDS_IN_FORCE:
             self._in_force.clear()
         self._in_force[owner, model] = key
 
     def unit_of(self, card: CardId | None) -> UnitId | None:
-        """Returns the unit of a card's prices; None if the card is not here."""
+        """Returns the unit of a cached rate card, or None."""
         return next(
             (kept.row.unit for (each, _), kept in self._cards.items() if each == card), None
         )
 
     def of(self, row: CardRow, model: NameId | None) -> ListedCard | None:
-        """Returns the card for a row that was just read, unless its provider had no name yet."""
+        """Returns a cached rate card with its row replaced by `row`, or None.
+
+        Also returns None if the card was cached before its provider registered a name.
+        """
         found = self.get(row.card, model)
         return replace(found, row=row) if found is not None and found.providers else None
 
     def keep(self, card: ListedCard, model: NameId | None, now_ns: int) -> None:
-        """Keeps a card, unless it is a draft, which may still change."""
+        """Caches a published rate card, evicting the least recently used if needed."""
         if not card.row.is_published:
             return
         key = (card.row.card, model)

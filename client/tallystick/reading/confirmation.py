@@ -1,24 +1,21 @@
-"""Asks several nodes: one alone is not trusted about refusals or the ledger's time.
+"""Confirms rejections and ledger time with other nodes instead of trusting one.
 
-Theory of operation
--------------------
-A lying node can keep an envelope and answer that it was refused. If the payer pays again, the node
-orders the first envelope, too. So "this was not paid" needs two nodes. Another node is asked for
-the envelope's id:
+A malicious node could withhold an envelope, report it as rejected, and commit it after the payer
+pays again. "Not paid" therefore requires two nodes. The client looks up the envelope's ID on
+another node:
 
-- The envelope is there: the node's answer is its outcome.
-- It is not there, and the node's log has passed `valid_until`: it never will be. The time is read
-  before the envelope, so nothing can be ordered in between.
-- Otherwise the outcome is still open.
+- If the envelope is found, that node's result is the outcome.
+- If it is not found and the node's log time is past `valid_until`, it never will be committed. The
+  time is read before the envelope, so nothing can be committed in between.
+- Otherwise the outcome is undecided.
 
-Envelopes are dated by this machine's clock. If the ledger's time is ahead, because some clock was
-wrong, they are dated by the ledger's time, but only if most nodes confirm it: otherwise a lying
-node could make the client date envelopes a year ahead, which would then be valid in a year.
+Envelopes are dated by the local clock. If ledger time is ahead, they use ledger time instead, but
+only if a majority confirms it. Otherwise a malicious node could make the client sign envelopes that
+become valid in a year.
 
-If the client's key may not read the envelope (it belongs to somebody else, or the key's scope reads
-none), the first node is trusted. If the other nodes deny the request for another reason, such as a
-wrong clock on this machine, the refusal is also an `OutcomeUnknown`. A ledger's only node is always
-trusted.
+The first node is trusted if it is the only node, or if the client's key may not read the envelope
+(wrong principal or scope). If the other nodes deny the lookup for another reason, such as local
+clock skew, the rejection is also an `OutcomeUnknown`.
 """
 
 import asyncio
@@ -67,13 +64,14 @@ _SIGNER: Final = HEADER.slice_of("signer")
 _Fact = TypeVar("_Fact", bound=Hashable)
 _NS_PER_S: Final = 1_000_000_000
 _UNAUTHENTICATED: Final = grpc.StatusCode.UNAUTHENTICATED
-CLOCKS_DIFFER: Final = "token is not good"  # in a node's message if that is why it refuses
+# in a node's message when clock skew invalidates a token
+CLOCKS_DIFFER: Final = "token is not good"
 _KEY_OVER: Final = (Code.KEY_REVOKED, Code.KEY_EXPIRED)
 
 
 @dataclass(frozen=True, slots=True)
 class _Question:
-    """A request about an envelope, the key that signs it, and the envelope's end, 0 if unknown."""
+    """An envelope lookup, with its signing key and the expiry (0 if unknown)."""
 
     request: ledger_pb2.GetEnvelopeRequest
     key: SigningKey
@@ -81,10 +79,10 @@ class _Question:
 
 
 class Confirmer:
-    """The configured nodes of one ledger, asked for a second opinion.
+    """Cross-checks rejections, reads and ledger time with other nodes.
 
     Attributes:
-        time_ns: The ledger's latest time that most of them have confirmed; 0 for none.
+        time_ns: The latest ledger time that a majority has confirmed, or 0.
     """
 
     def __init__(
@@ -110,23 +108,23 @@ class Confirmer:
         self._clock_ns = clock_ns
         self._timeout_s = attempt_timeout_s
         self._asked_time_s = -math.inf
-        self._helpful = ""  # the node that answered last, because a dead node costs time
+        self._helpful = ""  # the last node that responded, tried first to avoid dead nodes
         self.time_ns = 0
 
     def is_news(self, node_ns: int) -> bool:
-        """Whether a node's log time is ahead of this clock by more than clocks usually differ."""
+        """Whether a node's time is well ahead of both the local clock and ledger time."""
         earliest_ns = node_ns - limits.CLOCKS_DIFFER_NS
         return earliest_ns > self._clock_ns() and earliest_ns > self.time_ns
 
     async def note_time(self, node_ns: int) -> None:
-        """Asks all nodes for the ledger's time, if this is news and they were not just asked."""
+        """Refreshes ledger time if a node's time is ahead and a refresh is due."""
         now_s = asyncio.get_running_loop().time()
         if self.is_news(node_ns) and now_s - self._asked_time_s >= limits.ASK_TIME_EVERY_S:
             self._asked_time_s = now_s
             await self.ask_time()
 
     async def ask_time(self) -> None:
-        """Asks all nodes for the ledger's time, and keeps the latest that most have reached."""
+        """Advances `time_ns` to the log time that a majority of the nodes have reached."""
         said = await asyncio.gather(*map(self._log_time, self._pool.witnesses))
         self.time_ns = max(self.time_ns, sorted(said, reverse=True)[len(said) // 2])
 
@@ -137,13 +135,13 @@ class Confirmer:
         key: SigningKey,
         read: Callable[[Answer], _Fact | Message],
     ) -> _Fact | None:
-        """Returns an answer as soon as two nodes agree on it; None if no two do.
+        """Queries all nodes and returns a result that two agree on, or None.
 
         Args:
-            method: The RPC.
-            request: The request.
-            key: Signs it.
-            read: Extracts the part that must agree, or returns the next request to that node.
+            method: The RPC to call.
+            request: The request message.
+            key: Signs the request.
+            read: Extracts the value to compare, or returns a follow-up request for the same node.
         """
 
         async def ask(address: str) -> _Fact | None:
@@ -174,12 +172,12 @@ class Confirmer:
     async def judge(
         self, stored: Sendable, verdict: Verdict | None = None, source: str = ""
     ) -> Verdict | None:
-        """Returns the outcome of an envelope; None while it is not certain.
+        """Returns an envelope's confirmed outcome, or None if it is still undecided.
 
         Args:
             stored: The envelope.
-            verdict: The outcome according to one node, if it answered.
-            source: The address of that node.
+            verdict: The outcome that one node reported, if any.
+            source: That node's address.
         """
         if _is_late(verdict) and self._clock_ns() <= stored.valid_until_ns >= self.time_ns:
             await self.ask_time()
@@ -193,7 +191,8 @@ class Confirmer:
         signer = PublicKey(stored.envelope[_SIGNER])
         whose = stored.principal if any(stored.principal) else self._signers.principal_of(signer)
         if isinstance(verdict, Receipt) and not verdict.sequence:
-            # Nothing was ordered because the signer's key has ended: nodes that agree refuse it.
+            # Rejected because the key is revoked or expired, so nodes that agree deny this key's
+            # lookup.
             key = self._signers.key_of(signer)
         else:
             key = self._key(whose)
@@ -224,16 +223,16 @@ class Confirmer:
         deadline_s: float,
         valid_until_ns: int = 0,
     ) -> EnvelopeInfo:
-        """Returns the envelope with an id or sequence number.
+        """Looks up an envelope, confirming any negative result with a second node.
 
         Args:
-            request: The request.
-            key: Signs it.
-            deadline_s: When to give up.
-            valid_until_ns: When the envelope expires, if known.
+            request: The lookup request.
+            key: Signs the request.
+            deadline_s: The timeout.
+            valid_until_ns: The envelope's expiry, if known.
 
         Raises:
-            ConnectionFailed, AccessDenied, ProtocolError: No node answered the question.
+            ConnectionFailed, AccessDenied, ProtocolError: The read failed.
         """
         first = await self._first(request, key, deadline_s)
         now_ns = max(self._clock_ns(), self.time_ns)
@@ -255,7 +254,7 @@ class Confirmer:
     async def _first(
         self, request: ledger_pb2.GetEnvelopeRequest, key: SigningKey, deadline_s: float
     ) -> EnvelopeInfo:
-        """Returns what one node has; if the first one refuses to say, the others are asked."""
+        """Looks up an envelope, trying the other nodes if the first rejects the request."""
         try:
             return await self._reader.envelope(request, key, deadline_s)
         except (AccessDenied, ProtocolError):
@@ -265,7 +264,7 @@ class Confirmer:
             raise
 
     def _ahead(self, stored: Sendable) -> TooLate:
-        """Returns the error for an envelope that expired by the ledger's time, not this clock."""
+        """Returns a retryable `TooLate` error for a local clock that is behind the ledger."""
         moment = datetime.fromtimestamp(self.time_ns // _NS_PER_S, UTC)
         error = TooLate(
             Code.TOO_LATE,
@@ -280,7 +279,7 @@ class Confirmer:
         return error
 
     def _key(self, whose: PrincipalId | None) -> SigningKey | None:
-        """Returns the key for requests about a principal's envelope; None if there is none."""
+        """Returns a key that can read the principal's envelopes, or None."""
         if whose is None:
             return None
         try:
@@ -291,10 +290,10 @@ class Confirmer:
     async def _answers(
         self, addresses: Sequence[str], question: _Question
     ) -> AsyncIterator[EnvelopeInfo]:
-        """Yields the certain answers of the nodes, one after another.
+        """Yields each node's response to an envelope lookup, if it is conclusive.
 
         Raises:
-            AccessDenied: A node denied the request, and no other one answered.
+            AccessDenied: A node denied the request, and no other node responded.
         """
         denied: AccessDenied | None = None
         has_answer = False
@@ -306,7 +305,8 @@ class Confirmer:
                     log_time_ns = await self._log_time(address) if question.valid_until_ns else 0
                     if log_time_ns <= question.valid_until_ns:
                         continue
-                    info = await self._look_up(address, question)  # it may have come meanwhile
+                    # it may have been committed since
+                    info = await self._look_up(address, question)
                     if info.presence is Presence.NOT_YET:
                         info = EnvelopeInfo(Presence.NEVER)
             except AccessDenied as error:
@@ -335,7 +335,7 @@ class Confirmer:
         return decode_envelope(await ask(now_ns=self.time_ns))  # this machine's clock may be slow
 
     async def _log_time(self, address: str) -> int:
-        """Returns the ledger's time according to one node; 0 if it does not answer."""
+        """Returns a node's log time from a linearizable read, or 0 on failure."""
         request = ledger_pb2.GetStatusRequest(linearizable=True)
         try:
             answer = await self._reader.ask_once(
@@ -347,9 +347,10 @@ class Confirmer:
 
 
 def _explains(denied: AccessDenied, verdict: Verdict) -> bool:
-    """Whether one node is trusted alone, because of how another one denied the request.
+    """Whether a denied lookup justifies trusting the first node's result.
 
-    Either the key's scope cannot read envelopes, or the key has ended, which explains the refusal.
+    It does if the key's scope cannot read envelopes, or if the key is revoked or expired, which
+    also explains the rejection.
     """
     call = denied.__cause__
     if not isinstance(call, grpc.aio.AioRpcError) or call.code() is not _UNAUTHENTICATED:
@@ -360,7 +361,7 @@ def _explains(denied: AccessDenied, verdict: Verdict) -> bool:
 
 
 def _doubted(verdict: Verdict, stored: Sendable) -> Verdict:
-    """Returns the verdict of one node as an error that is also an `OutcomeUnknown`."""
+    """Converts an unconfirmed rejection to an `OutcomeUnknown` error."""
     error = verdict.error() if isinstance(verdict, Receipt) else verdict
     return verdict if error is None else unsettled(error, stored)
 

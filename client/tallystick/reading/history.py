@@ -1,8 +1,8 @@
-"""The history of an account: pages of records with their results and effects.
+"""Account history: filters, records and pages.
 
-A record is in the history of every account that it changed. A refused record is in the history of
-those accounts that it names and its signer owns. An expired hold is in the histories of payer and
-payee, at the record before which it expired.
+An executed record appears in the history of every account that it changed. A rejected record
+appears only for the accounts that it names and its signer owns. A hold's expiry appears for both
+payer and payee, attached to the next record.
 """
 
 import struct
@@ -39,7 +39,7 @@ _CONT_HASH: Final = slice(80, 112)  # of a head that has CONTs
 
 
 class Outcome(IntEnum):
-    """Which records to return."""
+    """Selects history records by whether they were executed or rejected."""
 
     ANY = 0
     EXECUTED = 1  # and expired holds
@@ -48,15 +48,18 @@ class Outcome(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class HistoryFilter:
-    """Selects a part of an account's history: records that match all given attributes.
+    """Criteria that select records from an account's history.
+
+    A record must match all of the given attributes.
 
     Attributes:
-        kinds: These kinds; empty for all, including expired holds.
-        outcome: Executed or refused records.
-        code: Refused with this code; None for any.
-        counterparty: Also in this account's history. Refused records are only in their signer's.
-        since_ns: Not older than this, nanoseconds since 1970.
-        until_ns: Older than this; 0 for no end.
+        kinds: The record kinds to include. Empty includes all kinds and hold expiries.
+        outcome: Whether to include executed records, rejected records, or both.
+        code: Only records rejected with this code.
+        counterparty: Only records that are also in this account's history. Rejected records appear
+            only in their signer's.
+        since_ns: The inclusive start time, in Unix nanoseconds.
+        until_ns: The exclusive end time, or 0 for none.
     """
 
     kinds: tuple[Kind, ...] = ()
@@ -67,10 +70,10 @@ class HistoryFilter:
     until_ns: int = 0
 
     def message(self) -> ledger_pb2.HistoryFilter:
-        """Returns the filter as a part of the request.
+        """Validates the filter and returns it as a protobuf message.
 
         Raises:
-            InvalidArgument: No record can match this.
+            InvalidArgument: A field is invalid, or no record could match.
         """
         if self.counterparty is not None and len(self.counterparty) != ID_BYTES:
             raise InvalidArgument("A counterparty's id has 16 bytes.")
@@ -90,22 +93,23 @@ class HistoryFilter:
 
 @dataclass(frozen=True, slots=True)
 class HistoryRecord:
-    """One entry of an account's history.
+    """One record in an account's history, with its result and effects.
 
     Attributes:
         sequence: The record's sequence number in the ledger.
-        timestamp_ns: The record's timestamp, nanoseconds since 1970.
-        hold_expired: Whether a hold of the account expired just before it; see `effects`.
-        envelope_id: 16 bytes. None if the record itself does not concern the account; then all
-            following attributes except `effects` are None, too.
-        envelope_sequence: Sequence number of its envelope's first record.
-        signer: The key that signed it.
-        code: OK, or why it was refused.
-        detail: Zero, unless semantics.md says otherwise.
-        data: The record's 128 bytes; empty for None.
-        effects: Its computed effects on this account: captures, releases, expiries.
-        conts: The record's CONTs, 128 bytes each; empty if they were not requested.
-        made: Id of the hold, mandate, channel or grant that it made, 16 bytes; empty for none.
+        timestamp_ns: The record's timestamp, in Unix nanoseconds.
+        hold_expired: Whether one of the account's holds expired just before this record. See
+            `effects`.
+        envelope_id: The 16-byte envelope ID. None if the record itself does not involve the
+            account, in which case only `effects` is filled in below.
+        envelope_sequence: The sequence number of the envelope's first record.
+        signer: The key that signed the envelope.
+        code: OK, or the reason that the record was rejected.
+        detail: Zero unless semantics.md specifies otherwise.
+        data: The record's 128 bytes, or empty if it does not involve the account.
+        effects: The captures, releases and expiries that the ledger computed for this account.
+        conts: The record's CONT records, 128 bytes each. Empty unless requested.
+        made: The 16-byte ID of the hold, mandate, channel or grant that it created, or empty.
     """
 
     sequence: SequenceNumber
@@ -128,7 +132,7 @@ class HistoryRecord:
 
     @property
     def kind(self) -> int | None:
-        """The record's kind: a `Kind`, or the number of a kind that this version does not know."""
+        """The record's `Kind`, an int for an unknown kind, or None if `data` is empty."""
         if not self.data:
             return None
         number = int.from_bytes(self.data[:2], "little")
@@ -136,19 +140,19 @@ class HistoryRecord:
 
     @property
     def record(self) -> Record | Raw | None:
-        """The record, decoded at each access.
+        """The record, decoded on each access, or None if `data` is empty.
 
-        Without its CONTs, it has only the fields of its head, see `decode_head`.
+        Without its CONT records, only the head's fields are set. See `decode_head`.
 
         Raises:
-            LedgerError: This version does not know its kind, or it was refused as malformed.
+            LedgerError: The kind is unknown to this version, or the record is malformed.
         """
         if not self.data:
             return None
         return decode(self.data + self.conts) if self.conts else decode_head(self.data)
 
     def is_made_by(self, principal: PrincipalId, ledger_id: LedgerId) -> bool:
-        """Whether a key of this principal signed what the record made, as the id of that shows."""
+        """Whether `principal` created the object whose ID is in `made`."""
         if self.envelope_id is None or self.envelope_sequence is None:
             return False
         index = self.sequence - self.envelope_sequence
@@ -157,12 +161,12 @@ class HistoryRecord:
 
 @dataclass(frozen=True, slots=True)
 class RecordPage:
-    """A page of an account's history.
+    """One page of an account's history.
 
     Attributes:
-        records: In the requested order; can be empty although more follow.
-        page_token: Requests the next page; empty on the last one.
-        next_sequence: The history ends before this sequence number.
+        records: The records, in the requested order. May be empty even if more pages follow.
+        page_token: The token for the next page, or empty on the last page.
+        next_sequence: The first sequence number that the history does not cover yet.
     """
 
     records: tuple[HistoryRecord, ...]
@@ -171,10 +175,10 @@ class RecordPage:
 
 
 def decode_page(answer: ledger_pb2.ListRecordsResponse, *, with_conts: bool) -> RecordPage:
-    """Decodes an answer.
+    """Converts a `ListRecords` response to a `RecordPage`.
 
     Raises:
-        ProtocolError: The answer is not valid.
+        ProtocolError: The response is invalid.
     """
     records = decode_records(answer, with_conts=with_conts)
     return RecordPage(records, answer.page_token, SequenceNumber(answer.next_sequence))
@@ -183,10 +187,10 @@ def decode_page(answer: ledger_pb2.ListRecordsResponse, *, with_conts: bool) -> 
 def decode_records(
     answer: ledger_pb2.ListRecordsResponse | ledger_pb2.WatchResponse, *, with_conts: bool
 ) -> tuple[HistoryRecord, ...]:
-    """Decodes the rows of an answer, 240 bytes each, with their effects and CONTs.
+    """Decodes a response's 240-byte history rows, with their effects and CONT records.
 
     Raises:
-        ProtocolError: They are not valid, or do not fit together.
+        ProtocolError: The data is invalid or inconsistent.
     """
     try:
         return tuple(_records(answer.records, answer.effects, answer.conts, with_conts))
@@ -244,10 +248,10 @@ def _records(
 
 
 def _conts_of(head: bytes, conts: bytes, start: int) -> bytes:
-    """Returns the CONTs of a head, which begin at `start`, after checking the head's hash of them.
+    """Returns a record's CONT records, verified against the hash in its head.
 
     Raises:
-        ValueError: The hash differs.
+        ValueError: The hash does not match.
     """
     _, _, count = head_fields(head)
     if count == 0:

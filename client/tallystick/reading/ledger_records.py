@@ -1,4 +1,4 @@
-"""Records of a whole ledger out of blocks of its log, as a history shows those of one account."""
+"""Converts the log's blocks to history records."""
 
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
@@ -29,14 +29,16 @@ _MAKING: Final = frozenset({Kind.RESERVE, Kind.MANDATE, Kind.CHANNEL, Kind.GRANT
 
 
 def records_of(content: bytes, row: bytes) -> tuple[SequenceNumber, list[HistoryRecord]]:
-    """Returns the first sequence number behind a block, and its records without `made`.
+    """Returns the sequence number that follows a block, and the block's records.
+
+    The records' `made` field is not set.
 
     Args:
-        content: The block.
-        row: What became of it.
+        content: The encoded block.
+        row: The block's encoded results.
 
     Raises:
-        ProtocolError: They are damaged, or do not belong together.
+        ProtocolError: The data is corrupt, or the results do not match the block.
     """
     try:
         block = Block.parse(content)
@@ -49,10 +51,10 @@ def records_of(content: bytes, row: bytes) -> tuple[SequenceNumber, list[History
 def parts_of(
     blocks: Iterable[ledger_pb2.LogBlock],
 ) -> Iterator[tuple[SequenceNumber, list[HistoryRecord]]]:
-    """Yields records as `records_of` does, those of small blocks together.
+    """Yields the records of `blocks` in pages, each with the next sequence number.
 
     Raises:
-        ProtocolError: A block is damaged; all records before it have been returned.
+        ProtocolError: A block is corrupt. All records before it have been yielded.
     """
     next_sequence, found = SequenceNumber(0), list[HistoryRecord]()
     for block in blocks:
@@ -74,7 +76,8 @@ def _records(block: Block, rows: AppliedRows | None) -> Iterator[HistoryRecord]:
         first, behind = behind, behind + envelope.header.record_count
         if rows is None:
             yield from _executed(block, envelope, first, b"", [])
-        elif not rows.codes[position]:  # else it was refused as a whole: nothing happened
+        # otherwise the whole envelope was rejected and had no effect
+        elif not rows.codes[position]:
             results = rows.results_of(first, envelope.header.record_count)
             yield from _executed(
                 block, envelope, first, results, decode_effects(rows.effects_of(position))
@@ -108,14 +111,17 @@ def _executed(
 
 
 def makers(records: list[HistoryRecord]) -> set[PublicKey]:
-    """Returns who signed those that made something with an id."""
+    """Returns the keys that signed the records that created an object."""
     return {record.signer for record in records if record.signer and _makes(record)}
 
 
 def with_made(
     record: HistoryRecord, ledger_id: LedgerId, principals: Mapping[PublicKey, PrincipalId | None]
 ) -> HistoryRecord:
-    """Returns a record with the id of what it made, if the signer's principal is known."""
+    """Returns the record with `made` set to the ID of the object that it created.
+
+    The record is unchanged if its signer's principal is unknown.
+    """
     owner = principals.get(record.signer) if record.signer and _makes(record) else None
     if owner is None or record.envelope_id is None:
         return record

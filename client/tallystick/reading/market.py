@@ -1,19 +1,18 @@
-"""Cards, names and offers: what providers sell, and what usage costs.
+"""Rate cards with resolved names, and price comparisons across providers.
 
-A ledger identifies models, meters, tiers and regions by the ids of NAMEs, and two providers can
-have different NAMEs with the same text. A `ListedCard` includes the texts. So one can compare many
-providers: what do `input=1500,output=200` cost, and who is cheapest?
+The ledger identifies models, meters, tiers and regions by name ID, and two providers can register
+the same text under different IDs. A `ListedCard` includes the texts, so that usage such as
+`input=1500,output=200` can be priced across providers.
 
-The result equals what the ledger will compute: the same lines, the same function, one rounding. If
-a card has no price for something, it is not free but `Unpriced`, with the reason.
+Prices match the ledger's calculation exactly, including rounding. Usage without a price raises
+`Unpriced` and is never treated as free.
 
-Two facts are expressed by names, because a card has no field for them:
+Two facts are encoded as names, because a card has no field for them:
 
-- **The provider's name**, if the owner has several PROVIDER names: the card's length meters include
-  a METER of the owner called `provider NAME`, which never counts anything. A card without one
-  belongs to the name that has no such meter.
-- **The end of a card.** A published card never changes, but another can supersede it. One that only
-  ends its predecessor has a single price: the model `withdrawn`, for free. It is not an offer.
+- **The provider name**, if the owner has several: the card's length meters include an unused METER
+  called `provider NAME`. A card without one belongs to the name that has no such meter.
+- **Withdrawal.** Published cards are immutable, so a card is withdrawn by superseding it with one
+  that has a single free price, for the model `withdrawn`. That card is not an offer.
 
     market = await client.cards.compare("input=1500,output=200", models=["m-small"])
     best = market.cheapest()
@@ -35,21 +34,21 @@ from tallystick_ledger.records import CardTerms, NameKind, Overrun, ServedUsage
 from tallystick_ledger.state_rows import CardRow, PriceLineRow
 
 ANY_NAME = NameId(NO_ID)
-# The beginning of a meter's name that states the provider's name of a card.
+# The prefix of the marker meter that gives a card's provider name.
 SOLD_AS: Final = "provider "
-# The only model of a card that ends another.
+# The only model on a card that withdraws another card.
 WITHDRAWN: Final = "withdrawn"
 
 
 @dataclass(frozen=True, slots=True)
 class RegisteredName:
-    """A NAME with its text.
+    """A name registered on the ledger, such as a model, meter, tier or region.
 
     Attributes:
-        id: 16 bytes.
-        owner: The principal that registered it.
+        id: The name's 16-byte ID.
+        owner: The principal that registered the name.
         kind: Model, meter, tier, region or provider.
-        text: The text. Anybody can register any text, so check the owner.
+        text: The name itself. Anyone can register any text, so check the owner.
     """
 
     id: NameId
@@ -59,12 +58,12 @@ class RegisteredName:
 
 
 def providers_of(row: CardRow, names: Iterable[RegisteredName]) -> tuple[str, ...]:
-    """Returns the provider's name of a card; several texts if it is ambiguous.
+    """Returns a rate card's provider name, or several if it is ambiguous.
 
     Args:
-        row: The card.
-        names: All PROVIDER names of its owner, and its meters that begin with `SOLD_AS`. Names of
-            others are ignored.
+        row: The card's row.
+        names: The owner's PROVIDER names and its meters that start with `SOLD_AS`. Other owners'
+            names are ignored.
     """
     own = [each for each in names if each.owner == row.owner]
     marks = {
@@ -81,12 +80,12 @@ def providers_of(row: CardRow, names: Iterable[RegisteredName]) -> tuple[str, ..
 
 @dataclass(frozen=True, slots=True)
 class ListedCard:
-    """A rate card with its lines and the names in them.
+    """A rate card with its price lines and the names that they refer to.
 
     Attributes:
-        row: The card.
-        lines: Its lines, in order; possibly only those for one model.
-        names: All names in the card and its lines, and the owner's PROVIDER names.
+        row: The card's row.
+        lines: The price lines in order, possibly for only one model.
+        names: The names used by the card and its lines, and the owner's PROVIDER names.
     """
 
     row: CardRow
@@ -94,7 +93,7 @@ class ListedCard:
     names: Mapping[NameId, RegisteredName]
 
     def text(self, name: NameId) -> str:
-        """Returns the text of a name; `*` for none, and the id if the text is not known."""
+        """Returns the text of a name ID: `*` for the wildcard, or hex if it is unknown."""
         if name == ANY_NAME:
             return "*"
         found = self.names.get(name)
@@ -102,29 +101,29 @@ class ListedCard:
 
     @property
     def providers(self) -> tuple[str, ...]:
-        """See `providers_of`."""
+        """The provider names under which the card is sold."""
         return providers_of(self.row, self.names.values())
 
     @property
     def provider(self) -> str:
-        """The provider's name, or the id of its principal."""
+        """The provider's display name, or the owner's ID in hex if it has none."""
         return " or ".join(self.providers) or self.row.owner.hex()
 
     @property
     def is_end(self) -> bool:
-        """Whether it only ends the card that it supersedes."""
+        """Whether this card only withdraws an earlier card and sells nothing."""
         return {self.text(model) for model in self.models} == {WITHDRAWN}
 
     @property
     def models(self) -> tuple[NameId, ...]:
-        """The models that it has lines for, in the order of the lines."""
+        """The IDs of the models that the card prices."""
         return tuple(dict.fromkeys(line.model for line in self.lines))
 
     def model(self, text: str) -> NameId:
-        """Returns the model with this name, or with this id in hexadecimal.
+        """Returns the ID of the card's model with this name or hex ID.
 
         Raises:
-            InvalidArgument: The card has no such model, or two.
+            InvalidArgument: The card has no such model, or more than one.
         """
         found = [each for each in self.models if text in (self.text(each), each.hex())]
         if len(found) != 1:
@@ -135,28 +134,28 @@ class ListedCard:
         return found[0]
 
     def priced_apart(self, lines: Iterable[PriceLineRow]) -> set[str]:
-        """Returns the texts of the meters with their own price in some of these lines."""
+        """Returns the names of the meters that have their own price in `lines`."""
         return {self.text(line.meter) for line in lines if line.same_as == ANY_NAME}
 
     def served(
         self, model: NameId | str, usage: Usage, tier: str = STANDARD, region: str = ""
     ) -> ServedUsage:
-        """Returns usage in the form of a CAPTURE.
+        """Converts usage, tier and region to the name IDs that a CAPTURE record needs.
 
         Args:
-            model: The model that served: an id, or a name that `model` finds.
-            usage: Everything used so far.
-            tier: The service tier that served; `standard` also fits cards without tiers.
-            region: The region that served; empty if the card does not distinguish regions.
+            model: The model's ID or name.
+            usage: The cumulative usage.
+            tier: The service tier. `standard` also matches cards without tiers.
+            region: The serving region. Leave it empty if the card has no regional prices.
 
         Raises:
-            InvalidArgument: The card has no such model.
-            Unpriced: The card has no such meter, tier or region, or two with that name.
+            InvalidArgument: The model is not on the card.
+            Unpriced: A meter, tier or region is not on the card, or is ambiguous.
         """
         model = self._id_of(model)
         lines = [line for line in self.lines if line.model == model]
         meters = {line.meter for line in lines} | set(self.row.length_meters)
-        if usage.is_split_by(line.above for line in lines):  # a ledger knows their sum only
+        if usage.is_split_by(line.above for line in lines):  # the ledger sees only the total
             raise self._unpriced(model, "input", UnpricedReason.SEVERAL_BANDS)
         no_line = UnpricedReason.NO_LINE
         counted = {
@@ -172,16 +171,16 @@ class ListedCard:
         )
 
     def price(self, model: NameId | str, usage: ServedUsage, at_ns: int) -> int:
-        """Returns the cost of usage, in the unit's smallest step, as a CAPTURE must state it.
+        """Returns the cost of `usage` in minor units, as the ledger computes it.
 
         Args:
-            model: What was served: an id, or a name that `model` finds.
-            usage: As `served` says it.
-            at_ns: When the hold was, or would be, made.
+            model: The model's ID or name.
+            usage: The result of `served`.
+            at_ns: When the hold was or would be created.
 
         Raises:
-            InvalidArgument: The card has no such model.
-            Unpriced: Some meter that was used has no price.
+            InvalidArgument: The model is not on the card.
+            Unpriced: A meter in `usage` has no price.
         """
         model = self._id_of(model)
         served = pricing.Served(model, usage.tier, usage.region, at_ns)
@@ -197,15 +196,15 @@ class ListedCard:
     def prices(
         self, model: NameId | str, usage: ServedUsage, at_ns: int
     ) -> dict[NameId, int | None]:
-        """Returns the price of a million of each meter of a usage; None for one without a price.
+        """Returns each used meter's price per million, with None for unpriced meters.
 
         Args:
-            model: What was served: an id, or a name that `model` finds.
-            usage: As `served` says it.
-            at_ns: When the hold was, or would be, made.
+            model: The model's ID or name.
+            usage: The result of `served`.
+            at_ns: When the hold was or would be created.
 
         Raises:
-            InvalidArgument: The card has no such model.
+            InvalidArgument: The model is not on the card.
         """
         model = self._id_of(model)
         served = pricing.Served(model, usage.tier, usage.region, at_ns)
@@ -232,21 +231,22 @@ class ListedCard:
         overrun: Overrun = Overrun.REJECT,
         debt_limit: int = 0,
     ) -> CardTerms:
-        """Returns the terms of a RESERVE that this card prices.
+        """Returns the terms for a hold that is priced by this card.
 
         Args:
-            model: The model that may serve: an id, or a name that `model` finds.
-            usage: Also allows the tier and region of this usage.
-            tiers: Names of tiers that may serve. Without these and `usage`: `standard`, if the card
-                has that tier.
-            regions: Names of regions that may serve; without any, only lines for any region apply.
-            end_user: A salted tag of the end user.
-            overrun: What happens to a charge above the maximum.
-            debt_limit: Only with DEBT: how much above the maximum it can be.
+            model: The model's ID or name.
+            usage: Usage whose tier and region are also allowed.
+            tiers: The names of the allowed tiers. Without `tiers` and `usage`, defaults to
+                `standard` if the card has that tier.
+            regions: The names of the allowed regions. If empty, only prices that are not
+                region-specific apply.
+            end_user: A salted tag that identifies the end user.
+            overrun: How to handle a charge above the hold's maximum.
+            debt_limit: With DEBT, how far a charge may exceed the maximum.
 
         Raises:
-            InvalidArgument: The card has no such model.
-            Unpriced: The card has no such tier or region.
+            InvalidArgument: The model is not on the card.
+            Unpriced: A tier or region is not on the card.
         """
         model, nothing = self._id_of(model), Usage({})
         wanted = each_text(tiers) or ([] if usage is not None else [STANDARD])
@@ -279,7 +279,7 @@ class ListedCard:
         *,
         optional: bool,
     ) -> NameId:
-        """Returns the meter, tier or region of this name; none if the card needs none."""
+        """Returns the ID in `known` whose name is `text`, or the wildcard if optional."""
         found = [each for each in known if self.text(each) == text]
         if len(found) > 1:
             raise self._unpriced(model, text, UnpricedReason.AMBIGUOUS)
@@ -293,14 +293,14 @@ class ListedCard:
 
 @dataclass(frozen=True, slots=True)
 class Offer:
-    """The offer of one card for one model.
+    """One provider's price for one model, from a rate card.
 
     Attributes:
-        card: The card.
-        model: The model's NAME.
-        usage: The requested usage with the card's names; None if the card lacks some.
-        amount: Its cost, in the unit's smallest step; None without a price.
-        why: Why there is no price; empty if there is one, or no usage was given.
+        card: The rate card.
+        model: The model's name ID.
+        usage: The requested usage with the card's name IDs, or None if the card lacks one of them.
+        amount: The cost in minor units, or None if there is no price.
+        why: The reason that there is no price. Empty if there is one, or if no usage was given.
     """
 
     card: ListedCard
@@ -311,7 +311,7 @@ class Offer:
 
     @property
     def provider(self) -> str:
-        """See `ListedCard.provider`."""
+        """The provider's display name."""
         return self.card.provider
 
     @property
@@ -321,7 +321,7 @@ class Offer:
 
     @property
     def lines(self) -> tuple[PriceLineRow, ...]:
-        """The card's lines for this model."""
+        """The card's price lines for this model."""
         return tuple(line for line in self.card.lines if line.model == self.model)
 
     def terms(
@@ -331,7 +331,7 @@ class Offer:
         overrun: Overrun = Overrun.REJECT,
         debt_limit: int = 0,
     ) -> CardTerms:
-        """Returns the terms of a RESERVE that accepts this offer."""
+        """Returns the terms for a hold that is priced by this offer."""
         return self.card.terms(
             self.model, self.usage, end_user=end_user, overrun=overrun, debt_limit=debt_limit
         )
@@ -339,21 +339,21 @@ class Offer:
 
 @dataclass(frozen=True, slots=True)
 class Listing:
-    """The offers of a ledger that match a request.
+    """The result of a price comparison, with the cheapest offers first.
 
     Attributes:
-        offers: Those with a price, by unit and then the cheapest first; then those without.
-        unknown: Requested provider names that nobody has registered.
+        offers: Priced offers, by unit and then cheapest first, followed by unpriced ones.
+        unknown: The requested provider names that are not registered.
     """
 
     offers: tuple[Offer, ...]
     unknown: tuple[str, ...] = ()
 
     def cheapest(self) -> Offer:
-        """Returns the cheapest offer.
+        """Returns the cheapest offer that has a price.
 
         Raises:
-            InvalidArgument: No offer has a price, or prices are in more than one unit.
+            InvalidArgument: No offer has a price, or the prices are in different units.
         """
         priced = [offer for offer in self.offers if offer.amount is not None]
         if not self.offers and self.unknown:
@@ -385,15 +385,15 @@ def offers_of(
     tier: str = STANDARD,
     region: str = "",
 ) -> Listing:
-    """Returns an offer for each model of each card.
+    """Prices `usage` with every model of the given cards, cheapest first.
 
     Args:
-        cards: Published cards.
-        usage: What to price; None to price nothing.
-        at_ns: When a hold would be made.
-        models: Only these, by name; empty for all.
+        cards: Published rate cards.
+        usage: The usage to price, or None to list offers without prices.
+        at_ns: When the hold would be created.
+        models: The model names to include. Empty includes all.
         tier: The service tier.
-        region: The region; empty for any.
+        region: The region, or empty for any.
     """
     wanted = frozenset(each_text(models))
     found = [

@@ -1,23 +1,19 @@
-"""Who the nodes of the ledger were and are, as a client learns it from the nodes themselves.
+"""Tracks the ledger's membership on the client.
 
-Theory of operation
--------------------
-Nodes join and leave. Each such step is proved by the nodes before it (`tallystick_ledger.
-members_file`), so a client that trusts the genesis can take news from any node:
+Each membership change is signed by the previous members (`tallystick_ledger.members_file`), so a
+client that trusts the genesis can accept updates from any node:
 
-1. It asks the presumed leader and one more node, by chance, what has happened since. So no single
-   node can keep that from it for long. A node can leave out the newest steps, and those about TLS
-   authorities.
-2. Where somebody joined or moved, it visits all nodes of today. Addresses are only hints: an
-   address counts once a node has answered there with the certificate that names it.
-3. With the addresses of a majority, these nodes are asked first, and they are those that confirm
-   each other's answers. Configured endpoints stay as a last resort.
-4. It trusts TLS authorities that operators have added by an order, and none that they have ended.
+1. It asks the presumed leader and one random node for new changes, so that no single node can hide
+   them for long. A node can omit the latest changes, and those about TLS CAs.
+2. If a node joined or moved, it contacts all current nodes. An address is only a hint until a node
+   responds there with the matching certificate.
+3. Once it knows a majority's addresses, it tries those nodes first and uses them for confirmation.
+   The configured endpoints remain as a fallback.
+4. It trusts the CAs that operators have added by proposal, and not those that they have removed.
 
-Nothing ever takes a step back: the history that is known can only be continued. A client does this
-by itself when a node names a leader that nobody has configured. One that was made from a profile
-does it whenever it is used, and keeps what it has learned beside the profile. So it still finds the
-ledger when all nodes that the profile names have gone.
+The known history can only be extended, never rolled back. A client refreshes it when a node names
+an unknown leader. A client created from a profile also refreshes it periodically and saves it next
+to the profile, so it can find the ledger after all configured nodes have left.
 """
 
 import asyncio
@@ -50,28 +46,28 @@ _NO_GENESIS: Final = (
 
 @dataclass(frozen=True, slots=True)
 class _Update:
-    """What a node said, verified; `addresses` and `certificates` are its word."""
+    """A verified membership history, with one node's unverified addresses and CAs."""
 
     file: MembersFile
     history: History
 
 
 class MembershipTracker:
-    """What one client knows of the nodes."""
+    """Fetches and verifies membership changes, and updates the node pool."""
 
     def __init__(
         self, genesis: Genesis | None, pool: NodePool, surroundings: Environment, path: Path | None
     ) -> None:
-        """Reads what was kept; asks nobody yet.
+        """Loads the cached membership from `path`, if there is one.
 
         Args:
-            genesis: Of the ledger; None for a client that has only the ledger's id.
-            pool: Its nodes.
-            surroundings: Chance.
-            path: Where to keep what is learned; None to forget it.
+            genesis: The ledger's genesis, or None if the client has only the ledger ID.
+            pool: The node pool to update.
+            surroundings: The source of randomness.
+            path: The cache file, or None to keep the membership in memory.
 
         Raises:
-            ConfigurationError: The file there cannot be used.
+            ConfigurationError: The cache file is invalid.
         """
         self._genesis = genesis
         self._pool = pool
@@ -86,7 +82,7 @@ class MembershipTracker:
 
     @property
     def history(self) -> History:
-        """Who the nodes were at each size of the log, as far as this client has heard.
+        """The verified membership history.
 
         Raises:
             ConfigurationError: The client was not given the genesis.
@@ -95,7 +91,10 @@ class MembershipTracker:
 
     @property
     def file(self) -> MembersFile:
-        """The same with its proof, and where the nodes are; errors are those of `history`."""
+        """The members file that proves the membership history.
+
+        Raises the same errors as `history`.
+        """
         return self._news.file
 
     @property
@@ -108,12 +107,12 @@ class MembershipTracker:
         return self._known
 
     def look(self, finisher: BackgroundTasks) -> None:
-        """Begins to ask what is new, if that may be: `finisher` sees to it."""
+        """Starts a background refresh of the membership if one is due."""
         if self._path is None and not self._pool.has_news:
             return
         try:
             now_s = asyncio.get_running_loop().time()
-        except RuntimeError:  # somebody prepares a reading that begins later
+        except RuntimeError:  # no event loop yet: the read starts later
             return
         is_due = self._path is not None and now_s - self._looked_s >= limits.MEMBERS_EVERY_S
         if self._known is not None and (is_due or self._pool.has_news):
@@ -121,7 +120,7 @@ class MembershipTracker:
             finisher.start(self.refresh(), "Asking who the nodes are")
 
     async def refresh(self) -> History:
-        """Asks the nodes what has happened since; returns what is known then.
+        """Fetches membership changes from the nodes and returns the updated history.
 
         Raises:
             ConfigurationError: The client was not given the genesis.
@@ -142,7 +141,7 @@ class MembershipTracker:
         return [each for each in answers if each is not None]
 
     def _has_known(self, news: _Update) -> bool:
-        """Whether this client has learned all that before, and found all nodes there."""
+        """Whether an update contains no new changes, certificates or addresses."""
         known, said = _places(self._news), _places(news)
         return (
             _length(news) <= _length(self._news)
@@ -152,13 +151,13 @@ class MembershipTracker:
         )
 
     async def _visit(self, news: _Update) -> None:
-        """Asks all nodes of today, and keeps what they prove."""
+        """Verifies the addresses in an update by connecting, then applies and saves it."""
         places = [(raft_id, each) for raft_id, few in _places(news).items() for each in few]
         heard = await asyncio.gather(*(self._meet(*place) for place in places))
         met = {place: each for place, each in zip(places, heard, strict=True) if each}
         newest = max((news, *met.values()), key=_length)
         if not newest.history.continues(self.history):
-            return  # another call has learned more meanwhile
+            return  # a concurrent refresh got further
         there, before = newest.history.newest.voters, self.file
         peers = {raft_id: text.split(" ")[0] for raft_id, text in news.file.addresses.items()}
         found = {raft_id: f"{peers[raft_id]} {address}" for raft_id, address in met}
@@ -171,11 +170,11 @@ class MembershipTracker:
         self._known = _Update(file, newest.history)
         self._prefer()
         if self._path is not None:
-            with suppress(OSError, TallystickError):  # a profile may be for reading only
+            with suppress(OSError, TallystickError):  # the profile may be read-only
                 await asyncio.to_thread(keep, self._path, file)
 
     def _prefer(self) -> None:
-        """Has the pool ask the nodes of today first, if most of them are known, and trust them."""
+        """Passes the current members' addresses and CAs to the node pool."""
         places = {each[0]: f"node-{raft_id}" for raft_id, each in _places(self._news).items()}
         if self.history.newest.number and len(places) >= self.history.newest.majority:
             self._pool.learn(places)
@@ -183,7 +182,7 @@ class MembershipTracker:
             self._pool.trust(lambda tls: authorities(tls, self.file, self.history))
 
     async def _meet(self, raft_id: int, address: str) -> _Update | None:
-        """Asks at an address, if the node with this id answers there."""
+        """Fetches the membership from a node, verifying its TLS identity, or returns None."""
         try:
             node = self._pool.named(address, f"node-{raft_id}")
         except ConfigurationError:
@@ -197,13 +196,13 @@ class MembershipTracker:
             await node.close()
 
     async def _ask(self, node: Node, within_s: float) -> _Update | None:
-        """Asks a node for all steps that follow; None if it does not answer, or lies."""
+        """Fetches and verifies one node's membership history, or returns None."""
         known = self._news
         with suppress(TallystickError, LedgerError, NotConnected, grpc.aio.AioRpcError):
             await node.connect(within_s)
             with suppress(ProofError):
                 return await _read(node, known)
-            # Whoever told this client what it knows may have left out a TLS authority.
+            # An earlier source may have omitted a CA change, so start again from the genesis.
             genesis = known.history.genesis
             whole = await _read(node, _Update(MembersFile(genesis), History.from_genesis(genesis)))
             return whole if whole.history.continues(known.history) else None
@@ -211,14 +210,15 @@ class MembershipTracker:
 
 
 async def _read(node: Node, known: _Update) -> _Update:
-    """Returns what a node adds to what is known; raises ProofError if it does not follow."""
+    """Fetches the membership changes after `known`, or raises ProofError if invalid."""
     file, history = known.file, known.history
     while True:
         request = ledger_pb2.GetMembersRequest(behind=len(file.steps)).SerializeToString()
         answer = await node.ask(GET_MEMBERS, request, None, limits.MEMBERS_TIMEOUT_S)
         steps = tuple(map(SignedReceipt.parse, answer.steps))
         history = history.extended(steps)
-        said = answer.addresses.items()  # more than operators can order would be an attack
+        # entries longer than a proposal allows are dropped as malicious
+        said = answer.addresses.items()
         file = replace(
             file,
             steps=(*file.steps, *steps),
@@ -234,6 +234,6 @@ def _length(news: _Update) -> int:
 
 
 def _places(news: _Update) -> dict[int, list[str]]:
-    """Where clients find each voter, by the file; none that nobody has said."""
+    """Returns the client addresses of each voter, by Raft ID."""
     said = {each: news.file.addresses.get(each, "") for each in sorted(news.history.newest.voters)}
     return {raft_id: text.split(" ")[1:] for raft_id, text in said.items() if " " in text}

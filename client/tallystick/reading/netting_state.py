@@ -1,4 +1,4 @@
-"""The state of a deferred unit's netting, decoded from a node's answer."""
+"""The state of a deferred unit's netting."""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -26,22 +26,24 @@ _Row = TypeVar("_Row", bound=Row)
 
 @dataclass(frozen=True, slots=True)
 class NettingState:
-    """A deferred unit, as far as the key can read it.
+    """A deferred unit's netting windows, members and positions.
+
+    Includes only what the key is allowed to read.
 
     Attributes:
-        unit: Its settlement unit and its open window.
-        windows: Settled windows that the ledger remembers, and the one that waits for settlement.
-        members: The members.
-        closed: Net positions of the window that waits for settlement, ascending by account.
-        open: Current net positions of the open window.
-        pairs: How much the requested account paid to, and received from, each other one in both
+        unit: The deferred unit, with its settlement unit and open window.
+        windows: The retained settled windows, and the one that awaits settlement.
+        members: The unit's members.
+        closed: The net positions in the window that awaits settlement, sorted by account.
+        open: The current net positions in the open window.
+        pairs: What the requested account paid to and received from each counterparty in both
             windows.
-        closed_gross: The sum of all debts in the window that waits for settlement; 0 without one.
-        closed_moved: How much its settlement will pay.
-        open_gross: The sum of all debts in the open window.
-        open_moved: How much its settlement would pay now. For members, all four figures cover only
-            their own debts; for the issuer and auditors, all.
-        next_sequence: The next sequence number of the state that was read.
+        closed_gross: The total debt in the window that awaits settlement, or 0 if there is none.
+        closed_moved: The amount that settling that window will transfer.
+        open_gross: The total debt in the open window.
+        open_moved: The amount that settling it would transfer now. For members, these four totals
+            cover only their own debts. The issuer and auditors see all debts.
+        next_sequence: The next sequence number at the time of the read.
     """
 
     unit: DeferredUnitRow
@@ -58,16 +60,16 @@ class NettingState:
 
     @property
     def waiting(self) -> WindowRow | None:
-        """The window that waits for settlement."""
+        """The closed window that awaits settlement, or None."""
         closed = (row for row in self.windows if row.status is WindowStatus.CLOSED)
         return next(closed, None)
 
 
 def decode_netting(answer: ledger_pb2.GetNettingResponse) -> NettingState | None:
-    """Decodes an answer; None if there is no such deferred unit.
+    """Converts a `GetNetting` response, or returns None if the unit was not found.
 
     Raises:
-        ProtocolError: The answer is not valid.
+        ProtocolError: The response is invalid.
     """
     if not answer.unit:
         return None
@@ -112,6 +114,6 @@ def _u128(data: bytes) -> int:
 
 
 def position_of(positions: Sequence[Position], account: AccountId) -> Position:
-    """Returns the position of an account, or one with zeros."""
+    """Returns an account's position, or a zero position if it has none."""
     found = (position for position in positions if position.account == account)
     return next(found, Position(account, Amount(0), Amount(0)))

@@ -1,4 +1,4 @@
-"""The status of a node, decoded from its answer."""
+"""The status that a node reports."""
 
 from dataclasses import dataclass, fields
 from typing import Any
@@ -10,13 +10,13 @@ from tallystick_proto.v1 import ledger_pb2
 
 @dataclass(frozen=True, slots=True)
 class PeerInfo:
-    """Another node, according to the one that answered.
+    """A node's view of one of its Raft peers.
 
     Attributes:
-        raft_id: Its Raft id.
-        connected: Whether the answering node is connected to it.
-        match_index: Its last known log entry; only the leader reports it.
-        state: `probe`, `replicate` or `snapshot`; only the leader reports it.
+        raft_id: The peer's Raft ID.
+        connected: Whether the reporting node is connected to the peer.
+        match_index: The peer's last known log entry. Reported only by the leader.
+        state: `probe`, `replicate` or `snapshot`. Reported only by the leader.
     """
 
     raft_id: int
@@ -27,34 +27,34 @@ class PeerInfo:
 
 @dataclass(frozen=True, slots=True)
 class NodeStatus:
-    """A node's view of itself and its ledger.
+    """A node's Raft state, log position and counters.
 
     Attributes:
-        address: `host:port` that was asked.
-        raft_id: Its Raft id.
+        address: The `host:port` that was queried.
+        raft_id: The node's Raft ID.
         role: `leader`, `follower`, `candidate`, `pre_candidate` or `learner`.
-        term: Raft's term.
-        leader_raft_id: The leader's Raft id; 0 if unknown.
-        last_index: Newest entry in its log.
-        commit_index: Newest entry that a majority has.
-        applied_index: Newest entry in its state.
-        next_sequence: Sequence number of the next record.
-        log_time_ns: Smallest timestamp that the next block may have.
-        tree_size: Envelopes in the log.
-        tree_root: Root of the tree over them, 32 bytes.
-        state_digest: 32 bytes; empty unless requested.
-        ledger_id: 32 bytes.
-        account_count: Accounts, closed ones included.
-        open_hold_count: Holds that have not ended.
-        live_id_count: Envelope ids remembered in memory.
-        signatures_verified: Since its process started.
-        log_syncs: Synced groups since its process started.
-        uptime_ms: Since its process started.
-        version: Its version of Tallystick.
+        term: The current Raft term.
+        leader_raft_id: The leader's Raft ID, or 0 if unknown.
+        last_index: The index of the last log entry.
+        commit_index: The index of the last committed entry.
+        applied_index: The index of the last applied entry.
+        next_sequence: The sequence number of the next record.
+        log_time_ns: The minimum timestamp of the next block.
+        tree_size: The number of envelopes in the log.
+        tree_root: The 32-byte Merkle root of those envelopes.
+        state_digest: A 32-byte hash of the state. Empty unless requested.
+        ledger_id: The 32-byte ledger ID.
+        account_count: The number of accounts, including closed ones.
+        open_hold_count: The number of open holds.
+        live_id_count: The number of envelope IDs kept in memory.
+        signatures_verified: Signatures verified since the process started.
+        log_syncs: Group commits since the process started.
+        uptime_ms: The time since the process started.
+        version: The node's Tallystick version.
         peers: The other nodes.
-        rules_version: Version of the rules that it follows.
-        newest_rules_version: Newest version that it knows.
-        reference_window_ns: How long a repeated UNIQUE reference is refused; 0 if not reported.
+        rules_version: The rules version in effect.
+        newest_rules_version: The newest rules version that the node supports.
+        reference_window_ns: How long idempotency keys are remembered, or 0 if not reported.
     """
 
     address: str
@@ -85,7 +85,7 @@ class NodeStatus:
 
 
 def decode_status(answer: ledger_pb2.GetStatusResponse, address: str) -> NodeStatus:
-    """Decodes the answer of the node at `address`."""
+    """Converts a `GetStatus` response to a `NodeStatus`."""
     same = {each.name for each in fields(NodeStatus)} & set(answer.DESCRIPTOR.fields_by_name)
     found: dict[str, Any] = {name: getattr(answer, name) for name in same}
     found["peers"] = tuple(

@@ -1,8 +1,8 @@
-"""Finds the open holds of an account.
+"""Finds an account's open holds by scanning its history.
 
-Nodes return holds only by their ids, and these are in the account's history: each RESERVE has the
-id of its hold. The search begins with the newest RESERVE. It ends when no open hold can be older,
-or when the holds found add up to everything that is on hold.
+Nodes return holds only by ID, and each RESERVE record in the history carries its hold's ID. The
+scan starts at the newest RESERVE. It stops when no older hold can still be open, or when the holds
+found add up to the account's pending amounts.
 """
 
 from collections.abc import AsyncGenerator, Awaitable, Callable
@@ -14,7 +14,7 @@ from tallystick_ledger.records import Kind
 from tallystick_ledger.results import Cause
 from tallystick_ledger.state_rows import AccountRow, HoldRow
 
-# Holds that are looked up at a time.
+# The number of holds per lookup.
 BATCH: Final = 500
 RESERVES: Final = HistoryFilter((Kind.RESERVE,), Outcome.EXECUTED)
 
@@ -24,16 +24,16 @@ ReadHolds = Callable[[list[HoldId]], Awaitable[list[HoldRow | None]]]
 async def find(
     records: AsyncGenerator[HistoryRecord, None], account: AccountRow, read: ReadHolds
 ) -> list[HoldRow]:
-    """Returns the open holds of an account as payer or payee, the oldest first.
+    """Returns the open holds in which an account is payer or payee, oldest first.
 
     Args:
-        records: RESERVEs of its history, newest first.
-        account: The account.
-        read: Reads holds by their ids.
+        records: The account's RESERVE records, newest first.
+        account: The account's row.
+        read: Fetches holds by ID.
     """
     found: list[HoldRow] = []
     waiting: list[HoldId] = []
-    shared: set[bytes] = set()  # a grant pays a part, so the rest is not the payer's alone
+    shared: set[bytes] = set()  # holds partly funded by a grant
     pinned = promised = 0
     async for record in records:
         waiting.append(HoldId(record.made))

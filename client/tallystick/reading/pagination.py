@@ -1,7 +1,7 @@
-"""Items that come in pages, and are read one by one.
+"""Async iteration over paginated results.
 
-A program with asyncio sees an asynchronous generator. The blocking client takes whole pages, since
-each step from its background thread to the caller's costs more than a record.
+Async callers see an ordinary async generator. The blocking client fetches whole pages, because each
+thread switch costs more than a record.
 """
 
 from collections.abc import AsyncGenerator, Coroutine, Sequence
@@ -12,10 +12,10 @@ _Item = TypeVar("_Item")
 
 
 class Paged(AsyncGenerator[_Item, None]):
-    """Iterates over the items of pages.
+    """An async generator over the items of pages that also exposes the pages.
 
     Attributes:
-        pages: The pages. Read either these or the items.
+        pages: The underlying pages. Iterate over either these or the items, not both.
     """
 
     def __init__(self, pages: AsyncGenerator[Sequence[_Item], None]) -> None:
@@ -23,15 +23,15 @@ class Paged(AsyncGenerator[_Item, None]):
         self._items = _items_of(pages)
 
     def asend(self, value: None) -> Coroutine[Any, Any, _Item]:
-        """Returns the next item; see `AsyncGenerator`."""
+        """Returns the next item."""
         return self._items.asend(value)
 
     def athrow(self, *error: Any) -> Coroutine[Any, Any, _Item]:  # noqa: ANN401 - as declared there
-        """Raises an error where the last item was returned; see `AsyncGenerator`."""
+        """Raises an exception inside the generator."""
         return self._items.athrow(*error)
 
     def aclose(self) -> Coroutine[Any, Any, None]:
-        """Ends the reading."""
+        """Closes the generator."""
         return self._items.aclose()
 
 

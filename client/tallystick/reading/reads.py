@@ -1,11 +1,11 @@
-"""Reads accounts, holds, channels, envelopes and status, as frozen values.
+"""Sends signed read requests, with retries and failover, and decodes responses.
 
-Reads go to the presumed leader, and to the others in turn if it does not answer. Unless `stale` is
-set, the node confirms with a quorum that its state is up to date, so that a reader sees the effects
-of every receipt. Failed reads are repeated until the deadline, which is always safe.
+Reads go to the presumed leader, and then to the other nodes in turn. Unless `stale` is set, reads
+are linearizable, so they reflect every receipt already returned. Failed reads are retried until the
+deadline, which is always safe.
 
-Nodes show balances and envelopes only to their owners. So each attempt carries a read token
-(`tallystick_ledger.signing.read_token`), a signature over the bytes of the request.
+Nodes show balances and envelopes only to their owners, so each attempt carries a read token
+(`tallystick_ledger.signing.read_token`), which is a signature over the request.
 """
 
 import asyncio
@@ -83,36 +83,36 @@ from tallystick_ledger.state_rows import (
 from tallystick_proto.v1 import ledger_pb2
 
 _NS_PER_S = 1_000_000_000
-_SIGNED_BYTES: Final = 192  # of an envelope: all but the signature and the records
+_SIGNED_BYTES: Final = 192  # the envelope's header, without the signature and records
 
 
 class Presence(IntEnum):
-    """Whether an envelope is in the ledger."""
+    """Whether an envelope was found in the ledger."""
 
     FOUND = 1
-    NOT_YET = 2  # not there, but it may still be ordered
-    NEVER = 3  # not there, and it can no longer be ordered: it is safe to pay again
-    NOT_YOURS = 4  # there, but this key cannot read it; see `ANYBODY`
+    NOT_YET = 2  # not found, but it may still be committed
+    NEVER = 3  # not found and expired, so it is safe to pay again
+    NOT_YOURS = 4  # found, but this key cannot read it; see `ANYBODY`
 
 
 ANYBODY: Final = PrincipalId(b"")
-"""Instead of a principal: an envelope id is looked up in the whole ledger.
+"""The principal to pass for looking up an envelope regardless of its signer.
 
-AUDIT keys can read the envelope; other keys get NOT_YOURS unless their principal signed it. Older
-nodes refuse the request.
+AUDIT keys can read the envelope. Other keys get NOT_YOURS unless their principal signed it. Older
+nodes reject the request.
 """
 
 
 @dataclass(frozen=True, slots=True)
 class EnvelopeInfo:
-    """The envelope with an id or sequence number, if there is one.
+    """The result of an envelope lookup.
 
     Attributes:
-        presence: Whether it is there. Unless this is FOUND, all other attributes are empty.
-        envelope: Its bytes.
-        receipt: Its receipt; None unless it was executed.
-        refusal: Why it was ordered but not executed, if so.
-        effects: Its computed effects: captures, releases, expiries.
+        presence: Whether the envelope was found. Unless FOUND, the other attributes are empty.
+        envelope: The envelope's bytes.
+        receipt: The receipt, or None if the envelope was not executed.
+        refusal: The error, if the envelope was committed but not executed.
+        effects: The captures, releases and expiries that the ledger computed.
     """
 
     presence: Presence
@@ -132,7 +132,10 @@ _HasRows = TypeVar(
 
 
 class Reader:
-    """The read side of one client. All methods belong to its event loop's thread."""
+    """Sends signed read requests to the nodes, with retries and failover.
+
+    Use it only from the client's event loop.
+    """
 
     def __init__(
         self,
@@ -161,10 +164,7 @@ class Reader:
         key: SigningKey,
         deadline_s: float,
     ) -> list[AccountRow | None]:
-        """Returns the row of each account, in the order of `ids`.
-
-        None stands for one that does not exist or that `key` cannot read.
-        """
+        """Returns each account's row in order, or None if missing or not readable by `key`."""
         request = partial(ledger_pb2.GetAccountsRequest, options=options)
         return await self._rows(GET_ACCOUNTS, request, AccountRow, ids, key, deadline_s)
 
@@ -175,7 +175,7 @@ class Reader:
         key: SigningKey,
         deadline_s: float,
     ) -> list[HoldRow | None]:
-        """Returns the row of each hold, in the order of `ids`; as `accounts`."""
+        """Returns each hold's row in order, or None if missing or not readable by `key`."""
         request = partial(ledger_pb2.GetHoldsRequest, options=options)
         return await self._rows(GET_HOLDS, request, HoldRow, ids, key, deadline_s)
 
@@ -186,20 +186,20 @@ class Reader:
         key: SigningKey,
         deadline_s: float,
     ) -> list[ChannelRow | None]:
-        """Returns the row of each channel, in the order of `ids`; as `accounts`."""
+        """Returns each channel's row in order, or None if missing or not readable by `key`."""
         request = partial(ledger_pb2.GetChannelsRequest, options=options)
         return await self._rows(GET_CHANNELS, request, ChannelRow, ids, key, deadline_s)
 
     async def netting(
         self, request: ledger_pb2.GetNettingRequest, key: SigningKey, deadline_s: float
     ) -> NettingState | None:
-        """Returns what this key can read of a deferred unit; None if there is no such unit."""
+        """Returns a deferred unit's netting state, or None if the unit does not exist."""
         return decode_netting(await self.ask(GET_NETTING, request, key, deadline_s))
 
     async def limits(
         self, request: ledger_pb2.GetLimitsRequest, key: SigningKey, deadline_s: float
     ) -> SpendingLimits:
-        """Returns a principal's limits, and the zones that these or the request name."""
+        """Returns a principal's spending limits, time zones and pending key recovery."""
         answer = await self.ask(GET_LIMITS, request, key, deadline_s)
         return SpendingLimits(
             all_rows(LimitRow, answer.rows),
@@ -215,14 +215,15 @@ class Reader:
         asked: tuple[SigningKey, float],
         size: int | None = None,
     ) -> list[_Row]:
-        """Returns all rows that concern a principal, in their order, page by page.
+        """Fetches all pages of a list request and returns their rows.
 
         Args:
-            method: The RPC.
-            behind: Makes the request for the page after a row; None for the first.
+            method: The RPC to call.
+            behind: Builds the request for the page after a row, or for the first page if given
+                None.
             row_type: The type of the rows.
-            asked: The key that signs, and the deadline of each page in seconds.
-            size: Rows of a full page; a shorter one is the last. None for ROWS_PER_PAGE.
+            asked: The signing key, and the timeout per page in seconds.
+            size: The page size, ROWS_PER_PAGE by default. A shorter page is the last.
         """
         found: list[_Row] = []
         while True:
@@ -235,24 +236,24 @@ class Reader:
     async def envelope(
         self, request: ledger_pb2.GetEnvelopeRequest, key: SigningKey, deadline_s: float
     ) -> EnvelopeInfo:
-        """Returns the envelope with an id or sequence number."""
+        """Looks up an envelope on one node, without confirmation."""
         answer = await self.ask(GET_ENVELOPE, request, key, deadline_s)
         return decode_envelope(answer)
 
     async def records(
         self, request: ledger_pb2.ListRecordsRequest, key: SigningKey, deadline_s: float
     ) -> ledger_pb2.ListRecordsResponse:
-        """Returns a page of an account's history."""
+        """Fetches one page of an account's history."""
         return await self.ask(LIST_RECORDS, request, key, deadline_s)
 
     def watch(
         self, request: ledger_pb2.WatchRequest, key: SigningKey, deadline_s: float
     ) -> AsyncGenerator[HistoryRecord, None]:
-        """Yields an account's history as it grows; if a node fails, another one continues.
+        """Streams an account's records, resuming on another node after a failure.
 
         Raises:
-            ConnectionFailed: No node has answered for `deadline_s`.
-            AccessDenied, ProtocolError: A node refused the request itself.
+            ConnectionFailed: No node responded for `deadline_s` seconds.
+            AccessDenied, ProtocolError: A node rejected the request itself.
         """
         return Paged(self._watched(request, key, deadline_s))
 
@@ -288,7 +289,7 @@ class Reader:
     async def _follow(
         self, node: Node, request: ledger_pb2.WatchRequest, key: SigningKey
     ) -> AsyncIterator[ledger_pb2.WatchResponse]:
-        """Yields a node's answers until it is silent for too long."""
+        """Yields one node's watch responses until the stream ends or goes silent."""
         sent = request.SerializeToString()
         call = node.follow(WATCH, sent, self._token(WATCH.path, sent, key))
         answers = aiter(call)
@@ -305,10 +306,10 @@ class Reader:
             call.cancel()
 
     async def lookup(self, stored: Sendable, key: SigningKey) -> Receipt | TallystickError | None:
-        """Returns the outcome of an envelope according to one node; None if it is not decided.
+        """Returns an envelope's outcome from one node, or None if it is undecided.
 
         Raises:
-            ConnectionFailed, AccessDenied, ProtocolError: No node answered the question.
+            ConnectionFailed, AccessDenied, ProtocolError: The read failed.
         """
         request = envelope_request(stored.envelope_id, stored.principal)
         info = await self.envelope(request, key, self._attempt_timeout_s)
@@ -340,19 +341,19 @@ class Reader:
         patient: bool = False,
         now_ns: int | None = None,
     ) -> Answer:
-        """Sends a request to one node, once; returns the answer.
+        """Sends a read request to one node, without retrying.
 
         Args:
-            address: The address of the node.
-            method: The RPC.
-            request: The request.
-            key: Signs it; None if the RPC needs no signature.
-            timeout_s: How long it may take.
-            patient: Whether to try a node that refused the last connection.
-            now_ns: The time for the token; None for this machine's clock.
+            address: The node's address.
+            method: The RPC to call.
+            request: The request message.
+            key: Signs the request, or None if the RPC needs no signature.
+            timeout_s: The timeout.
+            patient: Whether to try the node even if the last connection attempt failed.
+            now_ns: The time for the read token. Defaults to the local clock.
 
         Raises:
-            ConnectionFailed, AccessDenied, ProtocolError: The node did not answer the question.
+            ConnectionFailed, AccessDenied, ProtocolError: The read failed.
         """
         sent = request.SerializeToString()
         node = self._pool.node(address)
@@ -368,7 +369,7 @@ class Reader:
     def _token(
         self, path: str, request: bytes, key: SigningKey | None, now_ns: int | None = None
     ) -> bytes | None:
-        """Returns the read token for one attempt."""
+        """Returns a signed read token for a request, or None if there is no key."""
         if key is None:
             return None
         now_ns = self._environment.now_ns() if now_ns is None else now_ns
@@ -398,10 +399,10 @@ class Reader:
         key: SigningKey | None,
         deadline_s: float,
     ) -> Answer:
-        """Sends a request to one node after another until one answers; returns the answer.
+        """Sends a read request, trying each node until one responds.
 
         Raises:
-            ConnectionFailed, AccessDenied, ProtocolError: No node answered the question.
+            ConnectionFailed, AccessDenied, ProtocolError: The read failed.
         """
         sent = request.SerializeToString()
         answer, _ = await self._ask_and_tell(method, sent, key, deadline_s)
@@ -415,11 +416,11 @@ class Reader:
         deadline_s: float,
         key: SigningKey | None = None,
     ) -> Answer:
-        """Sends a request to one node until it answers; returns the answer.
+        """Sends a read request to one node, retrying until the deadline.
 
         Raises:
-            ConnectionFailed: It did not answer before the deadline.
-            AccessDenied, ProtocolError: It refused the request itself.
+            ConnectionFailed: The node did not respond before the deadline.
+            AccessDenied, ProtocolError: The node rejected the request itself.
         """
         sent = request.SerializeToString()
         answer, _ = await self._ask_and_tell(method, sent, key, deadline_s, address)
@@ -433,18 +434,18 @@ class Reader:
         deadline_s: float,
         address: str | None = None,
     ) -> tuple[Answer, Node]:
-        """Sends a request to one node after another until one answers; also returns that node.
+        """Sends a request with retries, and returns the response and the responding node.
 
-        With an address, it asks only that node.
+        Tries each node in turn, or only the one at `address` if given.
 
         Raises:
-            ConnectionFailed: None answered before the deadline.
-            AccessDenied, ProtocolError: A node refused the request itself.
+            ConnectionFailed: No node responded before the deadline.
+            AccessDenied, ProtocolError: A node rejected the request itself.
         """
         loop = asyncio.get_running_loop()
         give_up_at = loop.time() + deadline_s
         backoff = Backoff(self._environment.jitter)
-        # A short deadline leaves time to ask again, elsewhere or on another connection.
+        # Even with a short deadline, leave time to retry on another node or connection.
         attempt_s = min(self._attempt_timeout_s, max(deadline_s / 2, limits.SILENCE_S))
         while True:
             node = self._pool.target if address is None else self._pool.node(address)
@@ -470,10 +471,10 @@ class Reader:
 
 
 def id_parts(ids: Sequence[bytes], limit: int = limits.MAX_IDS_PER_READ) -> Iterator[bytes]:
-    """Yields the ids as bytes, as many at a time as fit into one request.
+    """Validates IDs and yields them concatenated, in batches of at most `limit`.
 
     Raises:
-        InvalidArgument: One of them does not have 16 bytes.
+        InvalidArgument: An ID is not 16 bytes long.
     """
     for each in ids:
         if len(each) != ID_BYTES:
@@ -484,10 +485,10 @@ def id_parts(ids: Sequence[bytes], limit: int = limits.MAX_IDS_PER_READ) -> Iter
 
 
 def decode_rows(row_type: type[_Row], rows: bytes, count: int) -> list[_Row | None]:
-    """Decodes the rows of a node's answer; None for rows of zeros.
+    """Decodes exactly `count` rows, with None for each all-zero row.
 
     Raises:
-        ProtocolError: They are not `count` rows of this type.
+        ProtocolError: The data is not `count` valid rows of this type.
     """
     size = row_type.LAYOUT.size
     if len(rows) != count * size:
@@ -500,20 +501,20 @@ def decode_rows(row_type: type[_Row], rows: bytes, count: int) -> list[_Row | No
 
 
 def all_rows(row_type: type[_Row], rows: bytes) -> list[_Row]:
-    """Decodes the rows of a list, without rows of zeros.
+    """Decodes concatenated rows, skipping all-zero ones.
 
     Raises:
-        ProtocolError: They are not rows of this type.
+        ProtocolError: The data is not valid rows of this type.
     """
     count = len(rows) // row_type.LAYOUT.size
     return [row for row in decode_rows(row_type, rows, count) if row is not None]
 
 
 def decode_envelope(answer: ledger_pb2.GetEnvelopeResponse) -> EnvelopeInfo:
-    """Decodes a node's answer about an envelope.
+    """Converts a `GetEnvelope` response to an `EnvelopeInfo`.
 
     Raises:
-        ProtocolError: The answer is not valid.
+        ProtocolError: The response is invalid.
     """
     try:
         return _decode_envelope(answer)
@@ -522,7 +523,7 @@ def decode_envelope(answer: ledger_pb2.GetEnvelopeResponse) -> EnvelopeInfo:
 
 
 def meaning(info: EnvelopeInfo, stored: Sendable) -> Receipt | TallystickError:
-    """Returns the outcome of an envelope, from what the ledger has under its id."""
+    """Converts a conclusive lookup result to the receipt or error for `stored`."""
     outcome = info.receipt or info.refusal
     if outcome is None:
         return refused(Code.TOO_LATE, stored.envelope_id)
@@ -555,7 +556,7 @@ def _decode_envelope(answer: ledger_pb2.GetEnvelopeResponse) -> EnvelopeInfo:
 def envelope_request(
     by: "EnvelopeId | SequenceNumber | int", principal: PrincipalId | None
 ) -> ledger_pb2.GetEnvelopeRequest:
-    """Returns the request for an envelope id (with its principal) or a sequence number."""
+    """Builds a `GetEnvelope` request for an envelope ID or a sequence number."""
     if isinstance(by, int):
         return ledger_pb2.GetEnvelopeRequest(sequence=by)
     if principal is None:

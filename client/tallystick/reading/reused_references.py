@@ -1,8 +1,8 @@
-"""Finds UNIQUE references that were used more than once.
+"""Finds idempotency keys that were used more than once.
 
-The ledger refuses a repeated UNIQUE reference only as long as it remembers the first use. Later
-repetitions are in the histories. References count for each signer and group of kinds, such as
-payments, see semantics.md.
+The ledger rejects a repeated key only while it remembers the first use. Later repeats can be found
+in the account histories. Keys are scoped by signer and by group of record kinds, such as payments
+(semantics.md).
 """
 
 from collections.abc import Collection, Iterable
@@ -15,21 +15,21 @@ from tallystick_ledger.records import RECORD_TYPES, Flags, Kind, Raw, Record
 
 KINDS: Final = tuple(each.KIND for each in RECORD_TYPES.values() if each.FLAGS & Flags.UNIQUE)
 _AMOUNTS: Final = ("amount", "maximum", "deposit")
-# Who used it (empty for the owner of the asked accounts), the kind's group, the reference.
+# The signer's account (empty if it is one of those requested), the kind's group, the reference.
 Key: TypeAlias = tuple[bytes, int, int]
 
 
 @dataclass(frozen=True, slots=True)
 class ReferenceUse:
-    """A record that was executed with a reference.
+    """One executed record that used a reference.
 
     Attributes:
-        sequence: Its sequence number.
-        timestamp_ns: When it was executed, nanoseconds since 1970.
-        kind: Such as TRANSFER.
-        amount: Of the record, in the unit's smallest step.
-        unique: Whether it was to be refused if the reference had been used.
-        account: In whose history it was found.
+        sequence: The record's sequence number.
+        timestamp_ns: When the record was executed, in Unix nanoseconds.
+        kind: The record's kind, such as TRANSFER.
+        amount: The record's amount, in minor units.
+        unique: Whether the reference was marked as an idempotency key.
+        account: The account in whose history the record was found.
     """
 
     sequence: SequenceNumber
@@ -42,11 +42,11 @@ class ReferenceUse:
 
 @dataclass(frozen=True, slots=True)
 class RepeatedReference:
-    """A reference that was used more than once.
+    """An idempotency key that several executed records used.
 
     Attributes:
-        reference: The number.
-        uses: At least two, oldest first.
+        reference: The key, as a number.
+        uses: The two or more uses, oldest first.
     """
 
     reference: int
@@ -54,19 +54,19 @@ class RepeatedReference:
 
 
 def wanted_uses(since_ns: int, until_ns: int) -> HistoryFilter:
-    """Returns which records may have used a reference."""
+    """Returns a history filter for executed records that can have an idempotency key."""
     return HistoryFilter(KINDS, Outcome.EXECUTED, since_ns=since_ns, until_ns=until_ns)
 
 
 class Uses:
-    """Collects the records of some accounts of one owner."""
+    """Groups the records of one owner's accounts by reference, to find duplicates."""
 
     def __init__(self, accounts: Collection[AccountId]) -> None:
         self._accounts = frozenset(accounts)
         self._found: dict[Key, dict[SequenceNumber, ReferenceUse]] = {}
 
     def add(self, account: AccountId, record: HistoryRecord) -> None:
-        """Notes a record of an account's history, if it was executed with a reference."""
+        """Adds a record from an account's history, if it took effect and has a reference."""
         if not record.ok:
             return
         content = record.record
@@ -87,7 +87,7 @@ class Uses:
         self._found.setdefault(key, {}).setdefault(record.sequence, use)
 
     def repeated(self) -> list[RepeatedReference]:
-        """Returns the references that were used again although one use was to be the only one."""
+        """Returns the references that were used repeatedly, at least once as UNIQUE."""
         return [
             RepeatedReference(reference, tuple(uses[number] for number in sorted(uses)))
             for (_, _, reference), uses in self._found.items()
@@ -100,9 +100,9 @@ def _was_promised(uses: Iterable[ReferenceUse]) -> bool:
 
 
 def _user(record: HistoryRecord, content: Record) -> bytes:
-    """Returns an account or unit that belongs to the signer of the record."""
+    """Returns the ID of an account or unit that belongs to the record's signer."""
     if not content.ACCOUNTS:  # a REFUND names the record that it corrects
         return record.effects[0].debit_account if record.effects else b""
-    # Only a METER under a mandate has an effect with an origin, and its payee has signed it.
+    # Only a METER under a mandate has an effect with an origin, and it is signed by the payee.
     is_payee = content.KIND is Kind.METER and any(any(each.origin) for each in record.effects)
     return bytes(getattr(content, content.ACCOUNTS[1 if is_payee else 0]))

@@ -1,4 +1,4 @@
-"""A principal's limits, their time zones, and its pending recovery, all from one request."""
+"""The result of reading a principal's spending limits."""
 
 from dataclasses import dataclass
 
@@ -7,12 +7,12 @@ from tallystick_ledger.state_rows import LimitRow, RecoveryRow, ZoneRow
 
 @dataclass(frozen=True, slots=True)
 class SpendingLimits:
-    """The limits of a principal.
+    """A principal's spending limits, their time zones, and any pending key recovery.
 
     Attributes:
-        limits: Those of the principal, its keys and its accounts.
-        zones: Time zones that the limits or the request name.
-        recoveries: The pending recovery, if there is one.
+        limits: The limits on the principal, its keys and its accounts.
+        zones: The time zones that the limits or the request refer to.
+        recoveries: The pending key recovery, if any.
     """
 
     limits: list[LimitRow]

@@ -1,4 +1,4 @@
-"""The groups of a client's methods: `client.accounts`, `client.holds` and so on, one a file.
+"""The client's method groups, such as `client.accounts`.
 
-Each file has the group for asyncio, which does the work, and the one that waits for it.
+Each module defines one async group. The blocking client wraps these.
 """

@@ -1,4 +1,4 @@
-"""`client.accounts`: opens, freezes, closes and reads accounts.
+"""Accounts: `client.accounts`.
 
 account = (await client.accounts.open("usd")).id
 available = await client.accounts.balance(account)
@@ -20,23 +20,25 @@ from tallystick_proto.v1 import ledger_pb2
 
 
 class Accounts(Resource):
-    """Opens and reads accounts of the signer's principal."""
+    """Opens, freezes, closes and reads accounts."""
 
     async def open(
         self, unit: UnitId | str, *, signer: Signer | None = None, deadline_s: float | None = None
     ) -> Created[AccountId]:
-        """Opens an account of the signer's principal. Signed by an OWNER key.
+        """Opens an account in a unit for the signer's principal.
+
+        Requires an OWNER key.
 
         Args:
-            unit: The unit of its balance.
-            signer: Who will own it.
-            deadline_s: When to give up.
+            unit: The account's unit.
+            signer: The account's owner.
+            deadline_s: Timeout in seconds.
 
         Returns:
-            The account's id.
+            The new account's ID, and the receipt.
 
         Raises:
-            UnitNotFound: There is no such unit.
+            UnitNotFound: The unit does not exist.
             CapExceeded: The principal has too many accounts.
         """
         unit = self._ids.unit(unit)
@@ -51,10 +53,7 @@ class Accounts(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> list[Created[AccountId]]:
-        """Opens 1 to 8,190 accounts in one envelope; otherwise like `open`.
-
-        The envelope is ATOMIC: it opens all of them or none.
-        """
+        """Opens 1 to 8,190 accounts atomically. See `open` for details."""
         unit = self._ids.unit(unit)
         if not 1 <= count <= MAX_RECORDS:
             raise InvalidArgument(f"{count} accounts do not fit into one envelope.")
@@ -74,11 +73,13 @@ class Accounts(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
-        """Freezes an account: it can neither pay nor be paid. Its open holds stay.
+        """Freezes an account, so that it can neither send nor receive payments.
+
+        Its open holds remain open.
 
         Raises:
-            AccountNotFound: The signer has no such account.
-            AccountRefused: It is already frozen or closed.
+            AccountNotFound: The account does not exist or is not the signer's.
+            AccountRefused: The account is already frozen or closed.
         """
         account = self._ids.account(account)
         return await self._change(AccountOperation.FREEZE, account, signer, deadline_s)
@@ -90,11 +91,11 @@ class Accounts(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
-        """Lets a frozen account pay and be paid again.
+        """Unfreezes an account, so that it can send and receive payments again.
 
         Raises:
-            AccountNotFound: The signer has no such account.
-            AccountRefused: It is not frozen, or closed.
+            AccountNotFound: The account does not exist or is not the signer's.
+            AccountRefused: The account is not frozen, or is closed.
         """
         account = self._ids.account(account)
         return await self._change(AccountOperation.UNFREEZE, account, signer, deadline_s)
@@ -106,11 +107,11 @@ class Accounts(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
-        """Closes an empty account for good.
+        """Closes an empty account permanently.
 
         Raises:
-            AccountNotFound: The signer has no such account.
-            AccountRefused: It is already closed, or not empty.
+            AccountNotFound: The account does not exist or is not the signer's.
+            AccountRefused: The account is already closed, or is not empty.
         """
         account = self._ids.account(account)
         return await self._change(AccountOperation.CLOSE, account, signer, deadline_s)
@@ -123,17 +124,21 @@ class Accounts(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
-        """Freezes an account by order of the operators. Signed by OPERATE keys of a quorum.
+        """Freezes an account on the operators' authority. Its owner cannot undo this.
+
+        Requires the OPERATE keys of a quorum of operators.
 
         Args:
-            account: Any account; its owner cannot undo the order.
-            reference: Names the order, such as a court's: 1 to 56 printable ASCII characters.
-            signer: An operator.
-            deadline_s: When to give up.
+            account: Any account on the ledger.
+            reference: An identifier for the decision, such as a court order's. 1 to 56 printable
+                ASCII characters.
+            signer: An operator's signer.
+            deadline_s: Timeout in seconds.
 
         Raises:
-            AccountNotFound: There is no such account.
-            AccountRefused: It is already suspended or closed, or belongs to a unit or grant.
+            AccountNotFound: The account does not exist.
+            AccountRefused: The account is already suspended or closed, or belongs to a unit or
+                grant.
         """
         record = build(Suspend, SuspendOperation.SUSPEND, self._ids.account(account), reference)
         return await self._connection.send(record, signer, deadline_s)
@@ -146,7 +151,7 @@ class Accounts(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
-        """Ends a suspension by another order; arguments and errors as `suspend`."""
+        """Lifts an account's suspension. See `suspend` for arguments and errors."""
         record = build(Suspend, SuspendOperation.RESUME, self._ids.account(account), reference)
         return await self._connection.send(record, signer, deadline_s)
 
@@ -168,7 +173,10 @@ class Accounts(Resource):
         signer: Signer | SigningKey | None = None,
         deadline_s: float | None = None,
     ) -> AccountRow | None:
-        """Reads one account; its `available` is what it can spend. Otherwise like `get_many`."""
+        """Retrieves an account, or returns None if it is not visible to the key.
+
+        The row's `available` is the spendable balance. See `get_many` for arguments and errors.
+        """
         account = self._ids.account(account)
         (row,) = await self.get_many([account], stale=stale, signer=signer, deadline_s=deadline_s)
         return row
@@ -182,21 +190,21 @@ class Accounts(Resource):
         signer: Signer | SigningKey | None = None,
         deadline_s: float | None = None,
     ) -> list[AccountRow | None]:
-        """Reads the signer's accounts, or any accounts with an AUDIT key.
+        """Retrieves the signer's accounts, or any accounts with an AUDIT key.
 
         Args:
-            accounts: Any number of ids.
-            stale: Accept the answer of one node, which may be out of date.
-            at_least_sequence: With `stale`: wait until this sequence number is in the state.
-            signer: Whose key signs the request; None for the client's read key or signer.
-            deadline_s: When to give up, seconds from now.
+            accounts: Any number of account IDs or names.
+            stale: Whether to accept one node's possibly outdated response.
+            at_least_sequence: With `stale`, wait until the node has applied this sequence number.
+            signer: Signs the request. Defaults to the client's read key or signer.
+            deadline_s: Timeout in seconds.
 
         Returns:
-            Their rows in this order; None for an account that this key cannot read.
+            The rows in order, with None for any account that the key cannot read.
 
         Raises:
-            AccessDenied: The key is not registered, not active, or reads no accounts at all.
-            ConnectionFailed, ProtocolError: No node answered the question.
+            AccessDenied: The key is not registered, not active, or not allowed to read accounts.
+            ConnectionFailed, ProtocolError: The read failed.
         """
         options = ledger_pb2.ReadOptions(stale=stale, at_least_sequence=at_least_sequence)
         ids = self._ids.accounts(accounts)
@@ -210,11 +218,11 @@ class Accounts(Resource):
         signer: Signer | SigningKey | None = None,
         deadline_s: float | None = None,
     ) -> int:
-        """Returns what an account can spend now, without what is on hold, in smallest steps.
+        """Returns an account's available balance in minor units, excluding held funds.
 
         Raises:
-            LookupError: This key can read no such account.
-            ConnectionFailed, AccessDenied, ProtocolError: No node answered the question.
+            LookupError: The account does not exist, or the key cannot read it.
+            ConnectionFailed, AccessDenied, ProtocolError: The read failed.
         """
         account = self._ids.account(account)
         row = await self.get(account, signer=signer, deadline_s=deadline_s)

@@ -1,4 +1,4 @@
-"""`client.trail`: what was read with AUDIT keys, and what operators signed."""
+"""The audit log: `client.trail`."""
 
 from collections.abc import AsyncGenerator
 
@@ -15,7 +15,10 @@ from tallystick_proto.v1 import ledger_pb2
 
 
 class Trail(Resource):
-    """Reads the trail of auditors and operators, for OPERATE and AUDIT keys."""
+    """Reads the audit log of auditors' requests and operators' actions.
+
+    Requires an OPERATE or AUDIT key.
+    """
 
     async def reads(
         self,
@@ -31,24 +34,26 @@ class Trail(Resource):
         signer: Signer | SigningKey | None = None,
         deadline_s: float | None = None,
     ) -> ReadsPage:
-        """Lists what one node has answered to AUDIT keys. Each node knows only its own answers.
+        """Returns a page of the read requests that AUDIT keys made to one node.
+
+        Each node logs only the requests that it served.
 
         Args:
-            endpoint: The node to ask, one of `client.endpoints`.
-            about: Only reads that concern this account, principal or other object, 16 bytes.
-            key: Only reads with this key.
-            since_ns: Ignore older reads; nanoseconds since 1970.
-            until_ns: Ignore reads from then on; 0 for no end.
-            oldest_first: Whether the oldest read comes first, and not the newest.
-            page_size: The most reads on the page, 1 to 500.
-            behind: The number of the last read on the page before; 0 for the first page.
-            signer: Whose key signs the request.
-            deadline_s: When to give up, seconds from now.
+            endpoint: The node to query, from `client.endpoints`.
+            about: Only reads that involve this 16-byte account, principal or object ID.
+            key: Only reads made with this key.
+            since_ns: The inclusive start time, in Unix nanoseconds.
+            until_ns: The exclusive end time, or 0 for none.
+            oldest_first: Whether to sort oldest first instead of newest first.
+            page_size: The maximum number of reads to return, from 1 to 500.
+            behind: The `number` of the last read on the previous page, or 0 for the first page.
+            signer: Signs the request.
+            deadline_s: Timeout in seconds.
 
         Raises:
-            AccessDenied: The key does not belong to an operator or auditor.
-            ConnectionFailed, ProtocolError: The node did not answer.
-            InvalidArgument: No request can say this.
+            AccessDenied: The key is not an operator's or an auditor's.
+            ConnectionFailed, ProtocolError: The read failed.
+            InvalidArgument: An argument is out of range.
         """
         if not 1 <= page_size <= limits.MAX_PAGE_READS:
             raise InvalidArgument(f"A page has 1 to {limits.MAX_PAGE_READS} reads.")
@@ -81,16 +86,16 @@ class Trail(Resource):
         signer: Signer | SigningKey | None = None,
         deadline_s: float | None = None,
     ) -> AsyncGenerator[OperatorAct, None]:
-        """Iterates over all envelopes that operators have signed, with refused records.
+        """Iterates over all envelopes that operators signed, including rejected records.
 
         Args:
-            oldest_first: Whether the oldest envelope comes first, and not the newest.
-            signer: Whose key signs the requests.
-            deadline_s: When to give up each of them, seconds from now.
+            oldest_first: Whether to sort oldest first instead of newest first.
+            signer: Signs the requests.
+            deadline_s: Timeout in seconds for each request.
 
         Raises:
-            AccessDenied: The key is none of an operator or auditor.
-            ConnectionFailed, ProtocolError: No node answered the question.
+            AccessDenied: The key is not an operator's or an auditor's.
+            ConnectionFailed, ProtocolError: The read failed.
         """
         request = ledger_pb2.ListOperatorActsRequest(oldest_first=oldest_first)
         while True:

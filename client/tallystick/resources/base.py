@@ -1,24 +1,22 @@
-"""The base of all groups of methods."""
+"""The base class of the client's method groups."""
 
 from tallystick.base.connection import Connection
 
 
 class Resource:
-    """A group of a client's methods.
+    """A group of client methods that share the client's connection.
 
-    Amounts are ints in the unit's smallest step. `signer` signs the record; None stands for the
-    client's signer, and in reads for its read key or signer. `deadline_s` is when to give up, in
-    seconds from now; None stands for the envelope's life and a margin, and in reads for the
-    client's `read_deadline_s`.
+    Amounts are ints in minor units. `signer` defaults to the client's signer, or for reads to its
+    read key if it has one. `deadline_s` is a timeout in seconds. It defaults to the envelope's
+    lifetime plus a margin, or for reads to the client's `read_deadline_s`.
 
-    Every method that sends a record can also raise `Refused`, `OutcomeUnknown`, `ConnectionFailed`,
-    `AccessDenied` and `ProtocolError` like `client.submit`; `KeyRefused` if the signing key may not
-    do this; `InvalidArgument` for values that no record can hold; and `TypeError` for an amount
-    that is not an int. Every method that reads can raise `AccessDenied`, `ConnectionFailed` and
-    `ProtocolError`, if no node answered the question.
+    Every method that submits a record can raise the errors of `client.submit`: `Refused`,
+    `OutcomeUnknown`, `ConnectionFailed`, `AccessDenied` and `ProtocolError`. It can also raise
+    `KeyRefused` if the key is not authorized, `InvalidArgument` for an invalid value, and
+    `TypeError` for an amount that is not an int. Every read can raise `AccessDenied`,
+    `ConnectionFailed` and `ProtocolError`.
     """
 
     def __init__(self, connection: Connection) -> None:
-        """Made by the client."""
         self._connection = connection
         self._ids = connection.ids

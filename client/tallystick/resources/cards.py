@@ -1,10 +1,10 @@
-"""`client.cards`: rate cards, which a provider publishes whole and never changes.
+"""Rate cards: `client.cards`.
 
-card = await client.cards.publish(unit, lines, length_meters=[prompt_tokens], effective_in_s=90)
-listing = await client.cards.compare("input=1500,output=200")
+    card = await client.cards.publish(unit, lines, length_meters=[prompt_tokens], effective_in_s=90)
+    listing = await client.cards.compare("input=1500,output=200")
 
-`tallystick_ledger.pricing.price` computes what usage costs by a card, as every node does. Every key
-of the ledger can read published cards; only the owner can read a draft.
+Published cards are immutable, and any key on the ledger can read them. Only the owner can read a
+draft. `tallystick_ledger.pricing.price` prices usage exactly as the nodes do.
 """
 
 from collections.abc import Sequence
@@ -37,20 +37,19 @@ from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.state_rows import CardRow
 from tallystick_proto.v1 import ledger_pb2
 
-# The notice period is 60 s of log time, counted from when the card is applied.
+# The minimum notice is 60 s of log time, counted from when the card is applied.
 DEFAULT_NOTICE_S: Final = 90.0
 _NO_CARD = CardId(bytes(16))
 _RECORDS_A_LINE: Final = 2
 _ENDING_METER: Final = "request"
-# What fits beside a CARD with all its length meters (up to 4 records) and CARD_PUBLISH.
+# The lines that fit alongside a CARD with its length meters (up to 4 records) and CARD_PUBLISH.
 LINES_PER_ENVELOPE: Final = (MAX_RECORDS - 5) // _RECORDS_A_LINE
 
 
 class Cards(Resource):
-    """Publishes rate cards for providers, and reads and compares them for everybody."""
+    """Publishes, reads and compares rate cards."""
 
     def __init__(self, connection: Connection) -> None:
-        """Made by the client."""
         super().__init__(connection)
         self._catalogue = CardReader(connection)
         self._names = Names(connection)
@@ -63,13 +62,13 @@ class Cards(Resource):
         signer: Signer | SigningKey | None = None,
         deadline_s: float | None = None,
     ) -> list[CardRow]:
-        """Lists published cards, and own drafts, by their ids.
+        """Lists published rate cards and the caller's drafts, sorted by ID.
 
         Args:
-            owner: Only those of this principal.
-            model: Only those with lines for this NAME.
-            signer: Whose key signs the request.
-            deadline_s: When to give up each request.
+            owner: Only cards of this principal.
+            model: Only cards with prices for this model's name ID.
+            signer: Signs the request.
+            deadline_s: Timeout in seconds for each request.
         """
         if owner is not None:
             owner = self._ids.principal(owner)
@@ -94,10 +93,10 @@ class Cards(Resource):
         signer: Signer | SigningKey | None = None,
         deadline_s: float | None = None,
     ) -> list[CardRow | None]:
-        """Reads cards by their ids: published ones, and own drafts.
+        """Retrieves published rate cards, or the caller's drafts, by ID.
 
         Returns:
-            Their rows in this order; None for a card that this key cannot read.
+            The rows in order, with None for any card that the key cannot read.
         """
         ids = [self._ids.plain(CardId, card) for card in cards]
         return await self._catalogue.rows(ids, signer, deadline_s, stale=stale)
@@ -110,16 +109,16 @@ class Cards(Resource):
         signer: Signer | SigningKey | None = None,
         deadline_s: float | None = None,
     ) -> ListedCard | None:
-        """Reads a card with its lines and the texts of its names; asks the ledger once for both.
+        """Retrieves a rate card with its prices and names, which are then cached.
 
         Args:
-            card: Its id.
-            model: Only lines for this NAME.
-            signer: Whose key signs the request.
-            deadline_s: When to give up each request.
+            card: The card's ID.
+            model: Only include prices for this model's name ID.
+            signer: Signs the request.
+            deadline_s: Timeout in seconds for each request.
 
         Returns:
-            None if this key can read no such card.
+            The card, or None if it does not exist or the key cannot read it.
         """
         card = self._ids.plain(CardId, card)
         if model is not None:
@@ -134,22 +133,22 @@ class Cards(Resource):
         signer: Signer | SigningKey | None = None,
         deadline_s: float | None = None,
     ) -> ListedCard:
-        """Finds the card by which a provider sells a model at this moment.
+        """Returns a provider's rate card that is currently in effect for a model.
 
-        Call this before each request: the client keeps the answer for half a minute, and providers
-        publish new prices a minute before they begin. So a service needs no restart for them.
+        Call this before each request. The result is cached for 30 seconds, and new prices need at
+        least a minute's notice, so a running service picks them up in time.
 
         Args:
-            owner: The provider: a principal, its signer, or its name in the address book.
-            model: The model's name, or its id.
-            signer: Whose key signs the request.
-            deadline_s: When to give up each request.
+            owner: The provider's principal, signer, or address book name.
+            model: The model's name or ID.
+            signer: Signs the request.
+            deadline_s: Timeout in seconds for each request.
 
         Returns:
-            The card with its lines for this model; if several are in force, the newest.
+            The card with its prices for this model. If several are in effect, the newest.
 
         Raises:
-            Unpriced: No published card in force has the model.
+            Unpriced: None of the provider's cards in effect includes the model.
         """
         whose = self._ids.principal(owner)
         kept, at_ns = self._connection.kept_cards, self._connection.time_in(0)
@@ -188,21 +187,22 @@ class Cards(Resource):
         signer: Signer | SigningKey | None = None,
         deadline_s: float | None = None,
     ) -> Listing:
-        """Lists the offers on the ledger, and what usage would cost with each.
+        """Compares what `usage` costs across providers and models, cheapest first.
 
         Args:
-            usage: What to price, as `input=1500,output=200`; None to price nothing.
-            models: Only these, by name.
-            providers: Only these, by registered PROVIDER name or by principal.
-            tier: The service tier; `standard` also fits cards without tiers.
-            region: The region that must serve it; empty for any.
-            at_ns: When the hold would be made, nanoseconds since 1970; None for now. Cards that
-                begin later are listed without a price.
-            signer: Whose key signs the request.
-            deadline_s: When to give up each request.
+            usage: The usage to price, such as `input=1500,output=200`. None lists offers without
+                prices.
+            models: Only these models, by name.
+            providers: Only these providers, by registered PROVIDER name or by principal.
+            tier: The service tier. `standard` also matches cards without tiers.
+            region: The serving region, or empty for any.
+            at_ns: When the hold would be created, in Unix nanoseconds. Defaults to now. Cards that
+                take effect later are listed without a price.
+            signer: Signs the request.
+            deadline_s: Timeout in seconds for each request.
 
         Returns:
-            Priced offers, the cheapest first; then the others, each with why it has no price.
+            Priced offers, cheapest first, followed by unpriced offers with the reason for each.
         """
         models = each_text(models)
         providers = [providers] if isinstance(providers, str | bytes) else providers
@@ -238,7 +238,7 @@ class Cards(Resource):
         signer: Signer | SigningKey | None,
         deadline_s: float | None,
     ) -> tuple[list[PrincipalId | None], tuple[str, ...]]:
-        """Returns the principals to ask for, None for any, and the names that nobody registered."""
+        """Resolves providers to principals (None for any), and returns unknown names too."""
         if not providers:
             return [None], ()
         texts = [each for each in providers if isinstance(each, str)]
@@ -263,30 +263,30 @@ class Cards(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Created[CardId]:
-        """Drafts a card, adds its lines and publishes it. Signed by OWNER or PRICE.
+        """Creates and publishes a rate card. Requires an OWNER or PRICE key.
 
-        Up to 4,092 lines fit into one envelope, which takes effect as a whole or not at all. More
-        lines take several envelopes. If one of these fails, the draft has no effect, and the ledger
-        forgets it after a day. The same call continues it, if its notice period allows that.
+        A card with up to 4,092 lines is published atomically in one envelope. A larger card needs
+        several. If one of them fails, the card remains a draft, which has no effect and is deleted
+        after a day. Repeating the call resumes the draft if enough notice remains.
 
         Args:
-            unit: The unit of its prices.
-            lines: Its lines, in order, at most 4,096; their `card` is set here.
-            length_meters: Meters whose sum is a request's length, for lines with a threshold.
-            effective_in_s: Seconds until it takes effect: at least 60 and the time that the
-                envelopes take. A continued draft keeps its own time.
-            supersedes: A published card of the signer that this one replaces; zero for none.
-            signer: The provider.
-            deadline_s: When to give up each envelope.
+            unit: The unit of the prices.
+            lines: The price lines in order, at most 4,096. Their `card` field is filled in.
+            length_meters: The meters whose sum is a request's length, for lines with a threshold.
+            effective_in_s: Seconds until the card takes effect: at least 60, plus time for
+                submission. A resumed draft keeps its original time.
+            supersedes: The signer's published card that this one replaces, if any.
+            signer: The provider's signer.
+            deadline_s: Timeout in seconds for each envelope.
 
         Returns:
-            The card's id, and the receipt of its publication.
+            The card's ID, and the receipt of its publication.
 
         Raises:
-            UnitNotFound: There is no such unit.
-            CardNotFound: The signer has no such card to supersede.
-            NameNotFound: A model, meter, tier or region is not registered as such.
-            CardRefused: Two lines overlap, the notice is too short, or the other card is already
+            UnitNotFound: The unit does not exist.
+            CardNotFound: The card to supersede does not exist or is not the signer's.
+            NameNotFound: A model, meter, tier or region is not registered with that kind.
+            CardRefused: Two lines overlap, the notice is too short, or the old card is already
                 superseded.
             CapExceeded: The provider has too many cards or lines.
         """
@@ -310,7 +310,7 @@ class Cards(Resource):
         is_whole = wanted.record_count + _RECORDS_A_LINE * len(lines) + 1 <= MAX_RECORDS
 
         def begin(draft: Draft) -> tuple[CardId, int]:
-            """Adds the card and the lines that fit; returns its id and how many they are."""
+            """Adds the card and as many lines as fit, and returns its ID and the line count."""
             card, begins_ns = CardId(draft.next_id()), self._connection.time_in(effective_in_s)
             own = _of(card, lines)
             draft.add(replace(wanted, effective_from_ns=begins_ns, lines_root=_root(own)))
@@ -341,22 +341,24 @@ class Cards(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Created[CardId]:
-        """Withdraws a card of the signer: afterwards no new hold can use it.
+        """Withdraws one of the signer's rate cards, so that new holds cannot use it.
 
-        A published card never changes, so this publishes another one that supersedes it and sells
-        nothing. Existing holds keep their prices.
+        Published cards are immutable, so this publishes an empty successor. Existing holds keep
+        their prices.
 
         Args:
-            card: Its id.
-            effective_in_s: Seconds until it ends: at least 60 and the time that the envelopes take.
-            signer: The provider. The first call registers two names, which needs an OWNER key.
-            deadline_s: When to give up each envelope.
+            card: The card's ID.
+            effective_in_s: Seconds until the withdrawal takes effect: at least 60, plus time for
+                submission.
+            signer: The provider's signer. The first call registers two names, so it needs an OWNER
+                key.
+            deadline_s: Timeout in seconds for each envelope.
 
         Returns:
-            The id of the card that ends it, and the receipt of its publication.
+            The successor card's ID, and the receipt of its publication.
 
         Raises:
-            LookupError: This key can read no such card.
+            LookupError: The card does not exist, or the key cannot read it.
             CardRefused: The card is already superseded, or the notice is too short.
         """
         card = self._ids.plain(CardId, card)
@@ -385,17 +387,17 @@ class Cards(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> CardRow | None:
-        """Finds the signer's published card with exactly these lines, unless it was superseded.
+        """Finds the signer's published rate card with exactly these prices, if any.
 
-        With it, a program can publish the same price list repeatedly without making new cards.
+        Superseded cards are skipped. Use this to avoid publishing the same prices twice.
 
         Args:
-            unit: The unit of its prices.
-            lines: All its lines, in order; their `card` is ignored.
-            length_meters: Meters whose sum is a request's length.
-            at_ns: Also find a card that is superseded after this time, nanoseconds since 1970.
-            signer: The provider.
-            deadline_s: When to give up each request.
+            unit: The unit of the prices.
+            lines: All price lines, in order. Their `card` field is ignored.
+            length_meters: The meters whose sum is a request's length.
+            at_ns: Also match a card that is superseded after this time, in Unix nanoseconds.
+            signer: The provider's signer.
+            deadline_s: Timeout in seconds for each request.
         """
         unit = self._ids.unit(unit)
         whose = self._connection.signers.default if signer is None else signer
@@ -413,7 +415,7 @@ class Cards(Resource):
     async def _begun(
         self, wanted: Card, lines: Sequence[Price], signer: Signer | None, deadline_s: float | None
     ) -> tuple[CardId, int] | None:
-        """Finds a draft of these lines that can still be published; also counts its lines."""
+        """Finds a matching unfinished draft card, and returns its ID and its line count."""
         signer = self._connection.signers.get(signer)
         rows = await self(owner=signer.principal, signer=signer, deadline_s=deadline_s)
         for row in rows:

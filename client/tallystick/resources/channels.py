@@ -1,13 +1,13 @@
-"""`client.channels`: deposits money for vouchers, which are signed without the ledger.
+"""Payment channels: `client.channels`.
 
     key = SigningKey(os.urandom(32))
     channel = await client.channels.open(mine, theirs, 100_000, key, add_key=True)   # the payer
     voucher = channel.voucher(1_250)          # for each request; costs one signature
-    await shop.channels.redeem(voucher)       # the payee, now and then: only the latest voucher
+    await shop.channels.redeem(voucher)       # the payee, periodically: only the latest voucher
 
-A channel pays for any number of requests with two or three records.
-`tallystick.off_ledger.vouchers` makes and checks vouchers. The payee can close a channel at once.
-If the payer closes it, the payee can still redeem vouchers until the challenge period is over.
+A channel pays for any number of requests with two or three ledger records. Vouchers are signed and
+verified offline (`tallystick.off_ledger.vouchers`). The payee can close a channel immediately. If
+the payer closes it, the payee can redeem vouchers until the challenge period ends.
 """
 
 from collections.abc import Iterable, Sequence
@@ -37,16 +37,16 @@ _NS_PER_S: Final = 1_000_000_000
 
 @dataclass(frozen=True, slots=True)
 class Channel:
-    """A channel that this process has opened, and can sign vouchers for.
+    """The payer's handle to an open payment channel, used to sign vouchers.
 
     Attributes:
-        id: 16 bytes; the payee needs to know it.
-        ledger_id: The ledger that it is on, 32 bytes.
-        key: Signs the vouchers; the payee needs to know its public half.
-        payer_account: The account that made the deposit.
+        id: The channel's 16-byte ID. Share it with the payee.
+        ledger_id: The 32-byte ledger ID.
+        key: The key that signs vouchers. Share its public key with the payee.
+        payer_account: The account that funded the deposit.
         payee_account: The account that vouchers pay.
-        deposit: The first deposit, without top-ups, in the unit's smallest step.
-        receipt: The receipt of the envelope that opened it.
+        deposit: The initial deposit in minor units, excluding top-ups.
+        receipt: The receipt of the envelope that opened the channel.
     """
 
     id: ChannelId
@@ -58,25 +58,25 @@ class Channel:
     receipt: Receipt
 
     def voucher(self, cumulative: int, commitment: bytes = NO_COMMITMENT) -> Voucher:
-        """Signs a voucher, without asking the ledger.
+        """Signs a voucher for a cumulative total. Nothing is sent.
 
         Args:
-            cumulative: The total that the channel pays *so far*, with earlier vouchers.
-            commitment: 24 bytes for its purpose; see
+            cumulative: The total paid so far, including earlier vouchers.
+            commitment: 24 bytes that bind the voucher to a purpose. See
                 `tallystick.off_ledger.vouchers.commitment_to`.
 
         Raises:
-            InvalidArgument: A value is not valid.
+            InvalidArgument: A value is invalid.
         """
         return Voucher.sign(self.key, self.ledger_id, self.id, cumulative, commitment)
 
 
 @dataclass(frozen=True, slots=True)
 class Redeemed:
-    """The outcome of one voucher of many.
+    """The result of redeeming one voucher in a batch.
 
     Attributes:
-        voucher: The voucher.
+        voucher: The voucher that was submitted.
         receipt: The receipt of its envelope.
         index: The index of its record in the envelope.
     """
@@ -87,17 +87,17 @@ class Redeemed:
 
     @property
     def result(self) -> RecordResult:
-        """The record's result."""
+        """The result of the voucher's record."""
         return self.receipt[self.index]
 
     @property
     def ok(self) -> bool:
-        """Whether it was paid: now or before, and up to the deposit."""
+        """Whether the voucher was paid, now or earlier, up to the channel's deposit."""
         return self.result.ok
 
     @property
     def error(self) -> RecordRefused | None:
-        """The error that `redeem` would raise for it; None if it was paid."""
+        """The error if the voucher was rejected, or else None."""
         result = self.result
         if result.ok:
             return None
@@ -105,7 +105,7 @@ class Redeemed:
 
 
 class Channels(Resource):
-    """Opens channels for the payer, and redeems vouchers for the payee."""
+    """Opens, funds, redeems and closes payment channels."""
 
     async def open(
         self,
@@ -122,33 +122,35 @@ class Channels(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Channel:
-        """Opens a channel with a deposit for vouchers. Signed by the payer.
+        """Opens a payment channel and reserves its deposit, as the payer.
 
         Args:
-            payer_account: The account that pays, of the signer's principal.
+            payer_account: The signer's account that funds the deposit.
             payee_account: The account that vouchers pay.
-            deposit: The most that vouchers can pay, in the unit's smallest step.
-            key: Signs the vouchers: a key of the payer with scope CHANNEL, used for nothing else.
-            add_key: Whether to register the key in the same envelope; needs an OWNER key.
-            challenge_s: How long the payee can still redeem after the payer closes; at least 1.
-            reference: Your own id, a text or a number below 2**128.
-            unique: Makes `reference` the idempotency key.
-            idempotency_key: A reference that this principal cannot use again; for 100 days, unless
-                `client.status()` says otherwise.
-            signer: The payer.
-            deadline_s: When to give up.
+            deposit: The most that vouchers can pay, in minor units.
+            key: The key that signs vouchers: a dedicated key of the payer with scope CHANNEL.
+            add_key: Whether to register `key` in the same envelope. Requires an OWNER key.
+            challenge_s: How many seconds the payee has to redeem after the payer closes. At least
+                1.
+            reference: Your own ID for the channel: a string, or an integer below 2**128.
+            unique: Whether to use `reference` as the idempotency key.
+            idempotency_key: A reference that this principal cannot reuse, by default for 100 days.
+                See `client.status()`.
+            signer: The payer's signer.
+            deadline_s: Timeout in seconds.
 
         Raises:
-            AccountNotFound: One of the accounts does not exist, or the first is not the signer's.
-            AccountRefused: One is frozen, closed, of another unit, or a unit's issuance account.
-            KeyNotFound: The payer has no such key of scope CHANNEL.
-            AlreadyExists: `add_key`, and the key is already registered.
-            InvalidRecord: The challenge period is longer than this ledger allows.
-            InsufficientFunds: The balance is too low, even counting what is on hold.
+            AccountNotFound: An account does not exist, or `payer_account` is not the signer's.
+            AccountRefused: An account is frozen, closed, in a different unit, or an issuance
+                account.
+            KeyNotFound: `key` is not a CHANNEL key of the payer.
+            AlreadyExists: `add_key` is set, but the key is already registered.
+            InvalidRecord: The challenge period exceeds the ledger's maximum.
+            InsufficientFunds: The balance is too low, even including held funds.
             FundsHeld: The balance is sufficient, but part of it is on hold.
-            CapExceeded: The payer has too many open holds and channels, or keys.
-            ReferenceUsed: The idempotency key was used before.
-            OutcomeUnknown: The deposit may have been made; `id_in` returns the channel's id.
+            CapExceeded: The payer has too many open holds and channels, or too many keys.
+            ReferenceUsed: The idempotency key was already used.
+            OutcomeUnknown: The channel may have been opened. Get its ID with `id_in`.
         """
         reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
         payer_account = self._ids.account(payer_account)
@@ -191,20 +193,20 @@ class Channels(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
-        """Adds to a channel's deposit. Signed by the payer.
+        """Adds funds to a channel's deposit, as the payer.
 
         Args:
-            channel: Its id.
-            amount: How much to add, in the unit's smallest step.
-            signer: The payer.
-            deadline_s: When to give up.
+            channel: The channel's ID.
+            amount: The amount to add, in minor units.
+            signer: The payer's signer.
+            deadline_s: Timeout in seconds.
 
         Raises:
-            ChannelNotFound: The signer has no such channel, or it was closed some time ago.
+            ChannelNotFound: The channel is not the signer's, or was closed some time ago.
             WrongSide: The signer is the payee.
-            ChannelEnded, ChannelClosing: The channel is closed, or about to close.
+            ChannelEnded, ChannelClosing: The channel is closed or closing.
             AccountRefused: One of the accounts is frozen or closed.
-            InsufficientFunds: The balance is too low, even counting what is on hold.
+            InsufficientFunds: The balance is too low, even including held funds.
             FundsHeld: The balance is sufficient, but part of it is on hold.
         """
         record = build(TopUp, self._ids.plain(ChannelId, channel), require_amount(amount))
@@ -213,23 +215,23 @@ class Channels(Resource):
     async def redeem(
         self, voucher: Voucher, *, signer: Signer | None = None, deadline_s: float | None = None
     ) -> Receipt:
-        """Redeems a voucher: pays its total, less what was paid before. Signed by the payee.
+        """Redeems a voucher for its total minus earlier redemptions, as the payee.
 
-        A voucher above the deposit is paid up to the deposit. After a top-up, redeem it again for
-        the rest. A voucher that is redeemed twice is paid once.
+        A voucher that exceeds the deposit is paid up to the deposit, and can be redeemed again
+        after a top-up. Redeeming the same voucher twice pays only once.
 
         Args:
-            voucher: The latest one of its channel.
-            signer: The payee.
-            deadline_s: When to give up.
+            voucher: The channel's latest voucher.
+            signer: The payee's signer.
+            deadline_s: Timeout in seconds.
 
         Raises:
             InvalidArgument: The voucher is for another ledger.
-            ChannelNotFound: The signer has no such channel, or it was closed some time ago.
+            ChannelNotFound: The channel is not the signer's, or was closed some time ago.
             WrongSide: The signer is the payer.
             ChannelEnded: The channel is closed.
             VoucherLowered: A voucher with a higher total was already redeemed.
-            BadVoucher: The channel's key did not sign it.
+            BadVoucher: The channel's key did not sign the voucher.
             ChannelExhausted: The deposit is used up.
             AccountRefused: The payee's account is frozen or closed.
         """
@@ -243,22 +245,21 @@ class Channels(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> list[Redeemed]:
-        """Redeems the latest voucher of each channel, in envelopes of up to 8,190.
+        """Redeems the highest voucher of each channel, in envelopes of up to 8,190.
 
-        Of several vouchers for one channel, only the one with the highest total is sent: it pays
-        for all of them. Call `verify` on each first, because a forged one would hide the others. A
-        refused voucher does not raise: see each `Redeemed`.
+        Call `verify` on every voucher first, because a forged one with a high total would displace
+        the valid ones. A rejected voucher does not raise: check each `Redeemed`.
 
         Args:
-            vouchers: For any number of channels that pay accounts of the signer.
-            signer: The payee.
-            deadline_s: When to give up.
+            vouchers: Vouchers for any number of channels that pay the signer.
+            signer: The payee's signer.
+            deadline_s: Timeout in seconds.
 
         Returns:
-            One for each channel, in the order in which the channels first appear.
+            One result per channel, in order of first appearance.
 
         Raises:
-            InvalidArgument: A voucher is for another ledger; nothing was sent.
+            InvalidArgument: A voucher is for another ledger. Nothing was sent.
         """
         last: dict[ChannelId, Voucher] = {}
         for voucher in vouchers:
@@ -286,13 +287,13 @@ class Channels(Resource):
     ) -> Receipt:
         """Closes a channel and returns the rest of the deposit to the payer.
 
-        Signed by the payee, this takes effect at once. Signed by the payer, it takes effect when
-        the challenge period is over; until then the payee can still redeem.
+        If the payee signs, the channel closes immediately. If the payer signs, it closes after the
+        challenge period, during which the payee can still redeem.
 
         Raises:
-            ChannelNotFound: The signer has no such channel, or it was closed some time ago.
+            ChannelNotFound: The channel is not the signer's, or was closed some time ago.
             ChannelEnded: The channel is already closed.
-            ChannelClosing: The payer is already closing it.
+            ChannelClosing: The payer is already closing the channel.
         """
         channel = self._ids.plain(ChannelId, channel)
         return await self._connection.send(build(ChannelClose, channel), signer, deadline_s)
@@ -306,12 +307,13 @@ class Channels(Resource):
         signer: Signer | SigningKey | None = None,
         deadline_s: float | None = None,
     ) -> list[ChannelRow | None]:
-        """Reads channels of the payer or payee. The ledger forgets closed ones after a while.
+        """Retrieves channels in order, with None for any that is not visible.
 
-        Arguments and errors: as `accounts.get_many`.
+        Available to the payer and the payee. Closed channels are eventually pruned. See
+        `accounts.get_many` for arguments and errors.
 
-        A payee should check the row before it serves: the channel's key, the account that it pays,
-        the rest of the deposit, and the challenge period.
+        Before serving, a payee should check the channel's key, payee account, remaining deposit and
+        challenge period.
         """
         options = ledger_pb2.ReadOptions(stale=stale, at_least_sequence=at_least_sequence)
         ids = [self._ids.plain(ChannelId, channel) for channel in channels]
@@ -324,12 +326,13 @@ class Channels(Resource):
 
 
 def id_in(error: OutcomeUnknown, ledger_id: LedgerId, *, add_key: bool) -> ChannelId:
-    """Returns the id of the channel whose opening has an unknown outcome.
+    """Returns the ID of the channel that an envelope with an unknown outcome opens.
 
     Args:
-        error: What `channels.open` raised; `client.resolve(error)` says whether there is a channel.
-        ledger_id: The client's ledger.
-        add_key: As `channels.open` was called.
+        error: The error from `channels.open`. Use `client.resolve(error)` to check whether the
+            channel exists.
+        ledger_id: The client's ledger ID.
+        add_key: The value that was passed to `channels.open`.
     """
     return ChannelId(object_id(ledger_id, error.principal, error.envelope_id, int(add_key)))
 

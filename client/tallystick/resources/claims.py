@@ -1,13 +1,13 @@
-"""`client.claims`: debts that remain after a hold with a debt limit.
+"""Claims, the debts left by holds with a debt limit: `client.claims`.
 
     terms = CardTerms(card, model, overrun=Overrun.DEBT, debt_limit=5_000)
     async with client.holds.reserve(mine, theirs, 4_000, terms=terms) as hold: ...
     for claim in await client.claims():
         await client.claims.pay(claim.claim, claim.rest, mine)
 
-A claim has the id of its hold, and is not part of any balance. While it is open, the payer's
-account can make no new hold for the payee. The ledger forgets a paid claim after a while, an open
-one never.
+A claim has the same ID as its hold, and is not part of any balance. While it is open, the payer's
+account cannot place new holds for that payee. Paid claims are eventually pruned, but open ones
+never are.
 """
 
 from tallystick.building.draft import build, require_amount
@@ -26,7 +26,7 @@ class Claims(
     read=(ClaimRow, GET_CLAIMS, ledger_pb2.GetClaimsRequest),
     lists="what a principal owes and is owed, with the ended claims that the ledger remembers",
 ):
-    """Lists, pays and waives claims."""
+    """Lists, pays and waives claims, which are debts from charges beyond a hold."""
 
     async def pay(
         self,
@@ -37,22 +37,23 @@ class Claims(
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
-        """Pays a claim, wholly or in part. Signed by the payer.
+        """Pays all or part of a claim, as the payer.
 
         Args:
-            claim: Its id, which is also that of its hold.
-            amount: In the unit's smallest step; at most what is left.
-            debit_account: The payer's account to pay from, in the claim's unit.
-            signer: The payer.
-            deadline_s: When to give up.
+            claim: The claim's ID, which is the same as its hold's.
+            amount: The amount in minor units, at most the unpaid remainder.
+            debit_account: The payer's account to debit, in the claim's unit.
+            signer: The payer's signer.
+            deadline_s: Timeout in seconds.
 
         Raises:
-            ClaimNotFound: The signer has no such claim and owes none, or it ended some time ago.
+            ClaimNotFound: The claim does not involve the signer, or was closed some time ago.
             WrongSide: The signer is the payee.
-            ClaimRefused: It was already paid or waived, or less of it is left.
+            ClaimRefused: The claim is already paid or waived, or `amount` exceeds the remainder.
             AccountNotFound: The account is not the signer's.
-            AccountRefused: It is closed, frozen or of another unit, or the payee's is frozen.
-            InsufficientFunds: The balance is too low, even counting what is on hold.
+            AccountRefused: The account is closed, frozen or in a different unit, or the payee's is
+                frozen.
+            InsufficientFunds: The balance is too low, even including held funds.
             FundsHeld: The balance is sufficient, but part of it is on hold.
         """
         debit_account = self._ids.account(debit_account)
@@ -68,12 +69,12 @@ class Claims(
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
-        """Waives the rest of a claim. Signed by the payee; no money moves.
+        """Waives the unpaid remainder of a claim, as its payee.
 
         Raises:
-            ClaimNotFound: The signer has no such claim and owes none, or it ended some time ago.
+            ClaimNotFound: The claim does not involve the signer, or was closed some time ago.
             WrongSide: The signer is the payer.
-            ClaimRefused: It was already paid or waived.
+            ClaimRefused: The claim is already paid or waived.
         """
         record = build(PayClaim, ClaimOperation.WAIVE, ClaimId(self._ids.plain(bytes, claim)))
         return await self._connection.send(record, signer, deadline_s)

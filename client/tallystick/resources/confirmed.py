@@ -1,11 +1,11 @@
-"""`client.confirmed`: reads that two nodes must answer alike.
+"""Reads that two nodes must agree on: `client.confirmed`.
 
     (hold,) = await client.confirmed.rows(HoldRow, [hold_id])
     (paid,) = await client.confirmed.records([receipt.sequence])
 
-Other reads take one node's word. Use these before you hand over something that the ledger cannot
-take back, such as money on another ledger: one lying node then cannot invent a hold or a payment.
-They cost a request to each node. A client that knows only one node has to believe it.
+Other reads trust a single node. Use these before an irreversible action, such as paying on another
+ledger, so that one malicious node cannot fake a hold or a payment. They cost one request per node.
+A client that knows only one node trusts it.
 """
 
 import asyncio
@@ -34,7 +34,7 @@ _Fact = TypeVar("_Fact", bound=Hashable)
 
 
 class Confirmed(Resource):
-    """Reads rows and records, and returns only what two nodes say alike."""
+    """Reads rows and records with confirmation by a second node."""
 
     async def rows(
         self,
@@ -44,11 +44,13 @@ class Confirmed(Resource):
         signer: Signer | SigningKey | None = None,
         deadline_s: float | None = None,
     ) -> list[_Row | None]:
-        """Reads rows by their keys, like `client.rows.get`.
+        """Returns the rows for `keys` that two nodes agree on, with None where missing.
+
+        Works like `client.rows.get`.
 
         Raises:
-            ConnectionFailed: No two nodes agreed in time; the rows may change all the time.
-            AccessDenied, ProtocolError, InvalidArgument: As `client.rows.get`.
+            ConnectionFailed: No two nodes agreed in time, possibly because the rows keep changing.
+            AccessDenied, ProtocolError, InvalidArgument: See `client.rows.get`.
         """
         found: list[_Row | None] = []
         for part in pages_of_keys(kind, keys):
@@ -66,14 +68,16 @@ class Confirmed(Resource):
         signer: Signer | SigningKey | None = None,
         deadline_s: float | None = None,
     ) -> list[Record | Raw | None]:
-        """Reads records that keys of the reader's principal have signed, by sequence numbers.
+        """Returns executed records by sequence number, confirmed by two nodes.
+
+        Only records signed by the caller's principal can be read.
 
         Returns:
-            The records in this order; None for one that did not take effect, or is not there.
+            The records in order, with None for any that is not found or did not take effect.
 
         Raises:
             ConnectionFailed: No two nodes agreed in time.
-            AccessDenied, ProtocolError: No node answered the question.
+            AccessDenied, ProtocolError: The read failed.
         """
         found: dict[int, Record | Raw] = {}
         envelope, receipt = b"", None
@@ -101,19 +105,19 @@ async def agreed(
     signer: Signer | SigningKey | None,
     deadline_s: float | None,
 ) -> _Fact:
-    """Asks all nodes until two agree on the part that `read` extracts; see `Confirmer.same`."""
+    """Repeats a read until two nodes return the same result, and returns it."""
     key, within_s = connection.asking(signer, deadline_s)
     time, backoff = TimeLeft(within_s), Backoff(connection.environment.jitter)
     while (fact := await connection.witnesses.same(method, request, key, read)) is None:
         if time.is_over:
             raise ConnectionFailed("No two nodes give the same answer.")
-        # Raises with the cause if no node answers, or if they refuse the key.
+        # Raises the underlying error if no node responds or the key is rejected.
         await connection.reader.ask(method, request, key, within_s)
         await asyncio.sleep(backoff.next_delay_s())
     return fact
 
 
 def _placed(answer: ledger_pb2.GetEnvelopeResponse) -> bytes:
-    """Returns an answer without what differs from node to node."""
+    """Serializes a lookup response without the field that varies between nodes."""
     answer.next_sequence = 0
     return answer.SerializeToString()

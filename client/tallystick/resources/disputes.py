@@ -1,9 +1,9 @@
-"""`client.disputes`: asks for money back, and answers such requests.
+"""Disputes: `client.disputes`.
 
-await client.disputes.open(receipt.sequence, 500)                       # the payer
-await client.disputes.answer(receipt.sequence, 500, signer=payee)
+    await client.disputes.open(receipt.sequence, 500)                       # the payer
+    await client.disputes.answer(receipt.sequence, 500, signer=payee)
 
-A dispute cites the record that paid by its sequence number, as `client.payments.refund` does.
+A dispute identifies the payment by its sequence number, as `client.payments.refund` does.
 """
 
 from tallystick.building.draft import build, require_amount
@@ -22,7 +22,7 @@ class Disputes(
     read=(DisputeRow, GET_DISPUTES, ledger_pb2.GetDisputesRequest),
     lists="the disputes that a principal opened or must answer: the latest for each record",
 ):
-    """Disputes: the payer opens them, the payee answers."""
+    """Lists, opens and answers disputes about payments."""
 
     async def open(
         self,
@@ -34,24 +34,26 @@ class Disputes(
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
-        """Asks for some of what a record paid. Signed by the payer; no money moves yet.
+        """Opens a dispute about all or part of a payment, as its payer.
+
+        No funds move until the payee answers.
 
         Args:
-            cited: Sequence number of the record, at most 90 days old.
-            amount: In the unit's smallest step; at most what is left of what the record paid.
-            reason: Why.
-            answer_within_s: Time for the answer, after which the dispute counts as rejected. The
-                code is EXPIRY_INVALID if that is not within those 90 days.
-            signer: Who signs.
-            deadline_s: When to give up.
+            cited: The payment's sequence number. The payment must be at most 90 days old.
+            amount: The disputed amount in minor units, at most the unrefunded remainder.
+            reason: The reason for the dispute.
+            answer_within_s: Seconds until an unanswered dispute counts as rejected. The ledger
+                returns EXPIRY_INVALID if this extends past the 90 days.
+            signer: The payer's signer.
+            deadline_s: Timeout in seconds.
 
         Raises:
-            CitedNotFound: No such record paid to or from the signer.
+            CitedNotFound: The cited record is not a payment to or from the signer.
             WrongSide: The signer is the payee.
-            DisputeRefused: The record is already disputed.
-            CorrectionExceeds: It is more than what is left.
-            CorrectionTooLate: The record is too old.
-            CitationsFull: The block already has as many corrections as fit; send it again.
+            DisputeRefused: The payment is already disputed.
+            CorrectionExceeds: `amount` exceeds the unrefunded remainder.
+            CorrectionTooLate: The payment is too old.
+            CitationsFull: The block reached its limit of corrections. Retry.
             AccountRefused: The payer's account is closed.
         """
         deadline_ns = self._connection.time_in(answer_within_s)
@@ -66,19 +68,19 @@ class Disputes(
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
-        """Returns all, some or none of what is disputed. Signed by the payee.
+        """Answers a dispute by refunding all, part or none of it, as the payee.
 
         Args:
-            cited: Sequence number of the disputed record.
-            amount: In the unit's smallest step, at most what is disputed; 0 rejects the dispute.
-            signer: Who signs.
-            deadline_s: When to give up.
+            cited: The disputed payment's sequence number.
+            amount: The refund in minor units, at most the disputed amount. 0 rejects the dispute.
+            signer: The payee's signer.
+            deadline_s: Timeout in seconds.
 
         Raises:
-            DisputeNotFound: The signer has no dispute about that record.
+            DisputeNotFound: The signer has no dispute about this payment.
             WrongSide: The signer opened the dispute.
-            DisputeRefused: It was already answered, its deadline has passed, or less is disputed.
-            CorrectionExceeds: After refunds, less is left of the payment.
+            DisputeRefused: The dispute is already answered or has lapsed, or `amount` is too high.
+            CorrectionExceeds: `amount` exceeds the payment's unrefunded remainder.
             AccountRefused: The payee's account is frozen or closed, or the payer's is closed.
             InsufficientFunds: The payee's balance is too low.
             FundsHeld: The balance is sufficient, but part of it is on hold.

@@ -1,11 +1,11 @@
-"""`client.grants`: subsidies, the lists that restrict them, and relations between principals.
+"""Grants: `client.grants`.
 
-share = Decimal("0.4")
-grant = await client.grants.make(pool, company, 500 * 10**9, ratio=share, ends_in_s=30 * DAY_S)
+    share = Decimal("0.4")
+    grant = await client.grants.make(pool, company, 500 * 10**9, ratio=share, ends_in_s=30 * DAY_S)
 
-A grant is money of a sponsor. It pays a share of whatever its grantee reserves or meters, if its
-earmarks fit. The grantee need not name it; the effects of a RESERVE show what the grant paid. The
-rest can be read as an account, which has the grant's id and belongs to the sponsor.
+A grant uses a sponsor's funds to pay a share of the grantee's holds and metered usage that match
+its restrictions. It applies automatically, and the effects of a RESERVE show what it paid. Its
+balance is in an account that has the grant's ID and belongs to the sponsor.
 """
 
 from collections.abc import Iterable
@@ -36,11 +36,11 @@ _NOBODY = PrincipalId(NO_ID)
 
 @dataclass(frozen=True, slots=True)
 class GrantState:
-    """A grant as the ledger has it.
+    """A grant's terms and the account that holds its funds.
 
     Attributes:
-        terms: Who gets it, what it pays for, and until when.
-        account: Holds its money; belongs to the sponsor.
+        terms: The grantee, the restrictions and the expiry.
+        account: The sponsor-owned account that holds the funds.
     """
 
     LAYOUT = Layout(GrantRow.LAYOUT.size + AccountRow.LAYOUT.size, grant=id_at(0))
@@ -50,32 +50,32 @@ class GrantState:
 
     @classmethod
     def decode(cls, data: bytes) -> Self:
-        """Reads a grant and its account, back to back.
+        """Decodes a grant row followed by its account row.
 
         Raises:
-            RowError: They are none.
+            RowError: The data is invalid.
         """
         middle = GrantRow.LAYOUT.size
         return cls(GrantRow.decode(data[:middle]), AccountRow.decode(data[middle:]))
 
     @property
     def grant(self) -> GrantId:
-        """Its id."""
+        """The grant's ID."""
         return self.terms.grant
 
     @property
     def sponsor(self) -> PrincipalId:
-        """The principal that gave it."""
+        """The principal that funds the grant."""
         return self.account.owner
 
     @property
     def left(self) -> int:
-        """How much is left for new holds."""
+        """The amount still available, or 0 if the grant has ended."""
         return self.account.available if self.terms.is_open else 0
 
     @property
     def held(self) -> int:
-        """How much is on hold."""
+        """The amount currently reserved by holds."""
         return self.account.debits_pending
 
 
@@ -84,7 +84,7 @@ class Grants(
     read=(GrantState, GET_GRANTS, ledger_pb2.GetGrantsRequest),
     lists="the grants by and to a principal, with the ended ones that the ledger remembers",
 ):
-    """Makes, lists and ends grants, and states relations."""
+    """Creates, lists and revokes grants, which subsidize another principal's usage."""
 
     def _rows_per_page(self) -> int:
         return limits.GRANTS_PER_PAGE
@@ -110,42 +110,47 @@ class Grants(
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Created[GrantId]:
-        """Sets money aside for a principal. Signed by an OWNER key of the pool's owner.
+        """Creates a grant that pays a share of the grantee's usage.
+
+        Requires an OWNER key of the pool's owner.
 
         Args:
-            pool: The account that gives the money, and gets back what is left.
-            grantee: The principal whose holds and usage it pays for; it never pays the grantee.
-            amount: In the smallest step of the pool's unit.
-            ends_in_s: When it expires, seconds from now: 1 s to 1,100 days.
-            ratio: The share of each charge that it pays: above 0, at most 1, in millionths.
-            cap: The most that it pays of one charge; 0 for no cap.
-            priority: Grants with a lower number pay first; then those that end first.
-            providers: A list of principals: it pays only these.
-            models: A list of model names: it pays only for these, at charges that a card prices.
-            regions: A list of region names, likewise.
-            registrar: The principal whose statements keep it from paying relations of the grantee.
-            exclusivity: 16 bytes that no other open grant to the grantee may have.
-            reference: Your own id, a text or a number below 2**128.
-            unique: Makes `reference` the idempotency key.
-            idempotency_key: A reference that this principal cannot use again; for 100 days, unless
-                `client.status()` says otherwise.
-            signer: The sponsor.
-            deadline_s: When to give up.
+            pool: The account that funds the grant and receives any remainder.
+            grantee: The principal whose holds and usage are subsidized. It is never paid directly.
+            amount: The total, in the minor units of the pool's unit.
+            ends_in_s: Seconds until the grant expires, from 1 second to 1,100 days.
+            ratio: The share of each charge to pay: above 0 and at most 1, with up to six decimals.
+            cap: The maximum to pay per charge, or 0 for no cap.
+            priority: Grants with a lower number pay first. Ties go to the earliest expiry.
+            providers: The ID of a list of principals, which are the only allowed payees.
+            models: The ID of a list of models. Only charges priced by a rate card for these
+                qualify.
+            regions: The ID of a list of regions, which restricts charges in the same way.
+            registrar: A principal that declares related parties. The grant does not pay payees
+                related to the grantee.
+            exclusivity: A 16-byte tag that no other open grant to this grantee may share.
+            reference: Your own ID for the grant: a string, or an integer below 2**128.
+            unique: Whether to use `reference` as the idempotency key.
+            idempotency_key: A reference that this principal cannot reuse, by default for 100 days.
+                See `client.status()`.
+            signer: The sponsor's signer.
+            deadline_s: Timeout in seconds.
 
         Returns:
-            The grant's id, which is also that of its account.
+            The grant's ID, which is also its account's ID.
 
         Raises:
             AccountNotFound: The pool is not the signer's.
-            PrincipalNotFound: There is no such grantee or registrar.
-            ListNotFound: There is no such list.
+            PrincipalNotFound: The grantee or the registrar does not exist.
+            ListNotFound: A list does not exist.
             AccountRefused: The pool is frozen, closed, or not an ordinary account.
-            GrantRefused: Another open grant has the exclusivity, or the grantee is the registrar.
-            HoldRefused: It would end too soon or too late.
-            CapExceeded: The grantee has 64 open grants, or the signer too many accounts.
+            GrantRefused: Another open grant has this exclusivity tag, or the grantee is the
+                registrar.
+            HoldRefused: The expiry is too soon or too late.
+            CapExceeded: The grantee has 64 open grants, or the signer has too many accounts.
             InsufficientFunds: The pool's balance is too low.
             FundsHeld: The balance is sufficient, but part of it is on hold.
-            ReferenceUsed: The idempotency key was used before.
+            ReferenceUsed: The idempotency key was already used.
         """
         reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
         record = build(
@@ -174,19 +179,19 @@ class Grants(
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
-        """Ends a grant: what is not on hold goes back to its pool. Signed by an OWNER key.
+        """Ends a grant and returns its unreserved funds to the pool.
 
-        What is on hold can still be captured, and otherwise goes back when its hold ends.
+        Requires an OWNER key. Funds on hold can still be captured, and otherwise return when the
+        hold closes.
 
         Args:
-            grant: The grant.
-            signer: The sponsor or the grantee. (The sponsor, on a ledger that follows version 1 of
-                the rules.)
-            deadline_s: When to give up.
+            grant: The grant's ID.
+            signer: The sponsor or the grantee. Under rules version 1, only the sponsor.
+            deadline_s: Timeout in seconds.
 
         Raises:
-            GrantNotFound: There is no such grant by or to the signer.
-            GrantRefused: It has ended, or the signer may not end it.
+            GrantNotFound: The grant does not exist, or the signer is not a party to it.
+            GrantRefused: The grant has already ended, or the signer may not end it.
         """
         grant = self._ids.plain(GrantId, grant)
         return await self._connection.send(build(ClawBack, grant), signer, deadline_s)
@@ -198,18 +203,20 @@ class Grants(
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Created[ListId]:
-        """Registers a set of ids for good. Signed by an OWNER key.
+        """Registers a list of IDs that restricts a grant's providers, models or regions.
+
+        Lists are permanent. Requires an OWNER key.
 
         Args:
-            ids: 1 to 256 principals or names, in any order; repeated ones count once.
-            signer: The owner of the list.
-            deadline_s: When to give up.
+            ids: 1 to 256 principal or name IDs, in any order. Duplicates are ignored.
+            signer: The list's owner.
+            deadline_s: Timeout in seconds.
 
         Returns:
-            The list's id.
+            The list's ID.
 
         Raises:
-            CapExceeded: The signer has 64 lists.
+            CapExceeded: The signer already has 64 lists.
         """
         record = build(List, tuple(sorted(set(ids))))
         return await self._connection.create(ListId, record, signer, deadline_s)
@@ -223,24 +230,24 @@ class Grants(
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
-        """States that two principals are related, or no longer are. Signed by a registrar's OWNER.
+        """Declares that two principals are related, or withdraws the declaration.
 
-        Grants that name this registrar then pay neither of the two for what the other one sells.
-        Existing holds do not change.
+        Grants that name the signer as registrar do not subsidize purchases between related
+        principals. Existing holds are unaffected. Requires an OWNER key.
 
         Args:
-            first: A principal.
-            second: Another; their order does not matter.
-            related: Whether they are related from now on.
-            signer: The registrar; neither of the two.
-            deadline_s: When to give up.
+            first: One of the principals.
+            second: The other principal. The order does not matter.
+            related: True to declare the relation, or False to withdraw it.
+            signer: The registrar, which must not be either principal.
+            deadline_s: Timeout in seconds.
 
         Raises:
-            PrincipalNotFound: There is no such principal.
-            AlreadyExists: The signer has already stated this relation.
-            RelationNotFound: The signer states no such relation.
-            GrantRefused: The signer is one of them.
-            CapExceeded: The signer states too many relations.
+            PrincipalNotFound: A principal does not exist.
+            AlreadyExists: The signer has already declared this relation.
+            RelationNotFound: The signer has not declared this relation.
+            GrantRefused: The signer is one of the two principals.
+            CapExceeded: The signer has declared too many relations.
         """
         first = self._ids.principal(first)
         second = self._ids.principal(second)

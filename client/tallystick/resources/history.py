@@ -1,9 +1,9 @@
-"""`client.history`: reads an account's history, page by page, as an iterator, and as it grows.
+"""Account history: `client.history`.
 
 async for record in client.history("alice.usd"): ...
 async for record in client.history.watch("alice.usd"): ...
 paid_twice = await client.history.repeated("alice.usd", "alice.eur")
-async for record in client.history.of_ledger(signer=auditor): ...  # what happened to anybody
+async for record in client.history.of_ledger(signer=auditor): ...  # all accounts
 """
 
 from collections.abc import AsyncGenerator, Sequence
@@ -26,10 +26,10 @@ from tallystick_proto.v1 import ledger_pb2
 
 
 class History(Resource):
-    """Reads histories, with keys of the account's owner or AUDIT keys.
+    """Lists and watches the records of accounts.
 
-    For all other keys the history is empty, like that of an account that does not exist. `wanted`
-    selects a part of it; None stands for all.
+    Requires a key of the account's owner, or an AUDIT key. Other keys see an empty history, as if
+    the account did not exist. `wanted` is an optional filter.
     """
 
     def __call__(
@@ -42,9 +42,10 @@ class History(Resource):
         with_conts: bool = False,
         signer: Signer | SigningKey | None = None,
     ) -> AsyncGenerator[HistoryRecord, None]:
-        """Iterates over an account's history, and reads a page when it needs one.
+        """Iterates over an account's records, newest first by default.
 
-        Arguments and errors are those of `page`. Records that are ordered meanwhile may be missing.
+        Pages are fetched on demand. Records committed during the iteration may be missed. See
+        `page` for arguments and errors.
         """
         account = self._ids.account(account)
         return Paged(
@@ -90,25 +91,27 @@ class History(Resource):
         signer: Signer | SigningKey | None = None,
         deadline_s: float | None = None,
     ) -> RecordPage:
-        """Reads one page of an account's history.
+        """Returns one page of an account's history.
 
         Args:
-            account: Its id, 16 bytes.
-            wanted: Which part to read.
-            oldest_first: Whether the oldest record comes first, and not the newest.
-            page_size: The most records on the page, 1 to 1,000. A page can have fewer, even none,
-                although more follow.
-            page_token: That of the page before, read with the same account, filter and order.
-            with_conts: Also return CONTs, such as the usage of a METER. Pages may then differ.
-            stale: Accept the answer of one node, which may be out of date.
-            signer: Whose key signs the request.
-            deadline_s: When to give up, seconds from now.
+            account: The account's ID or name.
+            wanted: An optional filter.
+            oldest_first: Whether to sort oldest first instead of newest first.
+            page_size: The maximum number of records, from 1 to 1,000. A page may be short or empty
+                even if more follow.
+            page_token: The previous page's token. The account, filter and order must be the same.
+            with_conts: Whether to include CONT records, such as a METER's usage. May change page
+                boundaries.
+            stale: Whether to accept one node's possibly outdated response.
+            signer: Signs the request.
+            deadline_s: Timeout in seconds.
 
         Raises:
-            AccessDenied: The key is not registered, not active, or reads no accounts at all.
-            ProtocolError: A node refused the request, for example the token of another list.
-            ConnectionFailed: No node answered the question.
-            InvalidArgument: No request can say this.
+            AccessDenied: The key is not registered, not active, or not allowed to read accounts.
+            ProtocolError: A node rejected the request, for example because of an invalid page
+                token.
+            ConnectionFailed: No node responded.
+            InvalidArgument: An argument is out of range.
         """
         account = self._ids.account(account)
         if not 1 <= page_size <= limits.MAX_PAGE_RECORDS:
@@ -132,20 +135,21 @@ class History(Resource):
         signer: Signer | SigningKey | None = None,
         deadline_s: float | None = None,
     ) -> AsyncGenerator[HistoryRecord, None]:
-        """Iterates over the records of all accounts, with all effects and CONTs, oldest first.
+        """Iterates over the records of the whole ledger, oldest first.
 
-        Ends with what one node has applied: to go on later, pass `from_sequence=sequence + 1` for
-        the last record. Nothing is verified: `tallystick audit` does that.
+        Includes all effects and CONT records, up to what the responding node has applied. To resume
+        later, pass the last record's `sequence + 1` as `from_sequence`. The data is not verified:
+        use `tallystick audit` for that.
 
         Args:
-            from_sequence: Where to begin.
-            signer: Whose key signs the requests: an auditor's.
-            deadline_s: When to give up a request, seconds from its start.
+            from_sequence: The first sequence number to return.
+            signer: An AUDIT key that signs the requests.
+            deadline_s: Timeout in seconds for each request.
 
         Raises:
-            AccessDenied: The key is no AUDIT key.
-            ConnectionFailed, ProtocolError: No node answered the question.
-            InvalidArgument: Records count from 1.
+            AccessDenied: The key is not an AUDIT key.
+            ConnectionFailed, ProtocolError: The read failed.
+            InvalidArgument: `from_sequence` is less than 1.
         """
         return Paged(self._parts_of_ledger(from_sequence, signer, deadline_s))
 
@@ -180,22 +184,23 @@ class History(Resource):
         until_ns: int = 0,
         signer: Signer | SigningKey | None = None,
     ) -> list[RepeatedReference]:
-        """Finds references that were used more than once, one of them with `unique`.
+        """Finds idempotency keys that the given accounts used more than once.
 
-        The ledger refuses a repeated reference only as long as it remembers the first one. This
-        reads the whole history of the accounts, a page at a time.
+        The ledger rejects a repeated key only while it remembers the first use. This scans the
+        accounts' full history for references that were used repeatedly, at least once with
+        `unique`.
 
         Args:
-            accounts: All accounts of one owner, to find references that two of them used.
-            since_ns: Ignore older records; nanoseconds since 1970.
-            until_ns: Ignore records from then on; 0 for no end.
-            signer: Whose key signs the requests.
+            accounts: Accounts of one owner. Pass all of them to find repeats across accounts.
+            since_ns: The inclusive start time, in Unix nanoseconds.
+            until_ns: The exclusive end time, or 0 for none.
+            signer: Signs the requests.
 
         Returns:
-            Each such reference with all its uses, oldest first.
+            Each repeated reference with all of its uses, oldest first.
 
         Raises:
-            AccessDenied, ProtocolError, ConnectionFailed, InvalidArgument: As `page`.
+            AccessDenied, ProtocolError, ConnectionFailed, InvalidArgument: See `page`.
         """
         found = [self._ids.account(account) for account in accounts]
         uses, part = Uses(found), wanted_uses(since_ns, until_ns)
@@ -216,21 +221,22 @@ class History(Resource):
         with_conts: bool = False,
         signer: Signer | SigningKey | None = None,
     ) -> AsyncGenerator[HistoryRecord, None]:
-        """Iterates over an account's history as it grows, oldest first, without end.
+        """Streams an account's records as they are committed.
 
-        If a node falls silent, another one continues; no record is repeated or missing. To go on
-        after a restart, pass `from_sequence=sequence + 1` for the last record that you handled.
+        The stream never ends. If a node stops responding, it continues on another without repeating
+        or skipping records. To resume after a restart, pass the last handled record's `sequence +
+        1` as `from_sequence`.
 
         Args:
-            account: Its id, 16 bytes.
-            wanted: Which part to read.
-            from_sequence: Where to begin; 0 for records from now on.
-            with_conts: Also return CONTs.
-            signer: Whose key signs the request.
+            account: The account's ID or name.
+            wanted: An optional filter.
+            from_sequence: The first sequence number to return, or 0 for new records only.
+            with_conts: Whether to include CONT records.
+            signer: Signs the request.
 
         Raises:
-            AccessDenied: The key may not, or no longer, read.
-            ConnectionFailed: No node has answered for the client's `read_deadline_s`.
+            AccessDenied: The key is not, or is no longer, allowed to read.
+            ConnectionFailed: No node responded within the client's `read_deadline_s`.
         """
         account = self._ids.account(account)
         request = ledger_pb2.WatchRequest(

@@ -1,17 +1,16 @@
-"""`client.holds`: reserves money for a payee before it is earned.
+"""Holds, which reserve funds for a payee before they are earned: `client.holds`.
 
     async with client.holds.reserve(mine, theirs, 4_000, payee=provider) as hold:
         await hold.capture(1_250)
         await hold.extend(2_000, expires_in_s=60)
 
-A hold ends by a final capture, by a release, or when it expires. Captures name the total so far, so
-that a repeated capture bills nothing twice. The ledger forgets a hold an hour after its end, and
-then refuses captures.
+A hold closes on a final capture, on release, or at expiry. Captures are cumulative, so repeating
+one never charges twice. The ledger prunes a hold an hour after it closes.
 
-If you learn the cost of a response only while it streams, report it with `observe`, as the example
-in `tallystick.holding.sizing` does; for a hold with a rate card, report counts: `observe_usage`.
+If a response's cost is only known as it streams, report it with `observe` (see
+`tallystick.holding.sizing`), or with `observe_usage` for a hold with a rate card.
 
-The payer (an OWNER or SPEND key) makes and extends holds; the payee (OWNER or METER) captures and
+The payer (an OWNER or SPEND key) creates and extends holds. The payee (OWNER or METER) captures and
 releases them.
 
 | who runs the block | signer | payee | what it does |
@@ -80,15 +79,14 @@ _SAME_EXPIRY = TimestampNs(0)
 _NO_MANDATE = MandateId(NO_ID)
 
 
-# By how much this process's clock may be ahead of log time when it says how old a hold can be.
+# The allowance for the local clock being ahead of log time when computing a hold's maximum age.
 _CLOCK_MARGIN_NS: Final = 600_000_000_000
 
 
 class Holds(Resource):
-    """Makes and extends holds for the payer; captures and releases them for the payee."""
+    """Reserves funds for a payee, and captures or releases them."""
 
     def __init__(self, connection: Connection) -> None:
-        """Made by the client."""
         super().__init__(connection)
         self._catalogue = CardReader(connection)
 
@@ -114,56 +112,57 @@ class Holds(Resource):
         valid_for_s: float | None = None,
         deadline_s: float | None = None,
     ) -> "Reservation":
-        """Reserves up to `maximum` of an account for a payee. Signed by the payer.
+        """Places a hold that reserves up to `maximum` for a payee, as the payer.
 
-        With an `AsyncClient`, `await` the result for a `Hold`. Or use it in `with` (`async with`),
-        which ends the hold with the block, even after an error or a cancellation: it captures what
-        was observed and releases the rest. Without `payee`, the rest returns when the hold expires.
+        With an `AsyncClient`, await the result to get a `Hold`. Or use it in `with` (`async with`),
+        which captures the observed usage and releases the rest on exit, even after an error or
+        cancellation. Without `payee`, the rest is returned when the hold expires.
 
         Args:
-            payer_account: The account that pays, of the signer's principal or of the mandate.
-            payee_account: The account that may be paid.
-            maximum: The most that can be captured, in the unit's smallest step.
-            expires_in_s: Seconds until the hold expires and the rest returns; at least 1.
-            expires_at_ns: The same as a time, nanoseconds since 1970; wins over `expires_in_s`.
-            reference: Your own id, a text or a number below 2**128.
-            unique: Makes `reference` the idempotency key.
-            idempotency_key: A reference that this principal cannot use again; for 100 days, unless
-                `client.status()` says otherwise.
-            sizing: Reserve less at first, and more when needed, up to `maximum`; see
-                `tallystick.holding.sizing`. None for the whole maximum at once.
-            payee: Signs captures and the release, if this process has that key too.
-            terms: The card, model, tiers and regions that price it; None for a flat hold, where
-                the payee names amounts. With a quote: `quote.terms(model)`.
-            quote: The quote that the terms name; it is sent along, because the ledger needs it the
-                first time.
-            mandate: Allows the payee to sign, who then needs no key of the payer. It takes `terms`
-                and rules version 3. A hold expires within an hour, and no later than its mandate.
-            destination: Whom the payee is to pay on another ledger. It takes a flat hold without
-                `sizing`, and rules version 3. Nobody can extend it, and no block ends it.
-            note_id: Receives the hold's id before anything is sent, so that a journal has it
-                whatever happens then. If it is called again, the hold before was not made. It must
-                return quickly, and not use the client; if it raises an error, nothing is sent.
-            signer: The payer, or the payee under a mandate.
-            valid_for_s: How long the ledger may still make the hold; None for the client's default.
-            deadline_s: When to give up.
+            payer_account: The account to debit: the signer's, or the mandate's.
+            payee_account: The account to credit.
+            maximum: The most that can be captured, in minor units.
+            expires_in_s: Seconds until the hold expires and uncaptured funds return. At least 1.
+            expires_at_ns: The expiry in Unix nanoseconds. Overrides `expires_in_s`.
+            reference: Your own ID for the hold: a string, or an integer below 2**128.
+            unique: Whether to use `reference` as the idempotency key.
+            idempotency_key: A reference that this principal cannot reuse, by default for 100 days.
+                See `client.status()`.
+            sizing: A strategy that reserves less at first and grows up to `maximum`. See
+                `tallystick.holding.sizing`. By default the full maximum is reserved.
+            payee: The payee's signer, for captures and the release, if this process has it.
+            terms: The rate card, model, tiers and regions that price the hold. With a quote, use
+                `quote.terms(model)`. None creates a flat hold, where the payee states amounts.
+            quote: The quote that `terms` refers to. The ledger needs it on first use.
+            mandate: Lets the payee sign instead of the payer. Requires `terms` and rules version 3.
+                The hold must expire within an hour, and no later than the mandate.
+            destination: The account on another ledger that the payee must pay. Requires a flat hold
+                without `sizing`, and rules version 3. The hold is never extended or auto-closed.
+            note_id: A callback that receives the hold's ID before anything is sent, for journaling.
+                A second call means that the previous hold was not created. It must return quickly
+                and must not use the client. If it raises, nothing is sent.
+            signer: The payer's signer, or the payee's under a mandate.
+            valid_for_s: The envelope's lifetime in seconds. Defaults to the client's setting.
+            deadline_s: Timeout in seconds.
 
         Raises:
-            AccountNotFound: One of the accounts does not exist, or the first is not the signer's.
-            AccountRefused: One is frozen, closed, of another unit, or a unit's issuance account.
-            InsufficientFunds: The balance is too low, even for the least that `sizing` tries.
+            AccountNotFound: An account does not exist, or `payer_account` is not the signer's.
+            AccountRefused: An account is frozen, closed, in a different unit, or an issuance
+                account.
+            InsufficientFunds: The balance is too low, even for the smallest amount `sizing` tries.
             FundsHeld: The balance is sufficient, but part of it is on hold.
-            HoldRefused: The expiry is too soon or too far (EXPIRY_INVALID).
-            ClaimOpen: The account owes the payee; see `client.claims`.
+            HoldRefused: The expiry is too soon or too late (EXPIRY_INVALID).
+            ClaimOpen: The account has an unpaid claim from this payee. See `client.claims`.
             CapExceeded: The payer has too many open holds.
-            ReferenceUsed: The idempotency key was used before.
-            CardNotFound: With `terms`: there is no such published card.
-            CardRefused: It is not the payee's, or not in force.
+            ReferenceUsed: The idempotency key was already used.
+            CardNotFound: The card in `terms` does not exist or is not published.
+            CardRefused: The card is not the payee's, or is not in effect.
             NotPriced: The card has no price for the model.
-            QuoteNotFound: The quote is for somebody else, or was not sent along.
-            QuoteRefused: It has expired, its provider did not sign it, or its cap is too small.
-            MandateNotFound: The signer has no such mandate.
-            MandateRefused: It has ended, or allows no more. What its open holds may cost counts.
+            QuoteNotFound: The quote is for another principal, or was not attached.
+            QuoteRefused: The quote has expired, has an invalid signature, or its cap is too low.
+            MandateNotFound: The mandate does not exist or is not the signer's.
+            MandateRefused: The mandate has ended, or its cap would be exceeded, counting open
+                holds.
         """
         reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
         mandate = self._ids.plain(MandateId, mandate)
@@ -202,7 +201,7 @@ class Holds(Resource):
         valid_for_s: float | None,
         deadline_s: float | None,
     ) -> "Hold":
-        """Reserves the suggested amount, and retries with less if the balance is too low."""
+        """Places the hold, retrying with smaller amounts if funds are insufficient."""
         size, time = sizing.first(worst.payee_account, worst.maximum), TimeLeft(deadline_s)
         while True:
             fill = partial(pin, replace(worst, maximum=Amount(size)))
@@ -229,7 +228,10 @@ class Holds(Resource):
         record: Reserve,
         draft: Draft,
     ) -> tuple[HoldId, Reserve]:
-        """Adds the record. A life in seconds counts from the making of the draft."""
+        """Adds the RESERVE to a draft, and returns the hold's ID and the final record.
+
+        `life_s` is counted from when the draft is built.
+        """
         if life_s is not None:
             record = build(replace, record, expires_at_ns=self._connection.time_in(life_s))
         hold = HoldId(draft.add_creating(record))
@@ -247,24 +249,24 @@ class Holds(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> "Reservation":
-        """Serves a request under a hold that the payer has made. Signed by the payee.
+        """Returns the payee's handle to a hold that the payer placed in another process.
 
-        Use the result like that of `reserve`. When `observe` needs more money, it asks the payer,
-        and then reads the hold from the ledger instead of trusting the answer. Only the payer can
-        extend the expiry, `hold.expires_at_ns`.
+        Use the result like that of `reserve`. When `observe` needs more funds, it calls
+        `ask_payer`, and then rereads the hold from the ledger instead of trusting the payer. Only
+        the payer can extend `hold.expires_at_ns`.
 
         Args:
-            hold: Its id, which the payer has sent.
-            ceiling: The most that the request can cost.
-            sizing: How much to ask for, and when; its `first` is not used.
-            ask_payer: Asks the payer to extend a hold by an amount, and waits for the answer.
-            signer: The payee.
-            deadline_s: When to give up reading the hold.
+            hold: The hold's ID, as sent by the payer.
+            ceiling: The request's maximum possible cost.
+            sizing: Decides when to request more funds, and how much. Its `first` is not used.
+            ask_payer: A callback that asks the payer to increase a hold by an amount, and waits.
+            signer: The payee's signer.
+            deadline_s: Timeout in seconds for reading the hold.
 
         Raises:
-            LookupError: The payee can read no such hold.
-            InvalidArgument: The hold has ended.
-            AccessDenied, ConnectionFailed, ProtocolError: No node answered the question.
+            LookupError: The hold does not exist, or the payee cannot read it.
+            InvalidArgument: The hold is closed.
+            AccessDenied, ConnectionFailed, ProtocolError: The read failed.
         """
         hold = self._ids.plain(HoldId, hold)
         payee = self._connection.signers.default if signer is None else signer
@@ -287,7 +289,8 @@ class Holds(Resource):
             Reserve, row.payer_account, row.payee_account, row.maximum, row.expires_at_ns
         )
         tariff = None if terms is None else tariff_of(terms, row.created_at_ns)
-        if tariff is not None and row.mode is not ReserveMode.CARD:  # the row names the quote
+        # priced by a quote, which this process does not have
+        if tariff is not None and row.mode is not ReserveMode.CARD:
             tariff = replace(tariff, card=CardId(NO_ID))
         made = Hold(
             self, hold, record, None, payer=None, payee=payee, ask_payer=ask_payer, tariff=tariff
@@ -307,26 +310,27 @@ class Holds(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
-        """Raises a hold's maximum, extends its expiry, or both. Signed by the payer.
+        """Increases a hold's amount, extends its expiry, or both, as the payer.
 
         Args:
-            hold: Its id.
-            additional: How much to add to its maximum, in the unit's smallest step; can be 0.
-            expires_in_s: Seconds from now until the hold expires.
-            expires_at_ns: The same as a time, nanoseconds since 1970; wins over `expires_in_s`.
-                With neither, the expiry does not change.
-            under_mandate: Whether the payee signs, who made the hold under a mandate.
-            signer: The payer, or that payee.
-            deadline_s: When to give up.
+            hold: The hold's ID.
+            additional: The amount to add, in minor units. May be 0.
+            expires_in_s: The new expiry, in seconds from now.
+            expires_at_ns: The new expiry in Unix nanoseconds. Overrides `expires_in_s`. If both are
+                None, the expiry is unchanged.
+            under_mandate: Whether the signer is a payee that created the hold under a mandate.
+            signer: The payer's signer, or the payee's under a mandate.
+            deadline_s: Timeout in seconds.
 
         Raises:
-            InvalidArgument: Neither an amount nor an expiry.
-            HoldNotFound: The signer has no such hold, or it ended some time ago.
-            HoldExpired: It has expired.
-            HoldRefused: It has ended, the signer is the payee, or the expiry is earlier than
-                before, too soon or too far from the hold's beginning (EXPIRY_INVALID).
+            InvalidArgument: Neither an amount nor an expiry was given.
+            HoldNotFound: The hold is not the signer's, or was closed some time ago.
+            HoldExpired: The hold has expired.
+            HoldRefused: The hold is closed, or the signer is the payee. Or the new expiry is
+                earlier than the old one, too soon, or too long after the hold began
+                (EXPIRY_INVALID).
             AccountRefused: One of the accounts is frozen or closed.
-            InsufficientFunds: The balance is too low, even counting what is on hold.
+            InsufficientFunds: The balance is too low, even including held funds.
             FundsHeld: The balance is sufficient, but part of it is on hold.
         """
         hold = self._ids.plain(HoldId, hold)
@@ -351,27 +355,31 @@ class Holds(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
-        """Charges a hold. Signed by the payee. Completes even if the caller is cancelled meanwhile.
+        """Captures a cumulative amount from a hold, as the payee.
+
+        The capture completes even if the calling task is cancelled.
 
         Args:
-            hold: Its id.
-            amount: The total *so far*, with earlier captures; the ledger charges the difference.
-            final: Whether to end the hold and release the rest; only then can `amount` be 0.
-            source: Who counted the usage.
-            occurred_at_ns: When it was used, nanoseconds since 1970; 0 for unknown.
-            usage: For a hold with `terms`: everything used so far, which must cost `amount`.
-            destination: That of the hold, to say that it is paid. It takes `final` and `delivered`.
-            delivered: The sequence number of the transfer that paid it on the other ledger.
-            signer: The payee.
-            deadline_s: When to give up.
+            hold: The hold's ID.
+            amount: The total so far, including earlier captures. The ledger charges the difference.
+            final: Whether to close the hold and release the rest. Required if `amount` is 0.
+            source: The party that counted the usage.
+            occurred_at_ns: When the usage occurred, in Unix nanoseconds, or 0 if unknown.
+            usage: For a hold with `terms`, the cumulative usage, which must cost exactly `amount`.
+            destination: The hold's destination, to report it as paid. Requires `final` and
+                `delivered`.
+            delivered: The sequence number of the transfer on the other ledger.
+            signer: The payee's signer.
+            deadline_s: Timeout in seconds.
 
         Raises:
-            HoldNotFound: The signer has no such hold, or it ended some time ago.
-            HoldExpired: It has expired, and with a debt limit also the grace for a last capture.
-            HoldRefused: It has ended, the amount is lower than before or above the maximum, the
-                signer is the payer, or the destination is not the hold's.
+            HoldNotFound: The hold is not the signer's, or was closed some time ago.
+            HoldExpired: The hold has expired, including the grace period of a hold with a debt
+                limit.
+            HoldRefused: The hold is closed, the amount decreased or exceeds the maximum, the signer
+                is the payer, or the destination does not match.
             AccountRefused: The payee's account is frozen or closed.
-            PriceRefused: The usage costs another amount, or its tier or region was not agreed.
+            PriceRefused: The usage does not cost `amount`, or its tier or region is not allowed.
             NotPriced: The card has no price for a meter that was used.
         """
         hold = self._ids.plain(HoldId, hold)
@@ -396,27 +404,28 @@ class Holds(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Priced:
-        """Charges a priced hold for its usage, by the card or quote that it names.
+        """Prices cumulative usage with the hold's terms and captures the cost.
 
-        Completes even if the caller is cancelled meanwhile. For a hold of this process,
-        `hold.observe_usage` does the same without reading the hold.
+        The capture completes even if the calling task is cancelled. If you have a `Hold` object,
+        `hold.observe_usage` avoids reading the hold from the ledger.
 
         Args:
-            hold: Its id.
-            usage: Everything used *so far*, as `input=1500,output=200`.
-            tier: The service tier that served it.
-            region: The region that served it; empty if the card does not distinguish regions.
-            final: Whether to end the hold and release the rest.
-            source: Who counted the usage.
-            occurred_at_ns: When it was used, nanoseconds since 1970; 0 for unknown.
-            quote: For a hold under a quote: that quote.
-            signer: The payee.
-            deadline_s: When to give up each request, and the envelope.
+            hold: The hold's ID.
+            usage: The cumulative usage, such as `input=1500,output=200`.
+            tier: The service tier.
+            region: The serving region. Leave it empty if the card has no regional prices.
+            final: Whether to close the hold and release the rest.
+            source: The party that counted the usage.
+            occurred_at_ns: When the usage occurred, in Unix nanoseconds, or 0 if unknown.
+            quote: The hold's quote, if it is priced by one.
+            signer: The payee's signer.
+            deadline_s: Timeout in seconds for each request.
 
         Raises:
-            LookupError: This key can read no such hold, or no card prices it and not this quote.
-            Unpriced: The card has no price for a part of the usage; nothing was sent.
-            TallystickError: As for `capture`.
+            LookupError: The key cannot read the hold, the hold is flat, or its quote was not
+                passed.
+            Unpriced: The card has no price for part of the usage. Nothing was sent.
+            TallystickError: See `capture`.
         """
         hold = self._ids.plain(HoldId, hold)
         counted = parse_usage(usage) if isinstance(usage, str) else usage
@@ -464,14 +473,15 @@ class Holds(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
-        """Ends a hold and releases what was not captured. Signed by the payee.
+        """Closes a hold and returns the uncaptured funds to the payer, as the payee.
 
-        `reason` is a `ReturnReason` or another number up to 65,535; all but 0 take rules version 3.
+        `reason` is a `ReturnReason` or any number up to 65,535. A nonzero reason requires rules
+        version 3.
 
         Raises:
-            HoldNotFound: The signer has no such hold, or it ended some time ago.
-            HoldExpired: It has expired.
-            HoldRefused: It has ended, or the signer is the payer.
+            HoldNotFound: The hold is not the signer's, or was closed some time ago.
+            HoldExpired: The hold has expired.
+            HoldRefused: The hold is closed, or the signer is the payer.
         """
         hold = self._ids.plain(HoldId, hold)
         work = self._connection.send(build(Release, hold, reason), signer, deadline_s)
@@ -486,9 +496,10 @@ class Holds(Resource):
         signer: Signer | SigningKey | None = None,
         deadline_s: float | None = None,
     ) -> list[HoldRow | None]:
-        """Reads holds of the payer or payee. The ledger forgets ended ones after an hour.
+        """Retrieves holds in order, with None for any that the key cannot read.
 
-        Arguments and errors: as `accounts.get_many`.
+        Available to the payer and the payee. Closed holds are pruned after an hour. See
+        `accounts.get_many` for arguments and errors.
         """
         options = ledger_pb2.ReadOptions(stale=stale, at_least_sequence=at_least_sequence)
         ids = [self._ids.plain(HoldId, hold) for hold in holds]
@@ -502,20 +513,19 @@ class Holds(Resource):
         signer: Signer | SigningKey | None = None,
         deadline_s: float | None = None,
     ) -> list[HoldRow]:
-        """Lists the open holds of an account, the oldest first. For its owner's keys.
+        """Lists the open holds in which an account is payer or payee, oldest first.
 
-        The account can be the payer or the payee: see `payer_account` and `payee_account`.
-
-        An expired hold stays in the list until log time has passed its expiry.
+        Requires a key of the account's owner. An expired hold stays listed until log time passes
+        its expiry.
 
         Args:
-            account: The payer's or the payee's.
-            signer: Whose key signs the requests; None for the client's read key or signer.
-            deadline_s: When to give up each of them, seconds from now.
+            account: The payer's or the payee's account.
+            signer: Signs the requests. Defaults to the client's read key or signer.
+            deadline_s: Timeout in seconds for each request.
 
         Raises:
-            LookupError: This key can read no such account.
-            ConnectionFailed, AccessDenied, ProtocolError: No node answered the question.
+            LookupError: The account does not exist, or the key cannot read it.
+            ConnectionFailed, AccessDenied, ProtocolError: The read failed.
         """
         account = self._ids.account(account)
         row = await Accounts(self._connection).get(account, signer=signer, deadline_s=deadline_s)
@@ -545,10 +555,10 @@ class Holds(Resource):
         signer: Signer | SigningKey | None = None,
         deadline_s: float | None = None,
     ) -> list[TermsRow | None]:
-        """Reads the terms of priced holds, for the payer or payee.
+        """Retrieves the pricing terms of holds, for the payer or the payee.
 
         Returns:
-            In the order of `holds`; None for a hold without a card, or that this key cannot read.
+            The terms in order, with None for a flat hold or one that the key cannot read.
         """
         ids = [self._ids.plain(HoldId, hold) for hold in holds]
         return [
@@ -557,7 +567,7 @@ class Holds(Resource):
 
 
 class BlockingHolds(Blocking[Holds]):
-    """`client.holds` of a `Client`."""
+    """The blocking version of `client.holds`."""
 
     reserve = opens(Holds.reserve)
 
@@ -571,9 +581,9 @@ class BlockingHolds(Blocking[Holds]):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> BlockingHold:
-        """Serves a request under a hold that the payer has made; as for `AsyncClient`.
+        """Returns the payee's handle to a hold that the payer placed in another process.
 
-        `ask_payer` runs in a thread of its own.
+        Works like `AsyncClient.holds.serve`. `ask_payer` runs in a separate thread.
         """
 
         async def asked(hold: HoldId, amount: int) -> None:

@@ -1,11 +1,11 @@
-"""`client.keys`: adds, delegates, replaces and revokes the keys of a principal, and recovers it.
+"""Signing keys: `client.keys`.
 
-A RECOVERY key is added beforehand and kept apart from daily use. It announces a new OWNER key,
-which takes the place of all others once a delay has passed. Until then an OWNER key that is not
-lost after all can veto, which revokes the RECOVERY key. See docs/guides/keys.md.
+For key recovery, add a RECOVERY key in advance and store it separately. It can announce a new OWNER
+key, which replaces all others after a delay. Until then, any OWNER key can veto, which revokes the
+RECOVERY key. See docs/guides/keys.md.
 
-Agents get SPEND keys of their own under one another: what a key spends counts for it and for all
-above. See docs/guides/limits.md.
+AI agents get their own SPEND keys, arranged in a hierarchy. A key's spending counts against its own
+limits and those of all its ancestors. See docs/guides/limits.md.
 """
 
 from dataclasses import replace
@@ -28,7 +28,7 @@ _NEVER = TimestampNs(0)
 
 
 class Keys(Resource):
-    """Keys of the signer's principal."""
+    """Lists, adds, rotates, revokes and recovers a principal's keys."""
 
     async def __call__(
         self,
@@ -40,22 +40,24 @@ class Keys(Resource):
         signer: Signer | SigningKey | None = None,
         deadline_s: float | None = None,
     ) -> list[KeyRow]:
-        """Lists all keys that a principal ever had, oldest first: also those that a thief added.
+        """Lists every key that a principal has ever had, oldest first.
+
+        Use this to detect keys that an attacker added.
 
         Args:
-            principal: Its id, 16 bytes; None for the signer's. Only AUDIT keys can name another.
-            at: As they stood behind the record with this sequence number; None for today.
-            stale: Accept the answer of one node, which may be out of date.
+            principal: Defaults to the signer's principal. Only AUDIT keys can list another's.
+            at: Show the keys as of the record with this sequence number. Defaults to now.
+            stale: Whether to accept one node's possibly outdated response.
             at_least_sequence: Wait until the node has applied this sequence number.
-            signer: Whose key signs the request; None for the client's read key or signer.
-            deadline_s: When to give up, seconds from now.
+            signer: Signs the request. Defaults to the client's read key or signer.
+            deadline_s: Timeout in seconds.
 
         Returns:
-            Each with its scope, its end, and the records that registered and revoked it. An end
-            that a later rotation brought forward is the later one, whatever `at` says.
+            Each key with its scope, its expiry, and the records that registered and revoked it. The
+            expiry is always the current one, even if a rotation changed it after `at`.
 
         Raises:
-            ConnectionFailed, AccessDenied, ProtocolError: No node answered the question.
+            ConnectionFailed, AccessDenied, ProtocolError: The read failed.
         """
         whose = self._connection.whose(principal, signer)
         options = ledger_pb2.ReadOptions(stale=stale, at_least_sequence=at_least_sequence)
@@ -75,25 +77,26 @@ class Keys(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
-        """Gives the signer's principal one more key. Signed by an OWNER key (AUDIT: by OPERATE).
+        """Registers an additional key for the signer's principal.
+
+        Requires an OWNER key, or an OPERATE key to add an AUDIT key.
 
         Args:
-            key: The new key; it proves here that it is possessed.
-            scope: OWNER, SPEND or METER; READ for one that only sees what is its principal's;
-                RECOVERY for one that is kept for the day on which the OWNER key is lost. Operators
-                add AUDIT for one that sees everything, REGISTER for one that signs customers up,
-                and OPERATE for one more of their own.
-            until_ns: When its time ends, nanoseconds since 1970; 0 for never.
-            signer: Its principal gets the key.
-            deadline_s: When to give up.
+            key: The new key, which signs a proof of possession.
+            scope: OWNER, SPEND, METER, READ (reads the principal's own data) or RECOVERY (replaces
+                a lost OWNER key). Operators can add AUDIT (reads everything), REGISTER (onboards
+                customers) and OPERATE.
+            until_ns: The key's expiry in Unix nanoseconds, or 0 for none.
+            signer: A key of the principal that gets the new key.
+            deadline_s: Timeout in seconds.
 
         Returns:
-            The receipt. Where several operators have to agree on the key, it may not sign or read
-            before `missing_signatures` more of them have signed: see `client.orders`.
+            The receipt. If the key needs operators' approval, it cannot be used until
+            `missing_signatures` more operators have signed. See `client.orders`.
 
         Raises:
-            AlreadyExists: The key is registered.
-            HoldRefused: `until_ns` has passed (EXPIRY_INVALID).
+            AlreadyExists: The key is already registered.
+            HoldRefused: `until_ns` is in the past (EXPIRY_INVALID).
             CapExceeded: The principal has too many keys.
         """
         principal = self._connection.signers.get(signer).principal
@@ -110,22 +113,23 @@ class Keys(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
-        """Replaces the signing key by `key`, which gets its scope and its end.
+        """Replaces the signing key with a new key that has the same scope and expiry.
 
-        The client signs with the new key from then on, if the old one was its signer's. A key is
-        replaced once. (By version 1 of the rules more often, and the new key has no end.)
+        If the old key was the client's default signer, the client switches to the new one. A key
+        can be rotated only once. Under rules version 1 there is no such limit, and the new key
+        never expires.
 
         Args:
-            key: The key that takes over; it proves here that it is possessed.
-            overlap_until_ns: Until when the old key may sign too, nanoseconds since 1970; 0 revokes
-                it at once.
-            signer: Whose key is replaced.
-            deadline_s: When to give up.
+            key: The new key, which signs a proof of possession.
+            overlap_until_ns: When the old key stops working, in Unix nanoseconds. 0 revokes it
+                immediately.
+            signer: The key to replace.
+            deadline_s: Timeout in seconds.
 
         Raises:
-            AlreadyExists: The key is registered.
-            HoldRefused: `overlap_until_ns` has passed (EXPIRY_INVALID).
-            KeyRefused: It was replaced before, or its scope does not rotate.
+            AlreadyExists: The new key is already registered.
+            HoldRefused: `overlap_until_ns` is in the past (EXPIRY_INVALID).
+            KeyRefused: The old key was already rotated, or its scope does not allow rotation.
             CapExceeded: The principal has too many keys.
         """
         old = self._connection.signers.get(signer)
@@ -151,26 +155,26 @@ class Keys(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
-        """Revokes a key of the signer's principal, from the next record of the ledger on.
+        """Revokes a key, effective from the ledger's next record.
 
-        All keys that replaced it go too, except the one that signs. (By version 1 of the rules they
-        stay.)
+        Keys that replaced it by rotation are also revoked, except for the signing key. Under rules
+        version 1 they stay active.
 
         Args:
-            public_key: 32 bytes.
-            principal: The key's principal, if operators revoke another operator's key. None for the
-                signer's, or for an operator in the genesis.
+            public_key: The 32-byte public key to revoke.
+            principal: The key's principal, when revoking another operator's key. Not needed for the
+                signer's own keys or for a genesis operator's.
             signer: An OWNER key of the principal, or the key itself.
-            deadline_s: When to give up.
+            deadline_s: Timeout in seconds.
 
         Returns:
-            The receipt. A key of an operator is revoked once `missing_signatures` more operators
-            have signed: see `client.orders`.
+            The receipt. An operator's key is revoked once `missing_signatures` more operators have
+            signed. See `client.orders`.
 
         Raises:
-            KeyNotFound: The principal has no such key.
-            KeyRefused: It is revoked already, or the last OWNER key.
-            RecoveryRefused: It began a recovery that is pending, which only `veto` ends.
+            KeyNotFound: The key is not registered to the principal.
+            KeyRefused: The key is already revoked, or is the last OWNER key.
+            RecoveryRefused: The key started a pending recovery. Use `veto` instead.
         """
         public_key = self._ids.plain(PublicKey, public_key)
         signers = self._connection.signers
@@ -189,19 +193,20 @@ class Keys(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
-        """Puts a SPEND key under another: what it spends counts for both, and falls with both.
+        """Makes a SPEND key the child of another, whose limits then also apply to it.
 
-        Signed by OWNER; a SPEND key may move what is under it further down.
+        Killing the parent also revokes the child. Requires an OWNER key, but a SPEND key can move
+        its own descendants further down.
 
         Args:
-            key: The agent's key, registered before (`add`).
-            parent: The key above it; None to remove it from under another key.
-            signer: Who signs.
-            deadline_s: When to give up.
+            key: The child key, already registered with `add`.
+            parent: The parent key, or None to detach `key` from its parent.
+            signer: Signs the record.
+            deadline_s: Timeout in seconds.
 
         Raises:
-            KeyNotFound: One of them is no SPEND key of the signer's principal.
-            DelegationInvalid: It would be above itself, or have more than four above it.
+            KeyNotFound: A key is not a SPEND key of the signer's principal.
+            DelegationInvalid: The key would be its own ancestor, or have more than four.
         """
         key = self._ids.plain(PublicKey, key)
         if parent is not None:
@@ -216,18 +221,18 @@ class Keys(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
-        """Revokes a SPEND key and all keys under it, at once. Signed by OWNER, or a key above it.
+        """Immediately revokes a SPEND key and all of its descendants.
 
-        Holds that they made go on until they end.
+        Holds that these keys created stay open.
 
         Args:
-            key: The key.
-            signer: Who signs.
-            deadline_s: When to give up.
+            key: The SPEND key to revoke.
+            signer: An OWNER key, or an ancestor of `key`.
+            deadline_s: Timeout in seconds.
 
         Raises:
-            KeyNotFound: It is no SPEND key of the signer's principal.
-            KeyRefused: All of them are revoked already.
+            KeyNotFound: The key is not a SPEND key of the signer's principal.
+            KeyRefused: All of these keys are already revoked.
         """
         key = self._ids.plain(PublicKey, key)
         return await self._connection.send(build(Kill, key), signer, deadline_s)
@@ -240,20 +245,20 @@ class Keys(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
-        """Announces a new OWNER key in place of all there are. Signed by a RECOVERY key.
+        """Starts a key recovery, which replaces all OWNER keys with a new one.
 
-        It takes effect `delay_ns` after the record, unless an OWNER key vetoes it.
+        The recovery takes effect after `delay_ns`, unless an OWNER key vetoes it.
 
         Args:
-            key: The new OWNER key; it proves here that it is possessed.
-            delay_ns: How long it can be vetoed: 72 hours to 30 days.
+            key: The new OWNER key, which signs a proof of possession.
+            delay_ns: The veto period, from 72 hours to 30 days.
             signer: A RECOVERY key of the principal.
-            deadline_s: When to give up.
+            deadline_s: Timeout in seconds.
 
         Raises:
-            AlreadyExists: The key is registered, or announced already.
-            RecoveryRefused: Another recovery of the principal is pending.
-            CapExceeded: The principal has too many keys (only by version 1 of the rules).
+            AlreadyExists: The key is already registered or announced.
+            RecoveryRefused: Another recovery is pending for the principal.
+            CapExceeded: The principal has too many keys (rules version 1 only).
         """
         principal = self._connection.signers.get(signer).principal
         possession = prove_possession(key, self._connection.ledger_id, principal)
@@ -267,15 +272,15 @@ class Keys(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
-        """Ends the pending recovery and revokes the key that began it. Signed by an OWNER key.
+        """Cancels a pending key recovery and revokes the RECOVERY key that started it.
 
         Args:
-            key: The key that was announced: `pending_recovery` says which.
+            key: The announced key, as returned by `pending_recovery`.
             signer: An OWNER key of the principal.
-            deadline_s: When to give up.
+            deadline_s: Timeout in seconds.
 
         Raises:
-            RecoveryRefused: No recovery to this key is pending, or its time has come.
+            RecoveryRefused: No recovery is pending for this key, or the veto period is over.
         """
         key = self._ids.plain(PublicKey, key)
         return await self._connection.send(build(Veto, key), signer, deadline_s)
@@ -289,21 +294,21 @@ class Keys(Resource):
         signer: Signer | SigningKey | None = None,
         deadline_s: float | None = None,
     ) -> RecoveryRow | None:
-        """Returns the pending recovery: the key that will replace the OWNER keys, and when.
+        """Returns a principal's pending key recovery, or None.
 
-        Holders of an OWNER key should check this more often than the shortest delay, and veto any
-        recovery that they did not start. Arguments and errors: as `client.limits`.
+        The result gives the new key and when it takes effect. Owners should poll this more often
+        than the minimum delay, and veto any recovery that they did not start.
 
         Args:
-            principal: The principal; None for that of the reading key.
-            stale: As `accounts.get_many`, and so are the others.
-            at_least_sequence: Wait for this record first.
-            signer: Whose key signs the request; None for the client's read key or signer.
-            deadline_s: When to give up, seconds from now.
+            principal: Defaults to the principal of the key that signs the request.
+            stale: Whether to accept one node's possibly outdated response.
+            at_least_sequence: Wait until the node has applied this sequence number.
+            signer: Signs the request. Defaults to the client's read key or signer.
+            deadline_s: Timeout in seconds.
 
         Raises:
-            ConfigurationError: No principal is named, and none is known of the key.
-            ConnectionFailed, AccessDenied, ProtocolError: No node answered the question.
+            ConfigurationError: No principal was given, and the key's principal is unknown.
+            ConnectionFailed, AccessDenied, ProtocolError: The read failed.
         """
         options = ledger_pb2.ReadOptions(stale=stale, at_least_sequence=at_least_sequence)
         answer = await self._connection.bounds(principal, options, signer, deadline_s)
@@ -311,7 +316,7 @@ class Keys(Resource):
 
 
 def _as_of(row: KeyRow, sequence: int) -> KeyRow:
-    """Returns the row as it was at a record, before a later revocation."""
+    """Returns a key's row with the status that it had at `sequence`."""
     if row.revoked_at <= sequence:
         return row
     return replace(row, status=KeyStatus.ACTIVE, revoked_at=SequenceNumber(0))

@@ -1,9 +1,9 @@
-"""`client.limits`: bounds what is spent.
+"""Spending limits: `client.limits`.
 
-await client.limits.set(LimitOf.key(agent), "usd", 5_000)             # a day
+    await client.limits.set(LimitOf.key(agent), "usd", 5_000)             # per day
 
-A limit is of a key, an account, a principal, or of what one payee keeps on hold; it counts over a
-day or a month, in UTC or in a zone of the ledger's, or for good. See docs/guides/limits.md.
+A limit applies to a key, an account, a principal, or one payee's holds. Its window is a day, a
+month or all time, in UTC or in a time zone published on the ledger. See docs/guides/limits.md.
 """
 
 from collections.abc import Callable
@@ -28,12 +28,14 @@ _Id = TypeVar("_Id", bound=bytes)
 
 @dataclass(frozen=True, slots=True)
 class LimitOf:
-    """Whose spending a limit bounds: make one by `key`, `account`, `principal` or `payee`.
+    """The target of a spending limit: a key, an account, a principal or a payee.
+
+    Create one with `key`, `account`, `principal` or `payee`.
 
     Attributes:
-        target: Which of them.
-        subject: 32 bytes, as in the record; empty where `named` says it.
-        named: Ids as texts, or names of the client's address book, which the client looks up.
+        target: The kind of target.
+        subject: The target's 32-byte encoding, or empty if `named` is not yet resolved.
+        named: Hex IDs or address book names for the client to resolve.
     """
 
     target: LimitTarget
@@ -42,32 +44,32 @@ class LimitOf:
 
     @classmethod
     def key(cls, public_key: PublicKey | str) -> Self:
-        """Limits a SPEND key, the keys that replaced it, and all keys under it.
+        """Targets a SPEND key, its replacements by rotation, and its descendants.
 
-        For a METER key, it limits refunds. (Not with version 1 of the rules.)
+        For a METER key, the limit applies to refunds, except under rules version 1.
         """
         return cls._of(LimitTarget.KEY, public_key)
 
     @classmethod
     def account(cls, account: AccountId | str) -> Self:
-        """Limits what is spent from an account."""
+        """Targets the spending from one account."""
         return cls._of(LimitTarget.ACCOUNT, account)
 
     @classmethod
     def principal(cls, principal: PrincipalId | str) -> Self:
-        """Limits what a principal spends in a unit."""
+        """Targets a principal's total spending in a unit."""
         return cls._of(LimitTarget.PRINCIPAL, principal)
 
     @classmethod
     def payee(cls, payer_account: AccountId | str, payee_account: AccountId | str) -> Self:
-        """Limits how much of an account one payee has on hold; the window is HELD."""
+        """Targets the amount that one payee may hold from one account. Use window HELD."""
         return cls._of(LimitTarget.PAYEE, payer_account, payee_account)
 
     def resolve(self, ids: NamedIds) -> Self:
-        """Returns the same with its subject, which names may stand for.
+        """Returns a copy with address book names resolved to IDs.
 
         Raises:
-            InvalidArgument: A text is no id, and no name in the address book.
+            InvalidArgument: A string is neither an ID nor a name in the address book.
         """
         if not self.named:
             return self
@@ -88,7 +90,7 @@ class LimitOf:
 
 
 class Limits(Resource):
-    """Limits of a principal, its keys and accounts."""
+    """Lists, sets and removes spending limits."""
 
     async def __call__(
         self,
@@ -99,20 +101,20 @@ class Limits(Resource):
         signer: Signer | SigningKey | None = None,
         deadline_s: float | None = None,
     ) -> list[LimitRow]:
-        """Lists the limits of a principal, its keys and its accounts.
+        """Lists the spending limits of a principal, its keys and its accounts.
 
-        After its window has ended, a row counts nothing: see `LimitRow.used_at`.
+        A row's usage no longer counts once its window has ended. See `LimitRow.used_at`.
 
         Args:
-            principal: The principal; None for that of the reading key.
-            stale: As `accounts.get_many`, and so are the others.
-            at_least_sequence: Wait for this record first.
-            signer: Whose key signs the request; None for the client's read key or signer.
-            deadline_s: When to give up, seconds from now.
+            principal: Defaults to the principal of the key that signs the request.
+            stale: Whether to accept one node's possibly outdated response.
+            at_least_sequence: Wait until the node has applied this sequence number.
+            signer: Signs the request. Defaults to the client's read key or signer.
+            deadline_s: Timeout in seconds.
 
         Raises:
-            ConfigurationError: No principal is named, and none is known of the key.
-            ConnectionFailed, AccessDenied, ProtocolError: No node answered the question.
+            ConfigurationError: No principal was given, and the key's principal is unknown.
+            ConnectionFailed, AccessDenied, ProtocolError: The read failed.
         """
         options = ledger_pb2.ReadOptions(stale=stale, at_least_sequence=at_least_sequence)
         answer = await self._connection.bounds(principal, options, signer, deadline_s)
@@ -129,24 +131,24 @@ class Limits(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
-        """Sets a limit, or another amount or zone of one. Signed by OWNER; SPEND only narrows.
+        """Creates a spending limit, or changes its amount or time zone.
 
-        A new limit counts from now on. One that is there keeps what it has counted and the end of
-        its window.
+        A new limit counts spending from now on. An existing one keeps its usage and the end of its
+        current window.
 
         Args:
-            of: Whose spending.
-            unit: What it counts.
-            amount: The most in one window, in the unit's smallest step; 0 for nothing at all.
-            window: A day, a month, or for good; HELD for a payee.
-            zone: Whose days and months, such as Asia/Shanghai, if an operator has published it.
-            signer: Who signs.
-            deadline_s: When to give up.
+            of: The limit's target.
+            unit: The unit that the limit counts.
+            amount: The maximum per window, in minor units. 0 blocks all spending.
+            window: DAY, MONTH or TOTAL, or HELD for a payee.
+            zone: The time zone, such as Asia/Shanghai. An operator must have published it.
+            signer: An OWNER key. A SPEND key can only tighten a limit.
+            deadline_s: Timeout in seconds.
 
         Raises:
-            KeyNotFound, AccountNotFound, UnitNotFound: There is no such object of the signer.
-            ZoneRefused: No such zone, or its table does not reach to the end of the window.
-            LimitWidened: A SPEND key signs, and it would be more than before.
+            KeyNotFound, AccountNotFound, UnitNotFound: The object is missing or not the signer's.
+            ZoneRefused: The zone is not published, or its table ends before the window does.
+            LimitWidened: A SPEND key tried to raise the limit.
             CapExceeded: The principal has too many limits.
         """
         of, unit = of.resolve(self._ids), self._ids.unit(unit)
@@ -163,18 +165,18 @@ class Limits(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
-        """Removes a limit, if there is one. Signed by an OWNER key.
+        """Removes a spending limit, if it exists.
 
         Args:
-            of: Whose spending.
-            unit: What it counts.
-            window: As it was set.
-            signer: Who signs.
-            deadline_s: When to give up.
+            of: The limit's target.
+            unit: The unit that the limit counts.
+            window: The limit's window.
+            signer: An OWNER key.
+            deadline_s: Timeout in seconds.
 
         Raises:
-            KeyNotFound, AccountNotFound, UnitNotFound: As `set`.
-            LimitWidened: A SPEND key signs.
+            KeyNotFound, AccountNotFound, UnitNotFound: See `set`.
+            LimitWidened: The signer is a SPEND key.
         """
         of, unit = of.resolve(self._ids), self._ids.unit(unit)
         operation = LimitOperation.END

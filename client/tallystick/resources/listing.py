@@ -1,6 +1,6 @@
-"""Groups that list what concerns a principal: a declaration each.
+"""The base class of method groups that list a principal's objects.
 
-class Claims(Listing[ClaimRow], read=(ClaimRow, GET_CLAIMS, …), lists="what is owed"):
+class Claims(Listing[ClaimRow], read=(ClaimRow, GET_CLAIMS, …), lists="the claims"):
 """
 
 from collections.abc import Callable
@@ -21,7 +21,7 @@ _Item = TypeVar("_Item")
 
 
 class Listing(Resource, Generic[_Item]):
-    """A group that lists what concerns a principal when it is called."""
+    """A method group that lists a principal's objects when called."""
 
     _read: ClassVar[tuple[type[Any], ReadMethod[Any], Callable[..., Message]]]
 
@@ -31,11 +31,11 @@ class Listing(Resource, Generic[_Item]):
         read: tuple[type[Any], ReadMethod[Any], Callable[..., Message]],
         lists: str,
     ) -> None:
-        """Gives the group a `__call__` of its own, whose help says what it lists.
+        """Gives the subclass its own `__call__`, with a matching docstring and type.
 
         Args:
-            read: Type of the rows, the RPC that has them, and its request.
-            lists: What they are.
+            read: The row type, the RPC that returns the rows, and its request type.
+            lists: A description of the rows, which is inserted into the docstring.
         """
         cls._read, base = read, Listing.__call__
         call = FunctionType(base.__code__, base.__globals__, base.__name__)
@@ -57,14 +57,14 @@ class Listing(Resource, Generic[_Item]):
         """Lists what concerns a principal.
 
         Args:
-            principal: Its id, 16 bytes; None for the signer's. Only AUDIT keys can name another.
-            stale: Accept the answer of one node, which may be out of date.
+            principal: Defaults to the signer's principal. Only AUDIT keys can list another's.
+            stale: Whether to accept one node's possibly outdated response.
             at_least_sequence: Wait until the node has applied this sequence number.
-            signer: Whose key signs the request; None for the client's read key or signer.
-            deadline_s: When to give up, seconds from now.
+            signer: Signs the request. Defaults to the client's read key or signer.
+            deadline_s: Timeout in seconds.
 
         Raises:
-            ConnectionFailed, AccessDenied, ProtocolError: No node answered the question.
+            ConnectionFailed, AccessDenied, ProtocolError: The read failed.
         """
         whose = self._connection.whose(principal, signer)
         options = ledger_pb2.ReadOptions(stale=stale, at_least_sequence=at_least_sequence)

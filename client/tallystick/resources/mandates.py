@@ -1,9 +1,9 @@
-"""`client.mandates`: lets a payee meter without the payer's signature, up to caps.
+"""Mandates, which let a payee charge a payer up to a cap: `client.mandates`.
 
-mandate = await client.mandates.give(mine, provider, 10_000, cap_each=500, expires_in_s=86_400)
-await client.payments.meter(theirs, mine, …, mandate=mandate.id, signer=payee)
+    mandate = await client.mandates.give(mine, provider, 10_000, cap_each=500, expires_in_s=86_400)
+    await client.payments.meter(theirs, mine, …, mandate=mandate.id, signer=payee)
 
-A mandate reserves nothing: the ledger refuses a charge that the account cannot pay.
+A mandate reserves no funds, so a charge fails if the account cannot pay it.
 """
 
 from tallystick.building.draft import build, require_amount
@@ -25,7 +25,7 @@ class Mandates(
     read=(MandateRow, GET_MANDATES, ledger_pb2.GetMandatesRequest),
     lists="the mandates by and to a principal, with the ended ones that the ledger remembers",
 ):
-    """Lists, gives and ends mandates."""
+    """Creates, lists and ends mandates, which let a payee charge a payer's account."""
 
     async def give(
         self,
@@ -39,30 +39,28 @@ class Mandates(
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Created[MandateId]:
-        """Lets a payee meter against an account without a signature for each charge.
-
-        Signed by the payer's OWNER key.
+        """Authorizes a payee to charge an account without the payer signing each charge.
 
         Args:
-            payer_account: The account that pays, of the signer's principal.
-            payee: The principal that may meter.
-            cap: The most that all charges may cost together, in the unit's smallest step.
-            expires_in_s: Seconds until it expires; at most 400 days.
-            cap_each: The most that one charge may cost; None for `cap`.
-            card: The only card that may price the charges; zero for any card of the payee.
-            signer: The payer.
-            deadline_s: When to give up.
+            payer_account: The signer's account to debit.
+            payee: The principal that may charge the account.
+            cap: The maximum total of all charges, in minor units.
+            expires_in_s: Seconds until the mandate expires, at most 400 days.
+            cap_each: The maximum for a single charge. Defaults to `cap`.
+            card: The only rate card that may price charges. Defaults to any of the payee's cards.
+            signer: The payer's OWNER key.
+            deadline_s: Timeout in seconds.
 
         Returns:
-            The mandate's id. Send it to the payee.
+            The mandate's ID. Send it to the payee.
 
         Raises:
-            AccountNotFound: The signer has no such account.
-            AccountRefused: It is frozen, closed, or of another unit than the card.
-            PrincipalNotFound: There is no such payee.
-            CardNotFound: There is no such published card.
-            CardRefused: It is not the payee's.
-            HoldRefused: The expiry is too soon or too far (EXPIRY_INVALID).
+            AccountNotFound: The account does not exist or is not the signer's.
+            AccountRefused: The account is frozen, closed, or not in the card's unit.
+            PrincipalNotFound: The payee does not exist.
+            CardNotFound: The card does not exist or is not published.
+            CardRefused: The card is not the payee's.
+            HoldRefused: The expiry is too soon or too late (EXPIRY_INVALID).
             CapExceeded: The signer has given too many mandates.
         """
         record = build(
@@ -83,11 +81,11 @@ class Mandates(
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
-        """Ends a mandate. Signed by an OWNER key of either side.
+        """Ends a mandate. Requires an OWNER key of the payer or the payee.
 
         Raises:
-            MandateNotFound: The signer has no such mandate, or it ended some time ago.
-            MandateRefused: It has ended or expired.
+            MandateNotFound: The mandate is not the signer's, or ended some time ago.
+            MandateRefused: The mandate has already ended or expired.
         """
         mandate = self._ids.plain(MandateId, mandate)
         return await self._connection.send(build(MandateEnd, mandate), signer, deadline_s)

@@ -1,4 +1,4 @@
-"""`client.names`: registers and finds the names of models, meters, tiers, regions and providers.
+"""Registered names: `client.names`.
 
 model = (await client.names.register(NameKind.MODEL, "m-small")).id
 for name in await client.names(NameKind.MODEL, "m-"): ...
@@ -34,7 +34,10 @@ _NAMES_PER_ENVELOPE: Final = MAX_RECORDS // 3
 
 
 class Names(Resource):
-    """Registers and finds names. Every key of the ledger can read all of them."""
+    """Registers and looks up names of models, meters, tiers, regions and providers.
+
+    Any key on the ledger can read all names.
+    """
 
     async def __call__(
         self,
@@ -44,16 +47,16 @@ class Names(Resource):
         signer: Signer | SigningKey | None = None,
         deadline_s: float | None = None,
     ) -> list[RegisteredName]:
-        """Lists the names of a kind that begin with `prefix`, in the order of their texts' bytes.
+        """Lists the registered names of a kind that start with `prefix`.
 
         Args:
-            kind: Models, meters, tiers, regions or providers.
-            prefix: The beginning of their texts; empty for all.
-            signer: Whose key signs the request.
-            deadline_s: When to give up each request.
+            kind: Model, meter, tier, region or provider.
+            prefix: The prefix to match. Empty matches all names. Results are sorted by their bytes.
+            signer: Signs the request.
+            deadline_s: Timeout in seconds for each request.
 
         Raises:
-            InvalidArgument: No name can begin like this.
+            InvalidArgument: The prefix is invalid, for example too long.
         """
         if prefix:
             require_name_size(prefix)
@@ -75,7 +78,7 @@ class Names(Resource):
         signer: Signer | SigningKey | None = None,
         deadline_s: float | None = None,
     ) -> dict[NameId, RegisteredName]:
-        """Reads names by their ids; the answer omits ids that do not exist."""
+        """Retrieves names by ID, omitting any that are not registered."""
         found: dict[NameId, RegisteredName] = {}
         ids = [self._ids.plain(NameId, name) for name in names]
         for part in id_parts(ids, limits.MAX_NAMES_PER_READ):
@@ -92,7 +95,7 @@ class Names(Resource):
         signer: Signer | SigningKey | None = None,
         deadline_s: float | None = None,
     ) -> list[RegisteredName]:
-        """Finds the names of a kind with one of these texts, by any owner."""
+        """Returns all owners' names of a kind that exactly match one of `texts`."""
         if len(texts) > limits.MAX_NAMES_ASKED_ALONE:
             there = await self(kind, signer=signer, deadline_s=deadline_s)
             wanted = frozenset(texts)
@@ -112,21 +115,23 @@ class Names(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Created[NameId]:
-        """Registers a name. Records refer to it by its id. Names must not contain personal data.
+        """Registers a name, which records then refer to by ID.
+
+        Names must not contain personal data.
 
         Args:
             kind: Model, meter, tier, region or provider.
-            text: 1 to 256 bytes of UTF-8 without outer spaces and invisible characters. Accents are
-                registered in composed form.
-            signer: The owner of the name.
-            deadline_s: When to give up.
+            text: 1 to 256 bytes of UTF-8, without surrounding spaces or invisible characters.
+                Accented characters are stored in composed form.
+            signer: The name's owner.
+            deadline_s: Timeout in seconds.
 
         Returns:
-            The name's id.
+            The name's ID.
 
         Raises:
-            InvalidArgument: The text is too long, or looks like another name.
-            AlreadyExists: The signer has already registered it.
+            InvalidArgument: The text is too long, or could be confused with another name.
+            AlreadyExists: The signer has already registered this name.
             CapExceeded: The principal has too many names.
         """
         text = require_distinct(composed(require_name_size(text)))
@@ -140,23 +145,24 @@ class Names(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> dict[tuple[NameKind, str], NameId]:
-        """Finds the names with these texts, and registers missing ones. Signed by an OWNER key.
+        """Returns the IDs of the given names, registering any that are missing.
 
-        Own names come first, then those of the principals `of`, in this order. Repeated calls
-        register nothing twice.
+        The signer's own names are preferred, then those of the principals in `of`, in order. The
+        call is idempotent.
 
         Args:
-            wanted: Kinds and texts.
-            of: Principals whose names may be used too, such as the standard meters of a market.
-            signer: Registers the missing names.
-            deadline_s: When to give up each request and envelope.
+            wanted: `(kind, text)` pairs.
+            of: Other principals whose names may be used, such as a market's standard meters.
+            signer: An OWNER key that registers the missing names.
+            deadline_s: Timeout in seconds for each request.
 
         Raises:
-            InvalidArgument: A text is too long, or looks like another one; nothing was sent.
+            InvalidArgument: A text is too long, or could be confused with another. Nothing was
+                sent.
             CapExceeded: The principal has too many names.
         """
         texts = sorted({(kind, require_name_size(text)) for kind, text in wanted})
-        # A name that is registered as it was asked for is taken; else its composed form counts.
+        # Prefer a name registered exactly as requested, and otherwise use its composed form.
         plain = {each: (each[0], composed(each[1])) for each in texts}
         asked = sorted({*texts, *plain.values()})
         whose = [

@@ -1,12 +1,13 @@
-"""`client.netting`: sets off debts in a deferred unit, and pays the rest in another unit.
+"""Netting, which offsets debts and settles only the net amounts: `client.netting`.
 
-await client.netting.admit(unit, mine, 5_000)                # the operator
-await client.netting.join(mine, till, 5_000)                 # a member; may owe 5,000
-await client.payments.transfer(mine, theirs, 300)            # now it owes 300
-await client.netting.close_window(unit)                      # the operator
-await client.netting.settle_window(unit)
+    await client.netting.admit(unit, mine, 5_000)                # the issuer
+    await client.netting.join(mine, cash, 5_000)                 # a member; may owe 5,000
+    await client.payments.transfer(mine, theirs, 300)            # now it owes 300
+    await client.netting.close_window(unit)                      # the issuer
+    await client.netting.settle_window(unit)
 
-A member that cannot pay blocks the settlement until the operator calls `fail_member`.
+Debts are in a deferred unit, and are settled in another unit. A member that cannot pay blocks the
+settlement until the issuer calls `fail_member`.
 """
 
 from tallystick.building.draft import build, require_amount
@@ -24,7 +25,7 @@ from tallystick_proto.v1 import ledger_pb2
 
 
 class Netting(Resource):
-    """Netting, for members and for the operator, who issues the deferred unit."""
+    """Manages the members and settlement windows of deferred units."""
 
     async def admit(
         self,
@@ -35,26 +36,25 @@ class Netting(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt | None:
-        """Lets an account join a deferred unit, up to a highest debt. Signed by the unit's issuer.
+        """Allows an account to join a deferred unit, and sets its debt ceiling.
 
-        The account can owe nothing before its owner joins. For a member this changes the highest
-        debt: a lower one applies at once, except to what the member already owes.
+        The account cannot owe anything until its owner joins. For an existing member, a lower
+        ceiling applies immediately, but not to existing debt.
 
         Args:
             unit: The deferred unit.
-            account: Any account in it.
-            maximum_debit: The highest debt that `join` can ask for, in the unit's smallest step.
-            signer: The operator of the netting.
-            deadline_s: When to give up.
+            account: Any account in that unit.
+            maximum_debit: The highest debt limit that `join` may request, in minor units.
+            signer: The unit's issuer.
+            deadline_s: Timeout in seconds.
 
         Returns:
-            None on a ledger with version 1 of the rules: there everybody may join and owe any
-            amount, and the issuer cannot prevent it.
+            The receipt, or None under rules version 1, where anyone can join with any debt limit.
 
         Raises:
-            UnitNotFound: There is no such unit, or the signer does not issue it.
-            AccountNotFound: There is no such account.
-            AccountRefused: It is closed, of another unit, or a unit's issuance account.
+            UnitNotFound: The unit does not exist, or the signer is not its issuer.
+            AccountNotFound: The account does not exist.
+            AccountRefused: The account is closed, in a different unit, or an issuance account.
         """
         unit = self._ids.unit(unit)
         record = build(CreditLimit, unit, self._ids.account(account), require_amount(maximum_debit))
@@ -74,26 +74,26 @@ class Netting(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
-        """Makes an account a member of its deferred unit, or changes its terms. Signed by OWNER.
+        """Makes an account a netting member of its deferred unit, or changes its terms.
 
         To leave, close the account.
 
         Args:
             account: The account in the deferred unit.
-            settlement_account: The account in the settlement unit that pays and is paid. No other
-                member may use it.
-            maximum_debit: How far the account may be below zero, in the unit's smallest step.
-            signer: The owner of both accounts.
-            deadline_s: When to give up.
+            settlement_account: The account that pays and receives settlements. It cannot be shared
+                with another member.
+            maximum_debit: How far the account may go below zero, in minor units.
+            signer: An OWNER key for both accounts.
+            deadline_s: Timeout in seconds.
 
         Raises:
-            AccountNotFound: The signer has no such account.
-            AccountRefused: One is closed, or the settlement account is frozen or of another unit.
-            NettingRefused: The unit is not deferred, its issuer did not admit the account up to
-                this amount, the settlement account is another member's, or the member failed and
-                still owes.
-            CreditInUse: It already owes more than that.
-            CapExceeded: The unit has as many members as it may.
+            AccountNotFound: An account does not exist or is not the signer's.
+            AccountRefused: An account is closed, or the settlement account is frozen or in the
+                wrong unit.
+            NettingRefused: The unit is not deferred, the account was not admitted for this amount,
+                the settlement account is in use, or the member has failed and still owes.
+            CreditInUse: The account already owes more than `maximum_debit`.
+            CapExceeded: The unit has reached its member limit.
         """
         account = self._ids.account(account)
         settlement_account = self._ids.account(settlement_account)
@@ -108,20 +108,20 @@ class Netting(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
-        """Closes the open window of a deferred unit. Signed by the unit's issuer.
+        """Closes the open netting window and opens the next one.
 
-        Amounts under dispute move to the next window. Net positions stay on hold until settlement.
+        Disputed amounts move to the next window. Net positions stay on hold until settlement.
 
         Args:
             unit: The deferred unit.
-            window: The number of its open window; None to look it up.
-            signer: The operator of the netting.
-            deadline_s: When to give up.
+            window: The open window's number, or None to look it up.
+            signer: The unit's issuer.
+            deadline_s: Timeout in seconds.
 
         Raises:
-            UnitNotFound: There is no such unit, or the signer does not issue it.
-            NettingRefused: The unit is not deferred, this is not its open window, or another
-                window still waits for settlement.
+            UnitNotFound: The unit does not exist, or the signer is not its issuer.
+            NettingRefused: The unit is not deferred, `window` is not the open window, or another
+                window still awaits settlement.
         """
         unit = self._ids.unit(unit)
         if window is None:
@@ -136,20 +136,20 @@ class Netting(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
-        """Pays all net positions of the closed window, or none. Signed by the unit's issuer.
+        """Settles the closed netting window by paying all net positions atomically.
 
         Args:
             unit: The deferred unit.
-            expected: An answer of `get`. The ledger refuses to settle if the positions have
-                changed since. None to pay whatever they are.
-            signer: The operator of the netting.
-            deadline_s: When to give up.
+            expected: A result of `get`. Settlement fails if the positions have changed since. None
+                settles the current positions.
+            signer: The unit's issuer.
+            deadline_s: Timeout in seconds.
 
         Raises:
-            UnitNotFound: There is no such unit, or the signer does not issue it.
-            InvalidArgument: No window waits for settlement.
+            UnitNotFound: The unit does not exist, or the signer is not its issuer.
+            InvalidArgument: No window awaits settlement.
             InsufficientFunds, FundsHeld, AccountRefused, FundsRefused: A member cannot pay or be
-                paid: `detail` is the index of its position in `closed`. See `fail_member`.
+                paid. `detail` is its index in `closed`. See `fail_member`.
             NettingRefused: The positions or the window have changed.
         """
         unit = self._ids.unit(unit)
@@ -170,21 +170,21 @@ class Netting(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
-        """Removes a member that cannot settle from the closed window. Signed by the unit's issuer.
+        """Excludes a member that cannot pay from the closed window's settlement.
 
-        Its debts and claims of that window move to the open one, and it may make no new debts.
+        The member's debts and credits move to the open window, and it cannot take on new debt.
 
         Args:
             unit: The deferred unit.
-            account: The member's account in it.
-            window: The number of the window; None for the one that waits for settlement.
-            signer: The operator of the netting.
-            deadline_s: When to give up.
+            account: The member's account in that unit.
+            window: The window's number. Defaults to the one that awaits settlement.
+            signer: The unit's issuer.
+            deadline_s: Timeout in seconds.
 
         Raises:
-            UnitNotFound: There is no such unit, or the signer does not issue it.
-            AccountNotFound: There is no such account in the unit.
-            NettingRefused: It is not a member, or is able to settle.
+            UnitNotFound: The unit does not exist, or the signer is not its issuer.
+            AccountNotFound: The account does not exist in this unit.
+            NettingRefused: The account is not a member, or is able to settle.
         """
         unit = self._ids.unit(unit)
         account = self._ids.account(account)
@@ -201,21 +201,23 @@ class Netting(Resource):
         signer: Signer | SigningKey | None = None,
         deadline_s: float | None = None,
     ) -> NettingState | None:
-        """Reads the netting of a unit. Issuer and auditors see all of it, members their own part.
+        """Retrieves a deferred unit's netting state.
+
+        The issuer and auditors see everything. Members see only their own part.
 
         Args:
             unit: The deferred unit.
-            account: Also return how much this account paid to, and received from, each other one.
-            stale: Accept the answer of one node, which may be out of date.
-            signer: Whose key signs the request; None for the client's read key or signer.
-            deadline_s: When to give up, seconds from now.
+            account: Also return this account's totals with each counterparty.
+            stale: Whether to accept one node's possibly outdated response.
+            signer: Signs the request. Defaults to the client's read key or signer.
+            deadline_s: Timeout in seconds.
 
         Returns:
-            None if there is no such deferred unit.
+            The state, or None if the unit does not exist or is not deferred.
 
         Raises:
-            AccessDenied: The key is not registered, not active, or reads no accounts at all.
-            ConnectionFailed, ProtocolError: No node answered the question.
+            AccessDenied: The key is not registered, not active, or not allowed to read accounts.
+            ConnectionFailed, ProtocolError: The read failed.
         """
         unit = self._ids.unit(unit)
         if account is not None:

@@ -1,16 +1,16 @@
-"""`client.payments`: pays at once, one payment or thousands, and returns money.
+"""Payments: `client.payments`.
 
-receipt = await client.payments.transfer(mine, theirs, 1_500)
-await client.payments.refund(receipt.sequence, 500, signer=payee)
+    receipt = await client.payments.transfer(mine, theirs, 1_500)
+    await client.payments.refund(receipt.sequence, 500, signer=payee)
 
-`meter` pays for usage that a published card or a quote prices. Compute the amount with
-`tallystick_ledger.pricing.price`, or with `LedgerCard.price` for a card made from a price book. The
-ledger computes it again and refuses any other amount. Nothing is reserved before: if the price of a
-request is not known yet, use a hold.
+`meter` pays for usage that is priced by a published rate card or a quote. Compute the amount with
+`tallystick_ledger.pricing.price`, or with `LedgerCard.price` for a card from a price catalog. The
+ledger recomputes it and rejects any other amount. If the cost is not known in advance, use a hold
+instead.
 
-`refund` and `reprice` cite the transfer, capture, METER or redeemed voucher that paid by its
-sequence number: `receipt.sequence`, or that of a record in the history. They rewrite nothing.
-Refunds, new prices and accepted disputes of a record together never return more than it paid.
+`refund` and `reprice` identify the original transfer, capture, METER or voucher by its sequence
+number, from a receipt or the history. They add new records and never modify old ones. A payment's
+refunds, repricings and accepted disputes cannot add up to more than the payment.
 """
 
 from array import array
@@ -53,7 +53,7 @@ _ANY_CARD = CardId(NO_ID)
 
 
 class Payments(Resource):
-    """Pays, and returns money."""
+    """Makes transfers, exchanges, metered charges and refunds."""
 
     async def transfer(
         self,
@@ -67,27 +67,28 @@ class Payments(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
-        """Pays from an account of the signer to any account of the same unit.
+        """Transfers an amount between two accounts of the same unit.
 
-        Concurrent calls of one client travel together; see `submit`.
+        Concurrent calls are batched. See `client.submit`.
 
         Args:
-            debit_account: The account that pays, of the signer's principal.
-            credit_account: The account that is paid.
-            amount: In the unit's smallest step.
-            reference: Your own id, a text or a number below 2**128, such as a request id.
-            unique: Makes `reference` the idempotency key.
-            idempotency_key: A reference that this principal cannot use again; for 100 days, unless
-                `client.status()` says otherwise.
-            signer: Who signs.
-            deadline_s: When to give up.
+            debit_account: The signer's account to debit.
+            credit_account: The account to credit.
+            amount: The amount, in minor units.
+            reference: Your own ID, such as a request ID: a string, or an integer below 2**128.
+            unique: Whether to use `reference` as the idempotency key.
+            idempotency_key: A reference that this principal cannot reuse, by default for 100 days.
+                See `client.status()`.
+            signer: The payer's signer.
+            deadline_s: Timeout in seconds.
 
         Raises:
-            AccountNotFound: One of the accounts does not exist, or the first is not the signer's.
-            AccountRefused: One is frozen, closed, of another unit, or a unit's issuance account.
-            InsufficientFunds: The balance is too low, even counting what is on hold.
+            AccountNotFound: An account does not exist, or `debit_account` is not the signer's.
+            AccountRefused: An account is frozen, closed, in a different unit, or an issuance
+                account.
+            InsufficientFunds: The balance is too low, even including held funds.
             FundsHeld: The balance is sufficient, but part of it is on hold.
-            ReferenceUsed: The idempotency key was used before.
+            ReferenceUsed: The idempotency key was already used.
         """
         reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
         record = plain_transfer(debit_account, credit_account, amount, reference, unique) or build(
@@ -110,24 +111,25 @@ class Payments(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> list[Receipt]:
-        """Makes many transfers, in envelopes of up to 8,190 that travel at the same time.
+        """Submits many transfers, in concurrent envelopes of up to 8,190 each.
 
-        Refused transfers do not raise: see each receipt's `refusals`. The envelopes are executed in
-        any order.
+        Rejected transfers do not raise: check each receipt's `refusals`. The envelopes may be
+        executed in any order.
 
         Args:
-            debit_accounts: One for each transfer: ids, or one bytes object with all ids.
-            credit_accounts: As many.
-            amounts: As many, in the unit's smallest step; an `array("Q")` is fastest.
-            atomic: Whether all or none take effect; allows at most 8,190.
-            signer: Who signs.
-            deadline_s: When to give up.
+            debit_accounts: One account per transfer, as a sequence or as concatenated IDs.
+            credit_accounts: One account per transfer, likewise.
+            amounts: One amount per transfer, in minor units. An `array("Q")` is fastest.
+            atomic: Whether the transfers succeed or fail together. Allows at most 8,190.
+            signer: The payer's signer.
+            deadline_s: Timeout in seconds.
 
         Returns:
-            One receipt for each envelope: the first for transfers 0 to 8,189, and so on.
+            One receipt per envelope. The first covers transfers 0 to 8,189, and so on.
 
         Raises:
-            RecordRefused: `atomic`, and one was refused; the subclass says why.
+            RecordRefused: `atomic` is set and a transfer was rejected. The subclass gives the
+                reason.
         """
         debits, credits_ = self._joined(debit_accounts), self._joined(credit_accounts)
         count = len(amounts)
@@ -159,36 +161,36 @@ class Payments(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
-        """Exchanges units with the maker of a quote: both payments happen, or neither.
+        """Atomically exchanges one unit for another at the rate of a signed quote.
 
-        The maker pays `quote.output_of(amount)`, which the ledger computes again.
+        The quote's maker pays `quote.output_of(amount)`, which the ledger verifies.
 
         Args:
-            debit_account: The account that pays the maker, of the signer's principal.
-            receiving_account: The account that the maker pays, of the same principal.
-            amount: What the maker gets, in the unit's smallest step.
-            quote: The maker's signed offer; it is sent along.
-            reference: Your own id, a text or a number below 2**128.
-            unique: Makes `reference` the idempotency key.
-            idempotency_key: A reference that this principal cannot use again; for 100 days, unless
-                `client.status()` says otherwise.
-            signer: Accepts the quote.
-            deadline_s: When to give up.
+            debit_account: The signer's account that pays the maker.
+            receiving_account: The signer's account that the maker pays.
+            amount: The amount to pay the maker, in minor units.
+            quote: The maker's signed quote, which is attached to the record.
+            reference: Your own ID for the exchange: a string, or an integer below 2**128.
+            unique: Whether to use `reference` as the idempotency key.
+            idempotency_key: A reference that this principal cannot reuse, by default for 100 days.
+                See `client.status()`.
+            signer: The taker's signer.
+            deadline_s: Timeout in seconds.
 
         Raises:
-            InvalidArgument: The amount is so small that the quote gives nothing for it.
-            AccountNotFound: One of the accounts does not exist, or is not the signer's.
-            AccountRefused: One is frozen, closed, of the wrong unit, or a unit's issuance account.
+            InvalidArgument: The amount is so small that the maker's payment rounds to zero.
+            AccountNotFound: An account does not exist or is not the signer's.
+            AccountRefused: An account is frozen, closed, in the wrong unit, or an issuance account.
             NettingRefused: One of the units is deferred.
             QuoteNotFound: The quote is for another principal.
-            QuoteRefused: It has expired, its cap is used up, or its signature is not valid.
-            HoldRefused: It ends too late (EXPIRY_INVALID).
-            InvalidRecord: The signer made the quote itself.
-            LimitExceeded: A limit of the signer has no room.
-            InsufficientFunds: The balance is too low, even counting what is on hold.
+            QuoteRefused: The quote has expired, is used up, or has an invalid signature.
+            HoldRefused: The quote's expiry is too far in the future (EXPIRY_INVALID).
+            InvalidRecord: The signer is the quote's maker.
+            LimitExceeded: The payment would exceed one of the signer's spending limits.
+            InsufficientFunds: The balance is too low, even including held funds.
             FundsHeld: The balance is sufficient, but part of it is on hold.
-            MakerCannotPay: The maker has too little money, or its limits have no room.
-            ReferenceUsed: The idempotency key was used before.
+            MakerCannotPay: The maker has insufficient funds, or reached a spending limit.
+            ReferenceUsed: The idempotency key was already used.
         """
         reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
         debit_account = self._ids.account(debit_account)
@@ -225,43 +227,44 @@ class Payments(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
-        """Pays for usage by a card. Signed by the payer, or by the payee under a mandate.
+        """Pays for usage at a rate card's or a quote's prices, without a hold.
 
         Args:
-            payer_account: The account that pays, of the signer's principal or of the mandate.
-            payee_account: The account that is paid, of the card's owner.
-            amount: What the usage costs, in the unit's smallest step.
-            card: A published card in force; omit it with a quote. Time windows apply as of the
-                moment when the record is executed.
-            model: A NAME that the card has lines for.
-            usage: What was served, and how much of each meter.
-            quote: Prices the usage instead of a card; it is sent along.
-            source: Who counted the usage.
-            reference: Your own id, a text or a number below 2**128.
-            unique: Makes `reference` the idempotency key.
-            idempotency_key: A reference that this principal cannot use again; for 100 days, unless
-                `client.status()` says otherwise.
-            occurred_at_ns: When it was used, nanoseconds since 1970; 0 for unknown.
-            end_user: A salted tag of the end user, 16 bytes; zero for none.
-            mandate: Allows the payee to sign; zero if the payer signs.
-            signer: The payer, or the payee under a mandate.
-            deadline_s: When to give up.
+            payer_account: The account to debit: the signer's, or the mandate's.
+            payee_account: The card owner's account to credit.
+            amount: The cost of the usage, in minor units.
+            card: A published rate card that is in effect. Omit it with a quote. Time-based prices
+                apply as of the record's execution.
+            model: The name ID of a model on the card.
+            usage: The tier, the region and the quantity of each meter.
+            quote: A quote that prices the usage instead of a card. It is attached to the record.
+            source: The party that counted the usage.
+            reference: Your own ID for the charge: a string, or an integer below 2**128.
+            unique: Whether to use `reference` as the idempotency key.
+            idempotency_key: A reference that this principal cannot reuse, by default for 100 days.
+                See `client.status()`.
+            occurred_at_ns: When the usage occurred, in Unix nanoseconds, or 0 if unknown.
+            end_user: An optional salted 16-byte tag that identifies the end user.
+            mandate: A mandate that lets the payee sign. Omit it if the payer signs.
+            signer: The payer's signer, or the payee's under a mandate.
+            deadline_s: Timeout in seconds.
 
         Raises:
-            AccountNotFound: One of the accounts does not exist, or the first is not the signer's.
-            AccountRefused: One is frozen, closed, of another unit, or a unit's issuance account.
-            CardNotFound: There is no such published card.
-            CardRefused: It is not the payee's, or not in force.
+            AccountNotFound: An account does not exist, or `payer_account` is not the signer's.
+            AccountRefused: An account is frozen, closed, in a different unit, or an issuance
+                account.
+            CardNotFound: The card does not exist or is not published.
+            CardRefused: The card is not the payee's, or is not in effect.
             NotPriced: The card has no price for a meter that was used.
-            PriceRefused: The usage costs another amount.
-            ReferenceUsed: The idempotency key was used before.
-            InsufficientFunds: The balance is too low, even counting what is on hold.
+            PriceRefused: The usage does not cost `amount`.
+            ReferenceUsed: The idempotency key was already used.
+            InsufficientFunds: The balance is too low, even including held funds.
             FundsHeld: The balance is sufficient, but part of it is on hold.
-            MandateNotFound: The signer has no such mandate.
-            MandateRefused: It has ended, or the amount is above one of its caps.
-            WrongSide: The payer signed under a mandate that it gave.
-            QuoteNotFound: The quote is not for the payer.
-            QuoteRefused: It has expired, its provider did not sign it, or its cap is too small.
+            MandateNotFound: The mandate does not exist or is not the signer's.
+            MandateRefused: The mandate has ended, or the amount exceeds one of its caps.
+            WrongSide: The payer signed under its own mandate.
+            QuoteNotFound: The quote is for another principal.
+            QuoteRefused: The quote has expired, has an invalid signature, or its cap is too low.
         """
         reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
         card = self._ids.plain(CardId, card)
@@ -297,30 +300,30 @@ class Payments(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
-        """Returns some or all of what a record paid. Signed by the payee.
+        """Refunds all or part of a payment, as the payee.
 
         Args:
-            cited: Sequence number of the record, at most 90 days old.
-            amount: In the unit's smallest step; at most what is left of what the record paid.
-            reason: Why.
-            reference: Your own id, a text or a number below 2**128.
-            unique: Makes `reference` the idempotency key.
-            idempotency_key: A reference that this principal cannot use again; for 100 days, unless
-                `client.status()` says otherwise.
-            occurred_at_ns: When the reason for it arose; 0 for unknown.
-            signer: Who signs.
-            deadline_s: When to give up.
+            cited: The payment's sequence number. The payment must be at most 90 days old.
+            amount: The refund in minor units, at most the unrefunded remainder.
+            reason: The reason for the refund.
+            reference: Your own ID for the refund: a string, or an integer below 2**128.
+            unique: Whether to use `reference` as the idempotency key.
+            idempotency_key: A reference that this principal cannot reuse, by default for 100 days.
+                See `client.status()`.
+            occurred_at_ns: When the cause of the refund occurred, or 0 if unknown.
+            signer: The payee's signer.
+            deadline_s: Timeout in seconds.
 
         Raises:
-            CitedNotFound: No such record paid to or from the signer.
+            CitedNotFound: The cited record is not a payment to or from the signer.
             WrongSide: The signer is the payer.
-            CorrectionExceeds: It is more than what is left.
-            CorrectionTooLate: The record is too old.
-            CitationsFull: The block already has as many corrections as fit; send it again.
+            CorrectionExceeds: `amount` exceeds the unrefunded remainder.
+            CorrectionTooLate: The payment is too old.
+            CitationsFull: The block reached its limit of corrections. Retry.
             AccountRefused: The payee's account is frozen or closed, or the payer's is closed.
             InsufficientFunds: The payee's balance is too low.
             FundsHeld: The balance is sufficient, but part of it is on hold.
-            ReferenceUsed: The idempotency key was used before.
+            ReferenceUsed: The idempotency key was already used.
         """
         reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
         record = build(
@@ -346,33 +349,33 @@ class Payments(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
-        """Recalculates a charge with a card, and refunds the difference. Signed by the payee.
+        """Recalculates a charge with a rate card and refunds the difference, as the payee.
 
-        It never charges more.
+        Repricing never increases a charge.
 
         Args:
-            cited: Sequence number of a capture or METER, at most 90 days old.
-            amount: What the usage costs by `card`, in the unit's smallest step; can be 0.
-            card: A published card of the signer, in force or not. Time windows apply as of the
-                moment of the cited record.
-            model: A NAME that the card has lines for.
-            usage: What was served; for a capture, since the capture before it.
-            occurred_at_ns: When the reason for it arose; 0 for unknown.
-            signer: Who signs.
-            deadline_s: When to give up.
+            cited: The sequence number of a capture or METER that is at most 90 days old.
+            amount: The cost of the usage under `card`, in minor units. May be 0.
+            card: Any of the signer's published cards, even one not in effect. Time-based prices
+                apply as of the cited record.
+            model: The name ID of a model on the card.
+            usage: The usage that was charged. For a capture, only the usage since the previous one.
+            occurred_at_ns: When the cause of the correction occurred, or 0 if unknown.
+            signer: The payee's signer.
+            deadline_s: Timeout in seconds.
 
         Raises:
-            CitedNotFound: No such record paid to or from the signer.
+            CitedNotFound: The cited record is not a payment to or from the signer.
             WrongSide: The signer is the payer.
-            CardNotFound: There is no such published card, or the ledger has forgotten it.
-            RepriceRefused: No card priced the record, or nothing is left to refund.
-            CorrectionTooLate: The record is too old.
-            CitationsFull: The block already has as many corrections as fit; send it again.
+            CardNotFound: The card is not published, or has been pruned.
+            RepriceRefused: The charge was not priced by a card, or there is nothing to refund.
+            CorrectionTooLate: The charge is too old.
+            CitationsFull: The block reached its limit of corrections. Retry.
             AccountRefused: The payee's account is frozen or closed, the payer's is closed, or the
-                card prices in another unit.
+                card is in a different unit.
             CardRefused: The card is not the signer's.
-            NotPriced: It has no price for a meter that was used.
-            PriceRefused: The usage costs another amount.
+            NotPriced: The card has no price for a meter that was used.
+            PriceRefused: The usage does not cost `amount`.
             InsufficientFunds: The payee's balance is too low.
             FundsHeld: The balance is sufficient, but part of it is on hold.
         """

@@ -1,11 +1,11 @@
-"""`client.price_lists`: publishes price books as rate cards.
+"""Publishes rate cards from price catalogs: `client.price_lists`.
 
     await client.price_lists.publish("prices.json", "acme")
 
-A card never changes and ends only when another supersedes it. So a price list that is published
-again after a change would leave two cards in force, and buyers would take the cheaper one. Here a
-card ends the one that it replaces: an own card in the same unit, sold under the same name, whose
-models it all has. The result names own cards that stay in force for one of its models.
+A rate card stays in effect until it is superseded, so republishing changed prices would leave two
+cards, and buyers would pick the cheaper one. A new card therefore automatically supersedes the
+provider's card that has the same unit and provider name and whose models it covers. The result
+lists any overlapping cards that remain in effect.
 """
 
 from collections.abc import Sequence
@@ -41,16 +41,16 @@ _NS_PER_S: Final = 1_000_000_000
 
 @dataclass(frozen=True, slots=True)
 class PublishedCard:
-    """One of the cards that a price list makes.
+    """A rate card that was published from a price catalog.
 
     Attributes:
-        card: Its id.
-        models: What it prices, by the names of the book.
-        lines: How many lines it has.
-        effective_from_ns: From when it is in force.
-        is_new: Whether this call published it; else it was there with just these prices.
-        supersedes: The card that ends when it begins; zero for none.
-        beside: Other own cards that stay in force for one of its models.
+        card: The card's ID.
+        models: The models that it prices, by their catalog names.
+        lines: The number of price lines.
+        effective_from_ns: When the card takes effect.
+        is_new: True if this call published it, or False if an identical card already existed.
+        supersedes: The card that it replaces, or zero if none.
+        beside: The provider's other cards that remain in effect for any of these models.
     """
 
     card: CardId
@@ -63,7 +63,7 @@ class PublishedCard:
 
 
 class PriceLists(Resource):
-    """Publishes price books, for providers."""
+    """Publishes a price catalog's prices as rate cards."""
 
     async def publish(
         self,
@@ -82,37 +82,36 @@ class PriceLists(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> list[PublishedCard]:
-        """Publishes a provider's prices out of a price book. Signed by OWNER, or PRICE.
+        """Publishes a provider's prices from a price catalog as rate cards.
 
-        The prices are those of the day on which the card begins. Missing names are registered,
-        which needs an OWNER key. Prices that do not fit into one card make several. You can repeat
-        the call: a card with exactly these prices is not published again. If prices have changed,
-        the old card ends when the new one begins.
+        Uses the prices for the day on which the card takes effect, split across several cards if
+        necessary. The call is idempotent: an identical card is not published again. If prices have
+        changed, the new card supersedes the old one.
 
         Args:
-            book: The price book, or its file; see `tallystick.prices`.
-            provider: The provider, as the book names it; with a table of your own, your name.
-            models: Only these, by their names in the book; None for all.
-            unit: The unit of the cards, which the address book must have.
-            rate: If the book has another unit: how much of yours equals one of the book's, such as
+            book: The price catalog, or its path. See `tallystick.prices`.
+            provider: The provider's name in the catalog. For your own price table, your name.
+            models: The models to publish, by their catalog names. Defaults to all.
+            unit: The cards' unit, which must be in the address book.
+            rate: If the catalog uses another unit, the value of one of its units in yours, such as
                 `0.92`.
-            sold_as: Your name as a provider; empty for the book's.
-            names_from: Whose models, meters, tiers and regions to use before registering own ones.
-            supersedes: Your card that ends when this one begins; zero for the one it replaces.
-            effective_in_s: Seconds until the prices take effect: at least 60 and the time that the
-                envelopes take.
-            later: Whether to publish the book's later prices for these models, too.
-            doubtful: Whether to publish prices that look like typing errors, too.
-            signer: The provider.
-            deadline_s: When to give up each request and envelope.
+            sold_as: The provider name to publish under. Defaults to `provider`.
+            names_from: Principals whose names to reuse before registering your own.
+            supersedes: Your card to replace. By default it is chosen automatically.
+            effective_in_s: Seconds until the prices take effect: at least 60, plus time for
+                submission.
+            later: Whether to also publish the catalog's future prices for these models.
+            doubtful: Whether to publish prices that look like typos.
+            signer: The provider's PRICE or OWNER key. Registering missing names requires OWNER.
+            deadline_s: Timeout in seconds for each request.
 
         Returns:
-            The cards, those that begin first before the others.
+            The cards, ordered by when they take effect.
 
         Raises:
-            InvalidArgument: The book has no such model, or a price that looks wrong; the unit needs
-                a rate, is too coarse, or is not in the address book.
-            PriceError: The book cannot be read, or has no such provider.
+            InvalidArgument: A model is not in the catalog, or a price looks wrong. Or the unit
+                needs a rate, has too few decimals, or is not in the address book.
+            PriceError: The catalog cannot be read, or does not list the provider.
             CardRefused: The notice is too short.
         """
         symbol, exponent = self._ids.decimals(unit)
@@ -151,7 +150,7 @@ class PriceLists(Resource):
 
 @dataclass(frozen=True, slots=True)
 class _Publisher:
-    """Who publishes, in what, from when on, and what ends then."""
+    """The settings and steps of one `price_lists.publish` call."""
 
     connection: Connection
     unit: UnitId
@@ -169,7 +168,7 @@ class _Publisher:
     async def publish_all(
         self, cards: Sequence[Card], parts: list[list[str]], names_from: Sequence[Party]
     ) -> list[PublishedCard]:
-        """Publishes a card and those that follow it, each on the day on which its prices begin."""
+        """Publishes the current card and any future ones, each with its own start time."""
         models = [model for part in parts for model in part]
         wanted = {name for card in cards for name in names_wanted(card, models)}
         marks = await self._marks()
@@ -197,15 +196,15 @@ class _Publisher:
     async def publish(
         self, card: LedgerCard, models: list[str], mark: tuple[NameId, ...]
     ) -> PublishedCard:
-        """Publishes a card, unless there is one that says just this.
+        """Publishes one rate card, unless an identical one is already published.
 
         Args:
-            card: Its lines.
-            models: What it prices.
-            mark: The meter that says under which name it is sold, if that has to be said.
+            card: The card's price lines.
+            models: The models that it prices.
+            mark: The marker meter for the provider name, if one is needed.
 
         Raises:
-            InvalidArgument: There is one, and it did not supersede what it should.
+            InvalidArgument: An identical card exists, but does not supersede the requested card.
         """
         meters, count = (*card.length_meters, *mark), len(card.lines)
         begins_ns = self.connection.time_in(self.seconds)
@@ -243,7 +242,7 @@ class _Publisher:
     async def _replaced(
         self, priced: set[NameId], begins_ns: TimestampNs
     ) -> tuple[CardId, list[ListedCard]]:
-        """The card that a new one for these models ends, and those that stay beside it."""
+        """Returns the card to supersede, and other cards that price the same models."""
         own = await self._in_force(begins_ns)
         same = [card for card in own if priced & set(card.models)]
         if self.supersedes != NO_CARD:
@@ -255,14 +254,14 @@ class _Publisher:
             and card.providers == (self.sold_as,)
             and not card.row.superseded_from_ns
         ]
-        # One that only ended another is of no more use: its place is free for a new one.
+        # A withdrawal card sells nothing, so superseding it frees its slot.
         spent = [card for card in own if card.is_end and not card.row.superseded_from_ns]
         ended = next(iter(covered or spent), None)
         rest = [card for card in same if card is not ended]
         return NO_CARD if ended is None else ended.row.card, rest
 
     async def _in_force(self, at_ns: TimestampNs) -> list[ListedCard]:
-        """Own cards in this unit that nothing supersedes until then, the latest first."""
+        """Returns the signer's cards in this unit not superseded by `at_ns`, newest first."""
         rows = [
             row
             for row in await self._cards(
@@ -280,9 +279,9 @@ class _Publisher:
         return [card for card in listed if card is not None]
 
     async def _marks(self) -> list[tuple[NameKind, str]]:
-        """The name that a card needs so that buyers know under which of several names it is sold.
+        """Returns the marker meter for the provider name, if the card needs one.
 
-        The first name that somebody publishes under needs none; see `tallystick.reading.market`.
+        An owner's first provider name needs no marker. See `tallystick.reading.market`.
         """
         names, meters = [
             [
@@ -302,10 +301,10 @@ class _Publisher:
 
 
 def models_of(card: Card, wanted: Sequence[str] | None) -> tuple[list[str], list[str]]:
-    """The models to publish, and what is left out of all of them, with the reason.
+    """Returns the models to publish, and descriptions of the prices left out.
 
     Raises:
-        InvalidArgument: The card does not have one that is wanted.
+        InvalidArgument: A requested model is not on the card.
     """
     if wanted is not None:
         missing = [each for each in wanted if each not in card.models]
@@ -324,7 +323,7 @@ def models_of(card: Card, wanted: Sequence[str] | None) -> tuple[list[str], list
 
 
 def doubts_about(book: PriceCatalog, card: Card, models: Sequence[str]) -> list[str]:
-    """The prices of these models that look like typing errors, in words."""
+    """Returns a warning for each price of `models` that looks like a typo."""
     return [
         f"{model}: {doubt}"
         for model in models
@@ -333,10 +332,10 @@ def doubts_about(book: PriceCatalog, card: Card, models: Sequence[str]) -> list[
 
 
 def _in_unit(card: Card, unit: str, exponent: int, rate: str) -> Card:
-    """Returns the card with prices in the unit of publication.
+    """Converts a card's prices to `unit` at the exchange rate `rate`, if given.
 
     Raises:
-        InvalidArgument: The book has another unit, and no rate was given.
+        InvalidArgument: The catalog uses a different unit, and no rate was given.
     """
     if rate:
         return at_rate(card, unit, rate, exponent)

@@ -1,4 +1,4 @@
-"""`client.principals`: registers principals, and signs customers up.
+"""Principals: `client.principals`.
 
 shop = (await client.principals.register(key)).id
 customer = await client.principals.onboard("customers/4711", "usd", daily_limit=5_000)
@@ -43,7 +43,7 @@ from tallystick_ledger.signing.keys import SigningKey, prove_possession
 OWNER_FILE: Final = "owner.key"
 SPEND_FILE: Final = "spend.key"
 CUSTOMER_FILE: Final = "customer.json"
-# What stands in the last one: ids, and the envelopes of steps that are not done yet.
+# The keys of CUSTOMER_FILE: the IDs, and the envelopes of pending steps.
 _PRINCIPAL, _ACCOUNT, _REGISTER, _OPEN = "principal", "account", "register", "open"
 
 _SECRET_DIRECTORY: Final = 0o700
@@ -52,11 +52,11 @@ _SECRET_FILE: Final = 0o600
 
 @dataclass(frozen=True, slots=True)
 class Customer:
-    """A customer whose account this program may charge.
+    """An onboarded customer's account and spending key.
 
     Attributes:
-        account: Holds the customer's money.
-        spender: Signs payments and holds with the SPEND key.
+        account: The account that holds the customer's funds.
+        spender: The customer's SPEND key, for signing payments and holds.
     """
 
     account: AccountId
@@ -64,14 +64,15 @@ class Customer:
 
     @classmethod
     def load(cls, directory: Path | str) -> "Customer":
-        """Reads a customer that `client.principals.onboard` has signed up. Needs no ledger.
+        """Loads a customer from the directory that `principals.onboard` wrote.
+
+        Does not contact the ledger.
 
         Args:
-            directory: The one that `onboard` was given.
+            directory: The directory that was passed to `onboard`.
 
         Raises:
-            ConfigurationError: It has no customer, or one whose sign-up is not complete; or a file
-                is damaged.
+            ConfigurationError: Onboarding is missing or incomplete, or a file is corrupt.
         """
         home = _Home(Path(directory))
         noted = home.read()
@@ -87,7 +88,7 @@ class Customer:
 
 
 class Principals(Resource):
-    """Registers principals, for operators."""
+    """Registers principals and onboards customers."""
 
     async def register(
         self,
@@ -97,17 +98,17 @@ class Principals(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Created[PrincipalId]:
-        """Registers a principal with `key` as its first OWNER key. Signed by an operator.
+        """Registers a new principal with `key` as its OWNER key, as an operator.
 
         Args:
-            key: The new principal's key; it signs a proof of possession.
-            principal_type: Organisation, individual, service, or another operator.
-            signer: An operator.
-            deadline_s: When to give up.
+            key: The new principal's key, which signs a proof of possession.
+            principal_type: Organisation, individual, service or operator.
+            signer: An operator's signer.
+            deadline_s: Timeout in seconds.
 
         Returns:
-            The principal's id. An operator can act once the receipt's `missing_signatures` more
-            operators have signed: see `client.orders`.
+            The principal's ID. A new operator can act once the receipt's `missing_signatures` more
+            operators have signed. See `client.orders`.
 
         Raises:
             AlreadyExists: The key is already registered.
@@ -136,28 +137,28 @@ class Principals(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Customer:
-        """Registers a customer once, with an account and a SPEND key. Signed by an operator.
+        """Registers a customer with an account and a spending key, idempotently.
 
-        After an error or crash, call it again with the same directory: it continues where it
-        stopped. For an existing customer it only reads the files.
+        After an error or a crash, call it again with the same directory to resume. For an existing
+        customer it only reads the files.
 
         Args:
-            directory: The directory for the customer's keys; created if missing. Choose its name
-                yourself: a path that a customer typed could point anywhere.
-            unit: The unit of the account.
-            name: The customer's name in statements and commands. It is added to the address book
-                beside the profile, with `NAME.UNIT` for the account. Empty: they show ids.
-            daily_limit: The most that the SPEND key may spend in a UTC day, in the unit's smallest
-                step; None for no limit.
-            principal_type: The kind of customer.
-            signer: An operator.
-            deadline_s: When to give up each of the two envelopes.
+            directory: The directory for the customer's keys, created if missing. Do not build it
+                from customer input, which could point anywhere.
+            unit: The account's unit.
+            name: An optional display name for statements and commands. It is added to the address
+                book, with `NAME.UNIT` for the account.
+            daily_limit: The most that the SPEND key may spend per UTC day, in minor units. None for
+                no limit.
+            principal_type: The type of principal to register.
+            signer: An operator's signer.
+            deadline_s: Timeout in seconds for each of the two envelopes.
 
         Raises:
-            InvalidArgument: `name` is not a valid name, or belongs to somebody else.
-            UnitNotFound: There is no such unit.
-            ConfigurationError: The files cannot be written, or are damaged.
-            TooLate: This machine's clock is wrong.
+            InvalidArgument: `name` is invalid or already taken.
+            UnitNotFound: The unit does not exist.
+            ConfigurationError: The files are corrupt or cannot be written.
+            TooLate: The local clock is wrong.
         """
         if name:
             require_name(name)
@@ -188,7 +189,7 @@ class Principals(Resource):
                 receipt.require_ok()
             except TooLate:  # it changed nothing and never will
                 home.forget(step, sealed)
-                if step in renewed:  # a new one is too late, too: this machine's clock is wrong
+                if step in renewed:  # a fresh envelope also expired, so the local clock is wrong
                     raise
                 renewed.add(step)
             except RecordRefused:
@@ -206,7 +207,7 @@ class Principals(Resource):
         operator: Signer,
         principal_type: PrincipalType,
     ) -> dict[str, str]:
-        """Makes the missing keys and envelopes, and writes them to disk before they are sent."""
+        """Creates any missing keys and signed envelopes, to be saved before sending."""
         if _ACCOUNT in noted:
             return noted
         random_bytes = self._connection.environment.random_bytes
@@ -240,14 +241,17 @@ def _add_spend_key(draft: Draft, spend: KeyFile, unit: UnitId, limit: int | None
 
 
 class _Home:
-    """A customer's directory. Several processes may sign up the same customer at the same time."""
+    """A customer's directory, with its key files and onboarding state.
+
+    Several processes can safely onboard the same customer concurrently.
+    """
 
     def __init__(self, path: Path) -> None:
         self.path = path
         self._file = path / CUSTOMER_FILE
 
     def noted(self, complete: Callable[[dict[str, str]], dict[str, str]]) -> dict[str, str]:
-        """Returns the notes, after `complete` has added what was missing."""
+        """Updates the saved state with `complete` under a file lock, and returns it."""
         if not self.path.is_dir():
             self.path.mkdir(mode=_SECRET_DIRECTORY, parents=True, exist_ok=True)
             sync_directory(self.path.parent)
@@ -259,22 +263,22 @@ class _Home:
         return after
 
     def done(self, step: str, sealed: bytes) -> None:
-        """Notes that a step took effect."""
+        """Removes the envelope of a completed step from the saved state."""
         self._change(step, sealed, (step,))
 
     def forget(self, step: str, sealed: bytes) -> None:
-        """Drops a step that failed; the next call signs a new envelope."""
+        """Discards a failed step, so that the next call signs a new envelope."""
         gone = (_PRINCIPAL, _REGISTER, _ACCOUNT, _OPEN) if step == _REGISTER else (_ACCOUNT, _OPEN)
         self._change(step, sealed, gone)
 
     def _change(self, step: str, sealed: bytes, gone: tuple[str, ...]) -> None:
         with locked(self._file):
             noted = self.read()
-            if noted.get(step) == sealed.hex():  # else another process has gone on
+            if noted.get(step) == sealed.hex():  # otherwise another process has moved on
                 self._write({name: value for name, value in noted.items() if name not in gone})
 
     def read(self) -> dict[str, str]:
-        """Returns the notes; none for a directory without any."""
+        """Returns the saved state, which is empty if the file does not exist."""
         if not self._file.exists():
             return {}
         content = read_json(self._file)

@@ -1,10 +1,9 @@
-"""`client.proofs`: receipts and checkpoints that anybody can verify.
+"""Signed receipts and checkpoints: `client.proofs`.
 
-A checkpoint commits to the whole log at one size. Each node signs it from its own copy, and the
-client asks all of them for the same size. With all signatures under one checkpoint, nobody can be
-shown another history unless all nodes lie together. `quorum` is the number of signatures required.
-The client verifies what it returns, and anybody can do so without a node: see
-`tallystick_ledger.proofs.receipts`.
+A checkpoint commits to the whole log at one size. Each node signs it from its own copy, so a
+checkpoint with every node's signature rules out a different history unless all nodes collude.
+`quorum` is the number of signatures required. The client verifies what it returns, and anyone can
+verify it offline with `tallystick_ledger.proofs.receipts`.
 """
 
 import asyncio
@@ -48,7 +47,10 @@ _ALL_STEPS: Final = (1 << 32) - 1
 
 
 class Proofs(Resource):
-    """Gets proofs from the nodes. This needs the genesis, which names the nodes' keys."""
+    """Fetches and verifies proofs that third parties can check offline.
+
+    Requires the genesis, which lists the nodes' keys.
+    """
 
     async def receipt(
         self,
@@ -59,23 +61,25 @@ class Proofs(Resource):
         signer: Signer | SigningKey | None = None,
         deadline_s: float | None = None,
     ) -> SignedReceipt | None:
-        """Gets a receipt that proves a record to anybody; `receipt.encode()` is a text file.
+        """Returns a signed receipt that proves one record to a third party.
+
+        Save it as text with `receipt.encode()`.
 
         Args:
-            account: An account with the record in its history; the effects on it are proved.
+            account: An account whose history contains the record. The effects on it are proved too.
             sequence: The record's sequence number.
-            quorum: Number of node signatures required; None for all nodes of that time.
-            signer: Whose key signs the request: the account's owner or an auditor.
-            deadline_s: When to give up, seconds from now.
+            quorum: The number of node signatures required. Defaults to all members at that time.
+            signer: A key of the account's owner, or an AUDIT key.
+            deadline_s: Timeout in seconds.
 
         Returns:
-            None if this key can read no such record in the account's history.
+            The receipt, or None if the record is not in the history or the key cannot read it.
 
         Raises:
-            ConnectionFailed: No node answered, or fewer than `quorum` signed.
-            LedgerForked: Two nodes have signed different histories.
-            AccessDenied: The key may not read accounts.
-            ProtocolError: A node's answer proves nothing.
+            ConnectionFailed: No node responded, or fewer than `quorum` signed.
+            LedgerForked: Two nodes signed different histories.
+            AccessDenied: The key is not allowed to read accounts.
+            ProtocolError: A node's response failed verification.
             ConfigurationError: The client was not given the genesis.
         """
         account = self._ids.account(account)
@@ -105,22 +109,23 @@ class Proofs(Resource):
         quorum: int | None = None,
         deadline_s: float | None = None,
     ) -> Note:
-        """Gets a signed checkpoint of the whole log; `note.encode()` is a text file.
+        """Returns the ledger's latest checkpoint, signed by the nodes.
 
-        Keep it, and pass it as `since` next time: that proves that the log was only extended.
+        Save it as text with `note.encode()`, and pass it as `since` next time to prove that the log
+        is append-only.
 
         Args:
             since: An earlier checkpoint that the log must extend.
-            quorum: Number of node signatures required; None for all nodes of that time.
-            deadline_s: When to give up, seconds from now.
+            quorum: The number of node signatures required. Defaults to all members at that time.
+            deadline_s: Timeout in seconds.
 
         Raises:
-            ConnectionFailed: No node answered, or fewer than `quorum` signed.
-            LedgerForked: Two nodes signed different histories, or one that contradicts `since`.
-            LedgerRestored: The operators gave up the end of what `since` covers.
-            ProtocolError: A node's answer proves nothing.
+            ConnectionFailed: No node responded, or fewer than `quorum` signed.
+            LedgerForked: Two nodes signed different histories, or one contradicts `since`.
+            LedgerRestored: A restore from backup discarded records that `since` covers.
+            ProtocolError: A node's response failed verification.
             ConfigurationError: The client was not given the genesis.
-            InvalidArgument: No node of this ledger has signed `since`.
+            InvalidArgument: `since` is not signed by a node of this ledger.
         """
         self._known_genesis()
         within_s = self._connection.within_s(deadline_s)
@@ -138,17 +143,17 @@ class Proofs(Resource):
     async def restorations(
         self, *, quorum: int = 1, deadline_s: float | None = None
     ) -> tuple[Note, ...]:
-        """Gets what operators have decided when they let the ledger go on from a back-up.
+        """Returns the operators' signed decisions to restore the ledger from a backup.
 
         Args:
-            quorum: How many nodes have to show the same decisions. One alone may leave some out.
-            deadline_s: When to give up each node, seconds from now.
+            quorum: How many nodes must return the same decisions. A single node could omit some.
+            deadline_s: Timeout in seconds for each node.
 
         Returns:
-            Their signed decisions, the first one first; empty if the ledger was never restored.
+            The signed decisions, oldest first. Empty if the ledger was never restored.
 
         Raises:
-            ConnectionFailed: Fewer nodes show the same.
+            ConnectionFailed: Fewer than `quorum` nodes agree.
             ConfigurationError: The client was not given the genesis.
         """
         genesis, shown = self._known_genesis(), Counter[tuple[str, ...]]()
@@ -166,22 +171,22 @@ class Proofs(Resource):
         )
 
     async def members(self, *, deadline_s: float | None = None) -> MembersFile:
-        """Gets the ledger's newest members file, which says who the nodes were at each size.
+        """Returns the members file that proves the ledger's membership history.
 
-        With it and the genesis, receipts and checkpoints can be checked without a node, also after
-        nodes have joined and left; `file.encode()` is a text file.
+        With this file and the genesis, receipts and checkpoints can be verified offline even after
+        membership changes. Save it as text with `file.encode()`.
 
         Args:
-            deadline_s: When to give up, seconds from now.
+            deadline_s: Timeout in seconds.
 
         Raises:
-            ConnectionFailed: No node answered.
+            ConnectionFailed: No node responded.
             ConfigurationError: The client was not given the genesis.
         """
         self._known_genesis()
         within_s = self._connection.within_s(deadline_s)
         request = ledger_pb2.GetMembersRequest(behind=_ALL_STEPS)
-        with suppress(ProtocolError):  # nodes of earlier releases have ledgers that keep theirs
+        with suppress(ProtocolError):  # older releases do not support membership changes
             await self._connection.reader.ask(GET_MEMBERS, request, None, within_s)
         await self._connection.members.refresh()
         return self._connection.members.file
@@ -189,11 +194,11 @@ class Proofs(Resource):
     async def notes(
         self, size: int, *, deadline_s: float | None = None
     ) -> AsyncGenerator[Note, None]:
-        """Iterates over what each node signs of the log, for a back-up. Nothing is verified here.
+        """Yields each node's signed checkpoint for a tree size, unverified, for backups.
 
         Args:
-            size: Of how many envelopes, a number that the log had behind some block.
-            deadline_s: When to give up each node, seconds from now.
+            size: The tree size in envelopes, which must be at a block boundary.
+            deadline_s: Timeout in seconds for each node.
         """
         async with aclosing(self._each(size, deadline_s)) as answers:
             async for answer in answers:
@@ -203,7 +208,10 @@ class Proofs(Resource):
     async def _each(
         self, size: int, deadline_s: float | None
     ) -> AsyncGenerator[ledger_pb2.GetCheckpointResponse, None]:
-        """Iterates over what each node answers; 0 asks for the newest size."""
+        """Requests a checkpoint from all nodes, and yields responses as they arrive.
+
+        A `size` of 0 requests the latest checkpoint.
+        """
         request, reader = ledger_pb2.GetCheckpointRequest(size=size), self._connection.reader
         within_s = self._connection.within_s(deadline_s)
         asked = [
@@ -227,21 +235,21 @@ class Proofs(Resource):
         signer: Signer | SigningKey | None = None,
         deadline_s: float | None = None,
     ) -> list[tuple[bytes, bytes]]:
-        """Reads some blocks of the log, for a back-up. Nothing of them is verified here.
+        """Returns a batch of the log's raw blocks, unverified, for backups.
 
         Args:
-            sequence: Where the first one begins: 1, or behind the last block before.
-            endpoint: The node to ask, one of `client.endpoints`; None for any.
-            signer: Whose key signs the request: an auditor's.
-            deadline_s: When to give up, seconds from now.
+            sequence: The first block's first sequence number: 1, or the one after the previous
+                batch.
+            endpoint: The node to query, from `client.endpoints`. Defaults to any node.
+            signer: An AUDIT key that signs the request.
+            deadline_s: Timeout in seconds.
 
         Returns:
-            Each block, and what became of it as the node says (`LogBlock` in ledger.proto). Empty
-            if the node has no more.
+            Each block with its results (`LogBlock` in ledger.proto). Empty at the end of the log.
 
         Raises:
-            AccessDenied: The key is no AUDIT key.
-            ConnectionFailed, ProtocolError: No node answered the question.
+            AccessDenied: The key is not an AUDIT key.
+            ConnectionFailed, ProtocolError: The read failed.
         """
         request = ledger_pb2.GetBlocksRequest(first_sequence=sequence)
         key = self._connection.signers.key_to_read(signer)
@@ -259,9 +267,9 @@ class Proofs(Resource):
         answer: ledger_pb2.GetCheckpointResponse,
         within_s: float,
     ) -> None:
-        """Raises LedgerRestored if a restoration is why the log does not extend `since`.
+        """Raises LedgerRestored if a signed restore explains the inconsistent checkpoint.
 
-        The log of today must have what the operators wanted to be left.
+        The current log must extend the point that the operators restored to.
         """
         genesis, history = self._known_genesis(), self._connection.members.history
         note, new = _read(answer, history)
@@ -283,7 +291,7 @@ class Proofs(Resource):
             )
 
     async def _raise_fork(self, since: Note, old: Checkpoint, within_s: float) -> NoReturn:
-        """Raises the error for a log that does not extend `since`, or for a wrong proof of it."""
+        """Raises LedgerForked if a fork can be proven, or else ProtocolError."""
         request = ledger_pb2.GetCheckpointRequest(size=old.size)
         answer = await self._connection.reader.ask(GET_CHECKPOINT, request, None, within_s)
         note, tree = _read(answer, self._connection.members.history)
@@ -302,7 +310,7 @@ class Proofs(Resource):
     async def _cosigned(
         self, note: Note, history: History, quorum: int | None, within_s: float
     ) -> Note:
-        """Returns the note with as many node signatures as required."""
+        """Collects nodes' signatures on a checkpoint until there are `quorum`."""
         note = history.without_strangers(note)
         endorsement = history.check(note)
         needed = endorsement.node_count if quorum is None else quorum
@@ -345,10 +353,10 @@ class Proofs(Resource):
 
 
 def _read(answer: ledger_pb2.GetCheckpointResponse, history: History) -> tuple[Note, Checkpoint]:
-    """Returns a node's note, verified, and the checkpoint in it.
+    """Parses and verifies the checkpoint in a node's response.
 
     Raises:
-        ProtocolError: It proves nothing.
+        ProtocolError: Verification failed.
     """
     try:
         note = Note.parse(answer.note.decode())
@@ -361,10 +369,10 @@ def _read(answer: ledger_pb2.GetCheckpointResponse, history: History) -> tuple[N
 def _decisions(
     answer: ledger_pb2.GetCheckpointResponse, genesis: Genesis
 ) -> tuple[tuple[Note, ...], tuple[Restoration, ...]]:
-    """Returns the restorations that a node shows, verified.
+    """Parses and verifies the restore decisions in a node's response.
 
     Raises:
-        ProtocolError: They are none.
+        ProtocolError: Verification failed.
     """
     try:
         notes = restore.parse_all(answer.restorations.decode())
@@ -382,7 +390,7 @@ def _seen(note: Note, history: History) -> Checkpoint:
 
 def _extends(new: Checkpoint, old: Checkpoint, proof: bytes) -> bool:
     if not old.size:
-        return True  # everything extends nothing
+        return True  # every tree extends the empty tree
     steps = [proof[at : at + HASH_BYTES] for at in range(0, len(proof), HASH_BYTES)]
     try:
         merkle.verify_consistency(old.size, old.root, new.size, new.root, steps)

@@ -1,13 +1,13 @@
-"""`client.orders`: changes of the ledger itself that wait for more operators to sign.
+"""Operator proposals: `client.orders`.
 
-for order in await client.orders():
-    await client.orders.sign(order)
+    for order in await client.orders():
+        await client.orders.sign(order)
 
-Among these are new operators, AUDIT, REGISTER and OPERATE keys, and time zones. They take effect
-once a quorum of the operators has signed the same bytes. See docs/operations/deploy.md.
+Proposals include new operators, AUDIT, REGISTER and OPERATE keys, and time zones. They take effect
+once a quorum of operators has signed the same bytes. See docs/operations/deploy.md.
 
-An operator must sign what was shown, but a node could show another record under the same number. So
-this client asks several nodes for the list, and refuses to sign an order that differs from it.
+A malicious node could show a different record under the same number. The client therefore gets the
+list from several nodes, and refuses to sign a proposal that differs from the one listed.
 """
 
 import asyncio
@@ -37,8 +37,8 @@ from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.state_rows import OrderRow
 from tallystick_proto.v1 import ledger_pb2
 
-# Digits of a fingerprint. Whoever proposes an order can first search for two records that share
-# one: among 160 bits that takes 2^80 attempts, among 64 bits a computer needs minutes.
+# Hex digits in a fingerprint. A proposer could search for two records that collide, which takes
+# 2^80 attempts with 160 bits, but only minutes with 64.
 _FINGERPRINT_DIGITS: Final = 40
 _PROPOSED_AT: Final = OrderRow.LAYOUT.slice_of("proposed_at")
 _NAME: Final = re.compile(rf"([0-9]{{1,20}})(?:-([0-9a-f]{{{_FINGERPRINT_DIGITS}}}))?")
@@ -46,16 +46,16 @@ _NAME: Final = re.compile(rf"([0-9]{{1,20}})(?:-([0-9a-f]{{{_FINGERPRINT_DIGITS}
 
 @dataclass(frozen=True, slots=True)
 class Order:
-    """A record that not enough operators have signed yet.
+    """A proposal: a change to the ledger that awaits more operators' signatures.
 
     Attributes:
-        number: Sequence number of the record that proposed it.
-        record: What it changes.
-        encoded: The record as bytes, with its CONTs: what each operator signs.
-        signers: Principals of the operators that have signed, in their order.
-        missing: How many more operators have to sign.
-        until_ns: When it expires, nanoseconds since 1970.
-        is_confirmed: Whether a second node has shown the same record, or there is no other node.
+        number: The sequence number of the record that proposed the change.
+        record: The proposed record.
+        encoded: The record's bytes, including CONT records, which each operator signs.
+        signers: The principals of the operators that have signed, in order.
+        missing: The number of signatures still needed.
+        until_ns: When the proposal expires, in Unix nanoseconds.
+        is_confirmed: Whether a second node returned the same record, or there is only one node.
     """
 
     number: SequenceNumber
@@ -68,36 +68,35 @@ class Order:
 
     @property
     def fingerprint(self) -> str:
-        """The first 40 hexadecimal digits of SHA-256 over `encoded`, for operators to compare."""
+        """The first 40 hex digits of the SHA-256 of `encoded`, for operators to compare."""
         return _fingerprint(self.encoded)
 
     @property
     def name(self) -> str:
-        """Number and fingerprint, such as `7-3f9a2c51…`, as `sign` takes them."""
+        """The proposal's number and fingerprint, such as `7-3f9a2c51…`, for `sign`."""
         return f"{self.number}-{self.fingerprint}"
 
 
 class Orders(Resource):
-    """Lists and signs orders, for operators."""
+    """Lists and signs operator proposals."""
 
     def __init__(self, connection: Connection) -> None:
-        """Made by the client."""
         super().__init__(connection)
         self._shown: dict[int, bytes] = {}
 
     async def __call__(
         self, *, signer: Signer | SigningKey | None = None, deadline_s: float | None = None
     ) -> list[Order]:
-        """Lists the orders that wait for more operators, oldest first. For OPERATE and AUDIT keys.
+        """Lists the proposals that are waiting for signatures, oldest first.
 
         Args:
-            signer: Whose key signs the request; None for the client's read key or signer.
-            deadline_s: When to give up, seconds from now.
+            signer: An OPERATE or AUDIT key. Defaults to the client's read key or signer.
+            deadline_s: Timeout in seconds.
 
         Raises:
-            AccessDenied: The key is none of an operator or auditor.
-            ConfigurationError: The client has no genesis, which says how many have to sign.
-            ConnectionFailed, ProtocolError: No node answered the question.
+            AccessDenied: The key is not an operator's or an auditor's.
+            ConfigurationError: The client was not given the genesis, which sets the quorum.
+            ConnectionFailed, ProtocolError: The read failed.
         """
         waiting = await self._waiting(signer, deadline_s)
         self._shown = {order.number: order.encoded for order in waiting}
@@ -110,20 +109,20 @@ class Orders(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
-        """Signs an order. Signed by an operator.
+        """Adds the signer's signature to a pending proposal.
 
         Args:
-            number: An order of the list; or its number, if this client has listed it; or its
-                `name`, with the fingerprint that another operator sees.
-            signer: An operator.
-            deadline_s: When to give up.
+            number: An `Order`, its `name` as reported by another operator, or just its number if
+                this client has listed it.
+            signer: An operator's signer.
+            deadline_s: Timeout in seconds.
 
         Returns:
-            The receipt; `missing_signatures` says how many more operators have to sign.
+            The receipt, whose `missing_signatures` is the number of signatures still needed.
 
         Raises:
-            InvalidArgument: There is no such open order, or this client has not listed the number.
-            ProtocolError: Nodes show another record under the number.
+            InvalidArgument: The proposal is not pending, or this client has not listed the number.
+            ProtocolError: The nodes return a different record for this number.
             RecordRefused: The change is no longer possible.
         """
         wanted, fingerprint = _parts(number)
@@ -153,7 +152,7 @@ class Orders(Resource):
     async def _waiting(
         self, signer: Signer | SigningKey | None, deadline_s: float | None
     ) -> list[Order]:
-        """Returns the orders that two nodes show; if only one answers, they are not confirmed."""
+        """Returns the pending proposals, confirmed by two nodes where possible."""
         genesis = self._connection.genesis
         if genesis is None:
             raise ConfigurationError(
@@ -169,7 +168,7 @@ class Orders(Resource):
         for each in (each for answer in answers for each in answer.orders):
             (row,) = all_rows(OrderRow, each.row)
             until_ns = TimestampNs(row.timestamp_ns + ORDER_LIFETIME_NS)
-            is_over = until_ns < self._connection.ledger_time.now_ns()  # the next block forgets it
+            is_over = until_ns < self._connection.ledger_time.now_ns()  # the next block prunes it
             if shown[_entry(each)] < needed or is_over or row.proposed_at in found:
                 continue
             signers = tuple(signer for signer in row.signers if any(signer))
@@ -178,7 +177,7 @@ class Orders(Resource):
                 decode(each.record),
                 each.record,
                 signers,
-                max(1, quorum - len(signers)),  # also if fewer are enough by now
+                max(1, quorum - len(signers)),  # at least 1, even if the quorum has since dropped
                 until_ns,
                 is_confirmed,
             )
@@ -187,7 +186,7 @@ class Orders(Resource):
     async def _answers(
         self, signer: Signer | SigningKey | None, deadline_s: float | None
     ) -> list[ledger_pb2.GetOrdersResponse]:
-        """Asks all configured nodes for open orders; if none answers, any other node."""
+        """Requests the pending proposals from all nodes, and returns the responses."""
         request = ledger_pb2.GetOrdersRequest()
         key, wait_s = self._connection.asking(signer, deadline_s)
         reader, timeout_s = self._connection.reader, self._connection.attempt_timeout_s
@@ -206,7 +205,7 @@ class Orders(Resource):
 
 
 def _entry(order: ledger_pb2.Order) -> tuple[bytes, bytes]:
-    """Returns what two nodes must agree on: where the order was proposed, and the record."""
+    """Returns the part of a proposal that nodes must agree on."""
     return order.row[_PROPOSED_AT], order.record
 
 
@@ -215,7 +214,7 @@ def _fingerprint(encoded: bytes) -> str:
 
 
 def _parts(order: Order | int | str) -> tuple[int, str]:
-    """Number and fingerprint of what is to be signed; the fingerprint may be empty."""
+    """Returns a proposal's number and fingerprint, which is empty if not given."""
     if isinstance(order, Order):
         return order.number, order.fingerprint
     parts = _NAME.fullmatch(str(order).strip().lower())

@@ -1,12 +1,12 @@
-"""`client.rows`: what the ledger keeps, row by row.
+"""Generic reads of the ledger's state tables: `client.rows`.
 
-    async for quote in client.rows(QuoteRow): ...               # those of the signer's principal
-    async for account in client.rows(AccountRow, unit=usd): ...  # of a unit, for its issuer
+    async for quote in client.rows(QuoteRow): ...                # the signer's quotes
+    async for account in client.rows(AccountRow, unit=usd): ...  # a unit's accounts, for its issuer
     models, regions = await client.rows.get(ListRow, [grant.models, grant.regions])
 
-`tallystick_ledger.state_rows` has all kinds of rows, and docs/operations/security.md says who may read which.
-Rows that a key may not read look as if they did not exist. Nodes of earlier releases cannot answer
-these questions: `ProtocolError`.
+Row types are in `tallystick_ledger.state_rows`, and access rules in docs/operations/security.md.
+Rows that a key cannot read appear not to exist. Nodes of earlier releases do not support these
+reads, which then raise `ProtocolError`.
 """
 
 from collections.abc import AsyncGenerator, Sequence
@@ -29,7 +29,7 @@ _Row = TypeVar("_Row", bound=Row)
 
 
 class Rows(Resource):
-    """Rows of the state, of all kinds."""
+    """Reads rows from any of the ledger's state tables."""
 
     def __call__(
         self,
@@ -41,22 +41,22 @@ class Rows(Resource):
         signer: Signer | SigningKey | None = None,
         deadline_s: float | None = None,
     ) -> AsyncGenerator[_Row, None]:
-        """Iterates over the rows that concern a principal or belong to a unit, ordered by key.
+        """Iterates over a table's rows that belong to a principal or a unit.
 
-        It requests a page when it needs one, and may miss what changes in the meantime.
+        Rows are sorted by key. Pages are fetched on demand, so concurrent changes may be missed.
 
         Args:
-            kind: The type of the rows, such as `QuoteRow`.
-            principal: Its id, 16 bytes; None for the signer's. Only AUDIT keys can name another.
-            unit: Lists the accounts of this unit instead. The issuer sees all of them, but the
-                amounts of its own only: the four columns of the others are 0.
-            stale: Accept the answer of one node, which may be out of date.
-            signer: Whose key signs the requests; None for the client's read key or signer.
-            deadline_s: When to give up a request, seconds from its start.
+            kind: The row type, such as `QuoteRow`.
+            principal: Defaults to the signer's principal. Only AUDIT keys can list another's.
+            unit: List this unit's accounts instead. The issuer sees all of them, but the four
+                balance columns are 0 for accounts that it does not own.
+            stale: Whether to accept one node's possibly outdated response.
+            signer: Signs the requests. Defaults to the client's read key or signer.
+            deadline_s: Timeout in seconds for each request.
 
         Raises:
-            ConnectionFailed, AccessDenied: No node answered the question.
-            ProtocolError: Likewise; or there is no such list.
+            ConnectionFailed, AccessDenied: The read failed.
+            ProtocolError: The read failed, or this row type cannot be listed this way.
         """
         of, whose = Table.UNIT, self._ids.unit(unit) if unit else b""
         if unit is None:
@@ -90,22 +90,22 @@ class Rows(Resource):
         signer: Signer | SigningKey | None = None,
         deadline_s: float | None = None,
     ) -> list[_Row | None]:
-        """Reads rows by their keys.
+        """Retrieves rows by primary key.
 
         Args:
-            kind: The type of the rows.
-            keys: Ids, public keys or sequence numbers: whatever the first field of the row is.
-            stale: Accept the answer of one node, which may be out of date.
+            kind: The row type.
+            keys: Values of the row's first field: IDs, public keys or sequence numbers.
+            stale: Whether to accept one node's possibly outdated response.
             at_least_sequence: Wait until the node has applied this sequence number.
-            signer: Whose key signs the request; None for the client's read key or signer.
-            deadline_s: When to give up, seconds from now.
+            signer: Signs the request. Defaults to the client's read key or signer.
+            deadline_s: Timeout in seconds.
 
         Returns:
-            The rows in the order of `keys`; None for those that do not exist or may not be read.
+            The rows in order, with None for any that does not exist or cannot be read.
 
         Raises:
-            ConnectionFailed, AccessDenied, ProtocolError: No node answered the question.
-            InvalidArgument: One of them is no key of such a row.
+            ConnectionFailed, AccessDenied, ProtocolError: The read failed.
+            InvalidArgument: A key has the wrong length.
         """
         options = ledger_pb2.ReadOptions(stale=stale, at_least_sequence=at_least_sequence)
         found: list[_Row | None] = []
@@ -117,10 +117,10 @@ class Rows(Resource):
 
 
 def pages_of_keys(kind: type[Row], keys: Sequence[bytes | int]) -> list[bytes]:
-    """Returns the keys of rows back to back, as many in each part as one request takes.
+    """Validates row keys and concatenates them into one batch per request.
 
     Raises:
-        InvalidArgument: One of them is no key of such a row.
+        InvalidArgument: A key has the wrong length.
     """
     size, most = kind.key_size(), limits.MAX_PAGE_RECORDS
     raw = [each.to_bytes(size, "little") if isinstance(each, int) else each for each in keys]
@@ -130,7 +130,7 @@ def pages_of_keys(kind: type[Row], keys: Sequence[bytes | int]) -> list[bytes]:
 
 
 def decode_rows(kind: type[_Row], answer: ledger_pb2.GetRowsResponse) -> list[_Row | None]:
-    """Decodes rows, which can have different lengths; None for rows of zeros."""
+    """Decodes the rows in a `GetRows` response, with None for all-zero rows."""
     try:
         return [kind.decode(row) if any(row) else None for row in kind.split(answer.rows)]
     except LedgerError as error:

@@ -1,10 +1,10 @@
-"""`client.rules`: the version of the rules that the ledger follows, and upgrades to newer ones.
+"""Rules versions and upgrades: `client.rules`.
 
-approval = await client.rules.approve(3, signer=operator)  # off the ledger; each operator does so
-state = await client.rules.upgrade(3, [approval, *others])
+    approval = await client.rules.approve(3, signer=operator)  # offline, by each operator
+    state = await client.rules.upgrade(3, [approval, *others])
 
-An approval names the ledger and the version, and does not expire. An upgrade waits for all nodes,
-except for lost ones that the operators name (`Lost`). See docs/operations/deploy.md.
+An approval is specific to a ledger and a version, and does not expire. An upgrade waits for all
+nodes, except those that the operators declare `Lost`. See docs/operations/deploy.md.
 """
 
 import asyncio
@@ -36,7 +36,7 @@ from tallystick_ledger.signing.keys import SigningKey
 from tallystick_proto.v1 import ledger_pb2
 
 _ANSWER_WITHIN_S: Final = 5.0
-# A node follows within a heartbeat, unless it has much to catch up on.
+# A node upgrades within one heartbeat, unless it is far behind.
 _FOLLOW_WITHIN_S: Final = 30.0
 _ASK_EVERY_S: Final = 0.2
 _START_OR_NAME: Final = (
@@ -47,12 +47,12 @@ _DAY_NS: Final = 86_400 * 1_000_000_000
 
 @dataclass(frozen=True, slots=True)
 class RulesState:
-    """The rules that a ledger follows, and those that its nodes know.
+    """The rules version of the ledger and of each node.
 
     Attributes:
-        version: The newest version that most of the answering nodes follow.
-        nodes: The nodes that answered.
-        silent: Why the others did not answer, by address.
+        version: The newest version that a majority of the responding nodes use.
+        nodes: The status of each node that responded.
+        silent: The error for each node that did not, by address.
     """
 
     version: int
@@ -60,18 +60,18 @@ class RulesState:
     silent: Mapping[str, TallystickError]
 
     def behind(self, version: int) -> tuple[str, ...]:
-        """Returns the addresses of nodes that do not follow a version, or did not answer."""
+        """Returns the addresses of nodes that are below `version` or unreachable."""
         late = (each.address for each in self.nodes if each.rules_version < version)
         return (*late, *self.silent)
 
 
 @dataclass(frozen=True, slots=True)
 class Lost:
-    """Nodes that an upgrade need not wait for.
+    """Permanently lost nodes that an upgrade may skip, with operators' approvals.
 
     Attributes:
-        raft_ids: The nodes that are lost for good; fewer than half of all.
-        approvals: Signatures of a quorum of the operators, from `rules.approve_loss`.
+        raft_ids: The lost nodes, which must be fewer than half of all nodes.
+        approvals: Signatures from a quorum of operators, created by `rules.approve_loss`.
     """
 
     raft_ids: frozenset[int]
@@ -82,16 +82,16 @@ NONE_LOST: Final = Lost(frozenset(), ())
 
 
 class Rules(Resource):
-    """Reads and upgrades the rules, for operators."""
+    """Reads and upgrades the version of the ledger's rules."""
 
     async def __call__(self, *, deadline_s: float | None = None) -> RulesState:
-        """Asks all nodes which rules they follow and know.
+        """Returns the rules version of the ledger and of each node.
 
         Args:
-            deadline_s: When to give up each node, seconds from now.
+            deadline_s: Timeout in seconds for each node.
 
         Raises:
-            ConnectionFailed, ProtocolError: None of them answered.
+            ConnectionFailed, ProtocolError: No node responded.
         """
         within_s = _ANSWER_WITHIN_S if deadline_s is None else deadline_s
         addresses = self._connection.pool.addresses
@@ -114,16 +114,16 @@ class Rules(Resource):
         signer: Signer | SigningKey | None = None,
         draft: bool = False,  # noqa: ARG002 - programs may pass it
     ) -> Approval:
-        """Signs an approval of a version for this ledger. Nothing is sent.
+        """Signs an operator's approval of a rules upgrade. Nothing is sent.
 
         Args:
-            version: The version after that in force.
-            signer: An operator of the genesis; since version 3 any that is in office.
-            draft: Has no effect.
+            version: The next rules version.
+            signer: A genesis operator. From version 3 on, any current operator.
+            draft: Ignored.
 
         Raises:
-            InvalidArgument: The key is none of these operators', or the version is unknown.
-            ConfigurationError: The client has no genesis, which names them.
+            InvalidArgument: The key is not an eligible operator's, or the version is unknown.
+            ConfigurationError: The client was not given the genesis.
         """
         if version > rules.NEWEST:
             raise InvalidArgument(
@@ -137,16 +137,16 @@ class Rules(Resource):
     async def approve_loss(
         self, version: int, raft_ids: Iterable[int], *, signer: Signer | SigningKey | None = None
     ) -> Approval:
-        """Signs that nodes are lost for good, for one upgrade. Nothing is sent.
+        """Signs an operator's approval to upgrade without lost nodes. Nothing is sent.
 
         Args:
-            version: The version after that in force.
-            raft_ids: The lost nodes.
-            signer: An operator of the genesis.
+            version: The next rules version. The approval applies only to this upgrade.
+            raft_ids: The Raft IDs of the permanently lost nodes.
+            signer: A genesis operator.
 
         Raises:
-            InvalidArgument: The key is none of these operators', or the ledger has no such nodes.
-            ConfigurationError: The client has no genesis, which names them.
+            InvalidArgument: The key is not a genesis operator's, or the nodes cannot be left out.
+            ConfigurationError: The client was not given the genesis.
         """
         lost, membership = set(raft_ids), self._membership()
         if not lost <= membership.members.keys() or not membership.can_lose(lost):
@@ -175,30 +175,30 @@ class Rules(Resource):
         deadline_s: float | None = None,
         lost: Lost = NONE_LOST,
     ) -> RulesState:
-        """Upgrades the ledger to a version, and waits until all nodes follow it.
+        """Upgrades the ledger to a new rules version, and waits for the nodes.
 
-        This cannot be undone. Call it again after any error: if the ledger already follows the
+        An upgrade cannot be undone. The call is safe to retry: if the ledger already uses the
         version, nothing is sent.
 
         Args:
-            version: The version after that in force.
-            approvals: Those of a quorum of the operators.
-            signer: An operator.
-            deadline_s: When to give up.
-            lost: Nodes that are not waited for.
+            version: The next rules version.
+            approvals: Approvals from a quorum of operators.
+            signer: An operator's signer.
+            deadline_s: Timeout in seconds.
+            lost: Nodes not to wait for.
 
         Returns:
-            The state afterwards; `behind(version)` names the nodes that have not followed yet.
+            The resulting state. `behind(version)` lists the nodes that have not upgraded yet.
 
         Raises:
-            InvalidArgument: The approvals are too few, or not for this ledger and version.
-            ConnectionFailed: A node does not answer; nothing was sent.
-            ProtocolError: A node does not know the version; nothing has changed.
+            InvalidArgument: There are too few approvals for this ledger and version.
+            ConnectionFailed: A node is unreachable. Nothing was sent.
+            ProtocolError: A node does not support the version. Nothing was changed.
         """
         genesis = self._genesis()
         record = build(Upgrade, version, tuple(sorted(approvals, key=lambda each: each.key)))
         quorum = genesis.operator_quorum
-        # Since version 3 the ledger knows who is in office.
+        # From version 3 on, the ledger checks who the current operators are.
         joined = () if version < rules.THIRD else (each.key for each in approvals)
         if not record.is_approved(genesis.ledger_id, (*genesis.operators, *joined), quorum):
             raise InvalidArgument(
@@ -216,7 +216,7 @@ class Rules(Resource):
         return await self._followed(version, lost.raft_ids)
 
     async def _name(self, state: RulesState, version: int, lost: Lost) -> None:
-        """Sends the lost nodes to all others, because any of these may lead next."""
+        """Sends the lost nodes' IDs to every other node, since any may become leader."""
         request = ledger_pb2.NameLostRequest(
             rules_version=version,
             raft_ids=sorted(lost.raft_ids),
@@ -235,23 +235,23 @@ class Rules(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
-        """Changes how long the ledger remembers `unique` references, by order of the operators.
+        """Sets how many days the ledger remembers idempotency keys.
 
-        References that are already remembered are kept at least as long as before. Needs version 3
-        of the rules.
+        This is an operator proposal, and requires rules version 3. Existing keys are kept for at
+        least as long as before.
 
         Args:
-            days: 1 to 400.
-            cap: How many for each principal; None for a million a day.
-            signer: An operator.
-            deadline_s: When to give up.
+            days: The retention period, from 1 to 400.
+            cap: The maximum number of keys per principal. Defaults to one million per day.
+            signer: An operator's signer.
+            deadline_s: Timeout in seconds.
 
         Returns:
-            The receipt; `missing_signatures` says how many more operators have to sign.
+            The receipt, whose `missing_signatures` is the number of signatures still needed.
 
         Raises:
-            InvalidArgument: No ledger can remember so long.
-            InvalidRecord: The ledger follows older rules.
+            InvalidArgument: `days` is out of range.
+            InvalidRecord: The ledger uses an older rules version.
         """
         window_ns = days * _DAY_NS
         if not 1 <= days <= MAX_REFERENCE_WINDOW_NS // _DAY_NS:
@@ -300,10 +300,10 @@ class Rules(Resource):
                     "revoked, or too few that the genesis names.",
                     advice="Add approvals of others to those that there are, then try again.",
                 ) from error
-            # Else another operator has just done it.
+            # Otherwise another operator has just completed the upgrade.
 
     async def _followed(self, version: int, lost: Collection[int]) -> RulesState:
-        """Waits for all nodes that are not lost, up to a time limit."""
+        """Polls until all nodes use `version` or time runs out, and returns the state."""
         loop = asyncio.get_running_loop()
         give_up_at = loop.time() + _FOLLOW_WITHIN_S
         while True:
@@ -320,7 +320,7 @@ def _listed(raft_ids: Iterable[int]) -> str:
 
 
 def _are_all_there(state: RulesState, membership: Membership, lost: Collection[int]) -> bool:
-    """Whether only lost nodes did not answer; addresses do not say whose they are."""
+    """Whether every member either responded or is declared lost."""
     there = {node.raft_id for node in state.nodes}
     return membership.members.keys() <= there.union(lost)
 
@@ -328,7 +328,10 @@ def _are_all_there(state: RulesState, membership: Membership, lost: Collection[i
 def _problems(
     state: RulesState, version: int, membership: Membership, lost: Collection[int]
 ) -> Iterator[TallystickError]:
-    """Why the ledger cannot change over yet: a node that does not follow would take no block."""
+    """Yields an error for each condition that blocks the upgrade.
+
+    A node that does not support the new rules would stop accepting blocks.
+    """
     for node in state.nodes:
         if node.raft_id in lost:
             yield InvalidArgument(

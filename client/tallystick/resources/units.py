@@ -1,4 +1,4 @@
-"""`client.units`: creates units, and issues and burns their money.
+"""Units: `client.units`.
 
 usd = (await client.units.create("USD", exponent=2, issuer=bank)).id
 await client.units.issue(usd, account, 10_000)
@@ -19,7 +19,7 @@ from tallystick_proto.v1 import ledger_pb2
 
 
 class Units(Resource):
-    """Creates units for operators, and issues them for issuers."""
+    """Creates units, issues and burns funds, and sets credit limits."""
 
     async def create(
         self,
@@ -31,27 +31,27 @@ class Units(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Created[UnitId]:
-        """Registers a unit. Signed by an operator.
+        """Registers a unit, such as a currency or a token, as an operator.
 
         Args:
-            symbol: 1 to 16 characters of `A-Z 0-9 . - _`.
-            exponent: Decimal places, 0 to 18: with 9 the smallest step is a billionth.
-            issuer: The principal that may issue it; for a deferred unit, the operator of its
-                netting.
-            settlement_unit: Makes this a deferred unit: its debts are netted and paid in the
-                settlement unit, which must have the same decimals. See `netting`.
-            signer: An operator.
-            deadline_s: When to give up.
+            symbol: 1 to 16 characters from `A-Z 0-9 . - _`.
+            exponent: The number of decimal places, from 0 to 18. With 9, the minor unit is one
+                billionth.
+            issuer: The principal that may issue the unit, or that runs a deferred unit's netting.
+            settlement_unit: Makes this a deferred unit, whose debts are netted and then paid in
+                this unit. Both must have the same decimals. See `client.netting`.
+            signer: An operator's signer.
+            deadline_s: Timeout in seconds.
 
         Returns:
-            The unit's id, which is also the id of its issuance account.
+            The unit's ID, which is also the ID of its issuance account.
 
         Raises:
-            PrincipalNotFound: There is no such issuer.
-            UnitNotFound: There is no such settlement unit.
+            PrincipalNotFound: The issuer does not exist.
+            UnitNotFound: The settlement unit does not exist.
             NettingRefused: The settlement unit is itself deferred.
-            AccountRefused: The settlement unit has other decimals.
-            AlreadyExists: The symbol is taken.
+            AccountRefused: The settlement unit has a different number of decimals.
+            AlreadyExists: The symbol is already in use.
             CapExceeded: The issuer has too many accounts.
         """
         issuer = self._ids.principal(issuer)
@@ -73,24 +73,24 @@ class Units(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
-        """Issues new money of a unit. Signed by its issuer.
+        """Issues new funds to an account, as the unit's issuer.
 
         Args:
-            unit: The unit.
-            credit_account: The account that gets the money.
-            amount: In the unit's smallest step.
-            reference: Your own id, a text or a number below 2**128.
-            unique: Makes `reference` the idempotency key.
-            idempotency_key: A reference that this principal cannot use again; for 100 days, unless
-                `client.status()` says otherwise.
-            signer: The issuer.
-            deadline_s: When to give up.
+            unit: The unit to issue.
+            credit_account: The account to credit.
+            amount: The amount, in minor units.
+            reference: Your own ID for the record: a string, or an integer below 2**128.
+            unique: Whether to use `reference` as the idempotency key.
+            idempotency_key: A reference that this principal cannot reuse, by default for 100 days.
+                See `client.status()`.
+            signer: The issuer's signer.
+            deadline_s: Timeout in seconds.
 
         Raises:
-            UnitNotFound: There is no such unit of this issuer.
-            AccountNotFound: There is no such account.
-            AccountRefused: It is frozen, closed or of another unit.
-            ReferenceUsed: The idempotency key was used before.
+            UnitNotFound: The unit does not exist, or the signer is not its issuer.
+            AccountNotFound: The account does not exist.
+            AccountRefused: The account is frozen, closed, or in a different unit.
+            ReferenceUsed: The idempotency key was already used.
         """
         reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
         unit = self._ids.unit(unit)
@@ -112,26 +112,26 @@ class Units(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
-        """Destroys money of a unit. Signed by its issuer.
+        """Destroys funds in one of the issuer's own accounts.
 
         Args:
-            unit: The unit.
-            debit_account: An account of the signer's principal with that money.
-            amount: In the unit's smallest step.
-            reference: Your own id, a text or a number below 2**128.
-            unique: Makes `reference` the idempotency key.
-            idempotency_key: A reference that this principal cannot use again; for 100 days, unless
-                `client.status()` says otherwise.
-            signer: The issuer.
-            deadline_s: When to give up.
+            unit: The unit to burn.
+            debit_account: The signer's account to debit.
+            amount: The amount, in minor units.
+            reference: Your own ID for the record: a string, or an integer below 2**128.
+            unique: Whether to use `reference` as the idempotency key.
+            idempotency_key: A reference that this principal cannot reuse, by default for 100 days.
+                See `client.status()`.
+            signer: The issuer's signer.
+            deadline_s: Timeout in seconds.
 
         Raises:
-            UnitNotFound: There is no such unit of this issuer.
-            AccountNotFound: There is no such account of the signer.
-            AccountRefused: It is frozen, closed or of another unit.
-            InsufficientFunds: The balance is too low, even counting what is on hold.
+            UnitNotFound: The unit does not exist, or the signer is not its issuer.
+            AccountNotFound: The account does not exist or is not the signer's.
+            AccountRefused: The account is frozen, closed, or in a different unit.
+            InsufficientFunds: The balance is too low, even including held funds.
             FundsHeld: The balance is sufficient, but part of it is on hold.
-            ReferenceUsed: The idempotency key was used before.
+            ReferenceUsed: The idempotency key was already used.
         """
         reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
         unit = self._ids.unit(unit)
@@ -150,20 +150,20 @@ class Units(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
-        """Sets how far an account may go below zero. Signed by the unit's issuer.
+        """Sets how far an account may go below zero, as the unit's issuer.
 
         Args:
             unit: The account's unit.
-            account: Any account of that unit.
-            limit: In the unit's smallest step; 0 for none.
-            signer: The issuer.
-            deadline_s: When to give up.
+            account: Any account in that unit.
+            limit: The credit limit in minor units, or 0 for no credit.
+            signer: The issuer's signer.
+            deadline_s: Timeout in seconds.
 
         Raises:
-            UnitNotFound: There is no such unit of this issuer.
-            AccountNotFound: There is no such account.
-            AccountRefused: It is closed, of another unit, or a unit's issuance account.
-            CreditInUse: The account already uses more than that.
+            UnitNotFound: The unit does not exist, or the signer is not its issuer.
+            AccountNotFound: The account does not exist.
+            AccountRefused: The account is closed, in a different unit, or an issuance account.
+            CreditInUse: The account already uses more credit than `limit`.
         """
         unit = self._ids.unit(unit)
         record = build(CreditLimit, unit, self._ids.account(account), require_amount(limit))
@@ -172,16 +172,16 @@ class Units(Resource):
     async def registered(
         self, unit: UnitId | str, *, signer: Signer | SigningKey | None = None
     ) -> Unit | None:
-        """Returns a unit's registration, with its symbol and decimals.
+        """Returns the record that registered a unit, with its symbol and decimals.
 
-        Two nodes must give the same answer, unless the client knows only one.
+        Two nodes must agree on it, unless the client knows only one.
 
         Args:
-            unit: Its id.
-            signer: Whose key signs the request: the issuer's or an auditor's.
+            unit: The unit's ID or symbol.
+            signer: A key of the issuer, or an AUDIT key.
 
         Returns:
-            None if this key cannot read it, or no two nodes agree.
+            The record, or None if the key cannot read it or no two nodes agree.
         """
         request = ledger_pb2.ListRecordsRequest(
             account=issuance_account(self._ids.unit(unit)),

@@ -1,4 +1,4 @@
-"""`client.zones`: publishes and reads the time zones in which limits count days and months."""
+"""Time zones for spending limits: `client.zones`."""
 
 from collections.abc import Sequence
 
@@ -16,7 +16,7 @@ from tallystick_proto.v1 import ledger_pb2
 
 
 class Zones(Resource):
-    """Reads time zones for everybody, and publishes them for operators."""
+    """Reads and publishes the time zones that daily and monthly limits use."""
 
     async def __call__(
         self,
@@ -25,15 +25,15 @@ class Zones(Resource):
         signer: Signer | SigningKey | None = None,
         deadline_s: float | None = None,
     ) -> list[ZoneRow | None]:
-        """Reads the tables of time zones, with any key; None for one that nobody has published.
+        """Retrieves time zones by name in order, with None for any not published.
 
         Args:
-            names: Such as Asia/Shanghai.
-            signer: Whose key signs the requests; None for the client's read key or signer.
-            deadline_s: When to give up each of them, seconds from now.
+            names: Zone names, such as Asia/Shanghai.
+            signer: Any key. Defaults to the client's read key or signer.
+            deadline_s: Timeout in seconds for each request.
 
         Raises:
-            ConnectionFailed, AccessDenied, ProtocolError: No node answered the question.
+            ConnectionFailed, AccessDenied, ProtocolError: The read failed.
         """
         asking = self._connection.asking(signer, deadline_s)
         names, found = each_text(names), dict[str, ZoneRow]()
@@ -54,23 +54,23 @@ class Zones(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
-        """Publishes the table of a time zone, or a newer one. Signed by an operator.
+        """Publishes a version of a time zone's offset table, as an operator.
 
-        Windows that have begun keep their end; later ones follow the new table.
+        Limit windows that have already started keep their end time. Later ones use the new table.
 
         Args:
-            name: Such as Asia/Shanghai.
-            version: 1 for a new zone, otherwise one more than that of the table in force.
-            table: Made by `tallystick.texts.zone_tables.make` from the time-zone database.
-            signer: Who signs.
-            deadline_s: When to give up.
+            name: The zone's name, such as Asia/Shanghai.
+            version: 1 for a new zone, or else the current version plus one.
+            table: The table, built by `tallystick.texts.zone_tables.make` from the tz database.
+            signer: An operator's signer.
+            deadline_s: Timeout in seconds.
 
         Returns:
-            The receipt. The table is in force once `missing_signatures` more operators have signed:
-            see `client.orders`.
+            The receipt. The table takes effect once `missing_signatures` more operators have
+            signed. See `client.orders`.
 
         Raises:
-            ZoneRefused: Another version is due.
-            CapExceeded: There are too many zones.
+            ZoneRefused: `version` is not the next version.
+            CapExceeded: The ledger has too many zones.
         """
         return await self._connection.send(build(Zone, name, version, table), signer, deadline_s)

@@ -1,14 +1,14 @@
-"""Statements and exports of what an account did in a period, updated incrementally.
+"""Account statements and exports, updated incrementally from the ledger.
 
-    posting      pure: what one entry of an account's history moves
-    usage        pure: how much of which meter it was for
-    projection   an SQLite file of postings with running balances, resumable and rebuildable
-    follow       brings a projection up to date from a ledger
-    statement    pure: opening, movements, closing, and whether they add up
-    table        one flat row for each posting and each usage; CSV, and Parquet (extra `export`)
-    focus        rows of FOCUS 1.2 for charges
-    subsidy      what grants paid to whom, and what went from these to the grantee
+    posting      pure: the balance changes of one history entry
+    usage        pure: the metered quantities of one history entry
+    projection   a resumable, rebuildable SQLite file of postings with running balances
+    follow       updates a projection from the ledger
+    statement    pure: opening and closing balances, movements, and their reconciliation
+    table        flat rows of postings and usage, for CSV and Parquet (extra `export`)
+    focus        charges as FOCUS 1.2 rows
+    subsidy      what grants paid to each payee, and what those payees paid the grantee
 
-The source of truth is the ledger's history (`tallystick.reading.history`); everything here can be
-deleted and built again. Amounts are ints in the unit's smallest step.
+The ledger's history (`tallystick.reading.history`) is the source of truth, so everything here can
+be deleted and rebuilt. Amounts are ints in minor units.
 """

@@ -1,8 +1,8 @@
-"""What each customer was charged in a period, by model, as the seller or the customer sees it.
+"""Totals each customer's charges for a period by model, for sellers and buyers.
 
-A customer's bill has all that was paid for its usage, by itself or by grants. What the seller's own
-grants paid is a discount: no money came in. What refunds, disputes and new prices gave back counts
-in the period in which it was booked, whatever it was charged for.
+A bill includes everything paid for the customer's usage, whether by the customer or by grants.
+Payments from the seller's own grants count as a discount. Refunds, disputes and repricings count in
+the period in which they were booked, not that of the original charge.
 """
 
 from collections.abc import Collection, Iterable, Mapping
@@ -20,11 +20,11 @@ NO_MODEL: Final = b""
 
 @dataclass(slots=True)
 class Bill:
-    """What one customer was charged.
+    """The charges for one customer in one unit, by model.
 
     Attributes:
-        discount: The part that the seller's own grants paid.
-        models: Charges, money and usage by model; `NO_MODEL` for those without one.
+        discount: The amount paid by the seller's own grants.
+        models: The totals by model, with `NO_MODEL` for charges that have none.
     """
 
     discount: int = 0
@@ -32,32 +32,32 @@ class Bill:
 
     @property
     def charges(self) -> int:
-        """How many charges there were."""
+        """The number of charges."""
         return sum(each.charges for each in self.models.values())
 
     @property
     def charged(self) -> int:
-        """What they cost, before any discount."""
+        """The total amount charged, before any discount."""
         return sum(each.charged for each in self.models.values())
 
     @property
     def estimates(self) -> int:
-        """How many of the charges are for estimated usage."""
+        """The number of charges that were based on estimated usage."""
         return sum(each.estimates for each in self.models.values())
 
     @property
     def estimated(self) -> int:
-        """The part of `charged` that is for estimated usage."""
+        """The amount charged for estimated usage."""
         return sum(each.estimated for each in self.models.values())
 
     @property
     def given_back(self) -> int:
-        """What came back, of the discount, too."""
+        """The total amount refunded, including refunds to the seller's own grants."""
         return sum(each.given_back for each in self.models.values())
 
     @property
     def total(self) -> int:
-        """What the seller keeps."""
+        """The amount due: charges minus refunds and discounts."""
         return self.charged - self.given_back - self.discount
 
 
@@ -67,19 +67,19 @@ def bills_of(
     payers: Mapping[bytes, bytes],
     own_grants: Collection[bytes],
 ) -> dict[tuple[bytes, _Unit], Bill]:
-    """Returns the bills by customer and unit.
+    """Returns a seller's bills, by customer account and unit.
 
     Args:
         exported: The seller's accounts.
-        zone: Whose days are meant.
-        payers: By the account of a grant, the account whose usage it paid.
-        own_grants: Accounts of the seller's grants.
+        zone: The time zone that defines days.
+        payers: Maps each grant's account to the account whose usage it paid for.
+        own_grants: The accounts of the seller's own grants.
     """
     bills: dict[tuple[bytes, _Unit], Bill] = {}
     for of in exported:
         for (_, side, counterparty, model), made in sums_of(of, zone).items():
             if side is not Side.CREDIT:
-                continue  # what the seller itself was charged
+                continue  # skip the seller's own purchases
             customer = payers.get(counterparty, counterparty)
             bill = bills.setdefault((customer, (of.unit, of.exponent)), Bill())
             if counterparty in own_grants:
@@ -89,9 +89,9 @@ def bills_of(
 
 
 def purchases_of(exported: Iterable[Exported], zone: tzinfo) -> dict[tuple[bytes, _Unit], Bill]:
-    """Returns what a customer's own accounts were charged by all sellers, by account and unit.
+    """Returns a buyer's purchases, by its own account and unit.
 
-    The part that grants paid is not included, because it never touches these accounts.
+    Amounts paid by grants are excluded, because they never pass through these accounts.
     """
     bills: dict[tuple[bytes, _Unit], Bill] = {}
     for of in exported:

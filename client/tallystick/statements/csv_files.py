@@ -1,10 +1,10 @@
-"""CSV files of postings and usage, for spreadsheets or programs.
+"""Writes statements as CSV files.
 
-Spreadsheets treat text that begins like a formula as one, and keep only 15 digits of a number. So
-for spreadsheets, such text gets an apostrophe in front, and a column with longer numbers becomes
-text: each cell begins with a tab, which programs skip when they read a number. This applies to the
-whole column, because sums silently omit text. Amounts in the unit itself stay numbers: a
-spreadsheet may round their 16th digit, but the exact amounts are beside them.
+Spreadsheets evaluate text that looks like a formula, and keep only 15 digits of a number. For
+spreadsheets, such text is therefore prefixed with an apostrophe. A column with longer integers
+becomes text through a leading tab, which programs ignore when parsing numbers. The whole column is
+converted, because sums silently skip text cells. Decimal amounts stay numeric and may be rounded,
+but the exact integers are next to them.
 """
 
 import csv
@@ -33,12 +33,12 @@ from tallystick.texts.text_files import replacing
 
 
 class Reader(StrEnum):
-    """What opens a file."""
+    """The program that will read a CSV file, which determines its formatting."""
 
     SPREADSHEET = "spreadsheet"
-    EXCEL = "excel"  # on Windows, which reads UTF-8 only behind a byte-order mark
-    EXCEL_COMMA = "excel-comma"  # the same where numbers have a decimal comma
-    PROGRAM = "program"  # gets everything bare
+    EXCEL = "excel"  # adds the byte-order mark that Excel on Windows needs for UTF-8
+    EXCEL_COMMA = "excel-comma"  # the same, for locales with a decimal comma
+    PROGRAM = "program"  # no escaping
 
 
 _NAMELESS: Final = Names()
@@ -52,14 +52,14 @@ def write_csv(
     zone: tzinfo = UTC,
     reader: Reader = Reader.SPREADSHEET,
 ) -> int:
-    """Writes one CSV file with all postings; returns how many.
+    """Writes postings to a CSV file and returns the number of rows.
 
     Args:
-        path: The file.
-        exported: Whose postings.
-        names: How ids are called.
-        zone: What `time` is the time of.
-        reader: What the file is for.
+        path: The file to write.
+        exported: The accounts to export.
+        names: Display names for IDs.
+        zone: The time zone of the `time` column.
+        reader: The program that will read the file.
     """
     rows = (
         {"unit": of.unit, **row_of(of, each), **readable_row_of(of, each, names, zone)}
@@ -77,7 +77,7 @@ def write_usage_csv(
     zone: tzinfo = UTC,
     reader: Reader = Reader.SPREADSHEET,
 ) -> int:
-    """Writes one CSV file with all usage; returns its rows. Arguments are those of `write_csv`."""
+    """Writes usage to a CSV file and returns the number of rows."""
     rows = (
         {"unit": of.unit, **usage_row_of(of, each), **readable_usage_row_of(of, each, names, zone)}
         for of in exported
@@ -92,13 +92,13 @@ def write_rows(
     rows: Iterable[Row],
     reader: Reader = Reader.SPREADSHEET,
 ) -> int:
-    """Writes a CSV file, whole or not at all; returns its rows.
+    """Atomically writes rows to a CSV file and returns their number.
 
     Args:
-        path: The file.
-        columns: Their names.
-        rows: Numbers as ints, texts as strings, None for an empty cell.
-        reader: What the file is for.
+        path: The file to write.
+        columns: The column names.
+        rows: The rows, with None for an empty cell.
+        reader: The program that will read the file.
     """
     path.parent.mkdir(parents=True, exist_ok=True)
     long = {name for name in columns if name.endswith("_ns")}
@@ -122,12 +122,12 @@ def _encoding(reader: Reader) -> str:
 
 
 def _delimiter(reader: Reader) -> str:
-    """What stands between cells: Excel expects a semicolon where the comma begins decimals."""
+    """Returns the delimiter. Excel expects a semicolon in decimal-comma locales."""
     return ";" if reader is Reader.EXCEL_COMMA else ","
 
 
 def _cell(name: str, value: object, long: set[str], reader: Reader) -> str:
-    """A cell's text; notes in `long` which columns of numbers have one of too many digits."""
+    """Formats one cell, adding its column to `long` if a spreadsheet would round it."""
     if value is None:
         return ""
     text = str(value)
@@ -143,7 +143,7 @@ def _cell(name: str, value: object, long: set[str], reader: Reader) -> str:
 
 
 def _mark(path: Path, places: set[int], reader: Reader) -> None:
-    """Makes text of the numbers of some columns that stand before the first long one."""
+    """Rewrites the file with a tab before each cell in the given columns."""
     encoding, delimiter = _encoding(reader), _delimiter(reader)
     with (
         replacing(path) as marked,

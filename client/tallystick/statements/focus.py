@@ -1,24 +1,23 @@
-"""Charges as rows of FOCUS 1.2, the FinOps Open Cost and Usage Specification (focus.finops.org).
+"""Exports charges in FOCUS 1.2, the FinOps cost and usage format (focus.finops.org).
 
-A row is a charge that an account paid, a captured amount, a redeemed voucher or a paid claim, or
-what it was given back by a refund or an accepted dispute: then the costs are below zero. A
-TRANSFER, an ISSUE or a BURN says nothing about what it was for, so it is no row; neither is what
-was received. Costs are exact decimals in the unit itself. FOCUS bills in national currencies only,
-so a unit has to be named after one (ISO 4217); others are refused.
+Each row is a charge that an account paid (a capture, METER, redeemed voucher or paid claim), or a
+correction with a negative cost. TRANSFER, ISSUE and BURN records have no stated purpose and are
+omitted, as is revenue. Costs are exact decimals. FOCUS supports only national currencies, so the
+unit's symbol must be an ISO 4217 code.
 
-| column | is |
+| column | value |
 |---|---|
 | BillingAccount, SubAccount | the principal that owns the account; the account |
-| BillingPeriod | the month of booking, in UTC or the zone that is asked for |
-| ChargePeriod | the second of the usage by its payee, if not after the booking; else of that |
-| Provider, Publisher, InvoiceIssuer | who was paid: the registered PROVIDER, or the account |
-| PricingQuantity, PricingUnit | 1 charge: it is priced as a whole, of however many meters |
-| ChargeClass | `Correction` for what was given back of an earlier BillingPeriod |
-| x_Model | what was charged for, where that is known |
+| BillingPeriod | the month of booking, in UTC or the requested zone |
+| ChargePeriod | the second of usage as reported by the payee, or of booking if that is earlier |
+| Provider, Publisher, InvoiceIssuer | the payee's registered PROVIDER name, or its account |
+| PricingQuantity, PricingUnit | 1 charge, which is priced as a whole across its meters |
+| ChargeClass | `Correction` for a refund of a charge from an earlier BillingPeriod |
+| x_Model | the model, if known |
 | x_Authority | `payer-signed` (vouchers, claims) or `payee-claimed` (captures) |
 
-Daily sums have a row for each day of booking, payee, model, card and so on, instead of one for each
-charge. ChargePeriod is the day, PricingQuantity the number of charges.
+Daily exports have one row per booking day, payee, model, card and so on. ChargePeriod is then the
+day, and PricingQuantity is the number of charges.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -47,8 +46,8 @@ _CORRECTIONS: Final = {
     "REPRICE": "Priced again by record",
 }
 _NS_PER_S: Final = 1_000_000_000
-_LATEST: Final = 2**64 - 1  # of no record: later than any
-# ISO 4217, the codes that the public FOCUS validator takes.
+_LATEST: Final = 2**64 - 1  # a sentinel above every real sequence number
+# The ISO 4217 codes that the public FOCUS validator accepts.
 CURRENCIES: Final = frozenset(
     """
     AED AFN ALL AMD ANG AOA ARS AUD AWG AZN BAM BBD BDT BGN BHD BIF BMD BND BOB BOV BRL BSD BTN
@@ -78,19 +77,19 @@ def write_focus(
     is_daily: bool = False,
     reader: Reader = Reader.SPREADSHEET,
 ) -> int:
-    """Writes the charges of some accounts as CSV; returns how many rows.
+    """Writes charges to a FOCUS CSV file and returns the number of rows.
 
     Args:
-        path: The file.
-        exported: Whose charges.
-        account_name: How an account is called; its id will do.
-        principal_name: How a principal is called.
-        model_name: How a model is called.
-        service: `ServiceName` of all rows.
-        provider_name: Who was paid by a charge; None for the account's name.
-        zone: Whose months and days are meant.
-        is_daily: Whether charges are summed up by day.
-        reader: What the file is for.
+        path: The file to write.
+        exported: The accounts to export.
+        account_name: Returns an account's display name or ID.
+        principal_name: Returns a principal's display name.
+        model_name: Returns a model's display name.
+        service: The `ServiceName` of all rows.
+        provider_name: Returns a charge's payee name. Defaults to the payee account's name.
+        zone: The time zone that defines months and days.
+        is_daily: Whether to sum charges by day.
+        reader: The program that will read the file.
 
     Raises:
         InvalidArgument: A charge is in a unit that is not a national currency.
@@ -112,14 +111,14 @@ def write_focus(
 
 
 def is_charge(posting: Posting) -> bool:
-    """Whether a posting has a row: a charge that was paid, or what came back of one."""
+    """Whether a posting is a charge to the account, or a correction of one."""
     if posting.side is Side.DEBIT:
         return posting.cause in _CHARGES
     return posting.cause in _CORRECTIONS
 
 
 def is_earned(posting: Posting) -> bool:
-    """Whether a posting is a charge that the account received; FOCUS has no row for these."""
+    """Whether a posting is revenue from a charge, which FOCUS exports omit."""
     return posting.side is Side.CREDIT and posting.cause in _CHARGES
 
 
@@ -131,15 +130,15 @@ def focus_row(
     provider_name: Callable[[Posting], str] | None = None,
     zone: tzinfo = UTC,
 ) -> Row:
-    """Returns a charge's row, by `COLUMNS`; None where there is no value.
+    """Converts a charge to a FOCUS row, with None for empty columns.
 
     Args:
-        of: Whose charge.
+        of: The charged account.
         posting: The charge.
-        names: How accounts, principals and models are called.
-        service: `ServiceName`.
-        provider_name: Who was paid; None for the account's name.
-        zone: Whose months are meant.
+        names: Functions that name accounts, principals and models.
+        service: The `ServiceName`.
+        provider_name: Returns the payee's name. Defaults to the payee account's name.
+        zone: The time zone that defines months.
 
     Raises:
         InvalidArgument: The unit is not a national currency.
@@ -156,7 +155,7 @@ def focus_row(
     start_ns = _charged_at(posting)
     payee = provider_name(posting) if provider_name else account_name(posting.counterparty)
     what = (_CORRECTIONS | _CHARGES)[posting.cause]
-    # A mandate is behind many charges; it stands in x_Origin.
+    # A mandate covers many charges, so it appears only in x_Origin.
     by = posting.origin.hex() if posting.cause != "METER" else ""
     return {
         "BilledCost": cost,
@@ -198,9 +197,10 @@ def focus_row(
 
 
 def _is_of_earlier(of: Exported, posting: Posting, month_start_ns: int) -> bool:
-    """Whether a posting gives back what was charged in an earlier billing period.
+    """Whether a posting corrects a charge from an earlier billing period.
 
-    What was charged in this one is no correction to FOCUS: no invoice has been sent for it yet.
+    FOCUS does not treat a refund within the same period as a correction, because no invoice has
+    been sent yet.
     """
     if posting.cause not in _CORRECTIONS:
         return False
@@ -212,7 +212,7 @@ def _is_of_earlier(of: Exported, posting: Posting, month_start_ns: int) -> bool:
 def _by_day(
     of: Exported, charges: Iterable[Posting], zone: tzinfo
 ) -> Iterator[tuple[Posting, int]]:
-    """Sums up what differs in amount, time and record alone; with how many each sum has."""
+    """Sums similar charges per day, and yields each sum with its count."""
     for _, of_day in groupby(charges, lambda each: in_zone(each.timestamp_ns, zone).date()):
         sums: dict[Posting, tuple[int, int]] = {}
         for charge in of_day:
@@ -229,7 +229,7 @@ def _by_day(
                 envelope_id=b"",
                 signer=b"",
                 reference=0,
-                # It only matters whether that was in an earlier month.
+                # Only whether the cited charge was in an earlier month matters.
                 cited=0 if _is_of_earlier(of, charge, month_start_ns) else _LATEST,
             )
             amount, count = sums.get(alike, (0, 0))
@@ -239,7 +239,7 @@ def _by_day(
 
 
 def _of_day(posting: Posting, count: int, zone: tzinfo) -> Row:
-    """Returns the fields in which a daily sum's row differs."""
+    """Returns the columns that differ in a daily summary row."""
     following = start_of(in_zone(posting.timestamp_ns, zone).date() + timedelta(days=1), zone)
     return {
         "ChargeDescription": f"{(_CORRECTIONS | _CHARGES)[posting.cause]}: {count} in a day",

@@ -1,11 +1,10 @@
-"""What an invoice is made of: a row for each day, counterparty and model, with usage and money.
+"""Exports invoices: daily totals by counterparty and model.
 
-Seen from the exported accounts: a provider gets a row for each customer, a customer one for each
-provider. Charges are captures, METERs, vouchers and paid claims. `given_back` is what refunds,
-accepted disputes and new prices returned, on the day when they were booked. Neither these nor
-vouchers name a model. What a grant paid of a charge has a row of its own, `grant for` the customer;
-the charge itself is counted once, in the customer's row. Each meter that was used has a column with
-its name.
+A provider gets rows for each customer, and a customer for each provider. Charges are captures,
+METERs, vouchers and paid claims. `given_back` totals refunds, accepted disputes and repricings on
+the day that they were booked. Neither those nor vouchers have a model. A grant's share of a charge
+has its own `grant for` row, but the charge is counted once, in the customer's row. Each meter that
+was used gets a column.
 """
 
 from collections import Counter
@@ -31,15 +30,15 @@ _Key = tuple[date, Side, bytes, bytes]
 
 @dataclass(slots=True)
 class Sum:
-    """Charges, what came back, and what was used.
+    """The totals of charges, refunds and usage for one invoice line.
 
     Attributes:
-        charges: How many there were.
-        charged: What they cost, in the unit's smallest step.
-        given_back: What was returned.
-        used: How much of each meter.
-        estimates: How many of the charges are for estimated usage.
-        estimated: The part of `charged` that they make up.
+        charges: The number of charges.
+        charged: The amount charged, in minor units.
+        given_back: The amount refunded.
+        used: The quantity of each meter.
+        estimates: The number of charges based on estimated usage.
+        estimated: The part of `charged` that is based on estimated usage.
     """
 
     charges: int = 0
@@ -50,7 +49,7 @@ class Sum:
     estimated: int = 0
 
     def add(self, other: "Sum") -> None:
-        """Adds another one."""
+        """Adds another line's totals to this one."""
         self.charges += other.charges
         self.charged += other.charged
         self.given_back += other.given_back
@@ -68,14 +67,14 @@ def write_invoice(
     zone: tzinfo = UTC,
     reader: Reader = Reader.SPREADSHEET,
 ) -> int:
-    """Writes an invoice's basis as CSV; returns its rows.
+    """Writes an invoice CSV file and returns the number of rows.
 
     Args:
-        path: The file.
-        exported: Whose charges and usage.
-        names: How ids are called.
-        zone: Whose days are meant.
-        reader: What the file is for.
+        path: The file to write.
+        exported: The accounts to export.
+        names: Display names for IDs.
+        zone: The time zone that defines days.
+        reader: The program that will read the file.
     """
     made = [(of, sums_of(of, zone)) for of in exported]
     used = {meter for _, sums in made for each in sums.values() for meter in each.used}
@@ -95,7 +94,7 @@ def write_invoice(
 
 
 def sums_of(of: Exported, zone: tzinfo) -> dict[_Key, Sum]:
-    """Sums up an account's charges by day, side, counterparty and model."""
+    """Totals an account's charges and usage by day, side, counterparty and model."""
     found: dict[_Key, Sum] = {}
     opposite: dict[tuple[int, int], bytes] = {}
     for _, of_record in groupby(of.postings, lambda posting: posting.sequence):
@@ -116,7 +115,7 @@ def sums_of(of: Exported, zone: tzinfo) -> dict[_Key, Sum]:
                 if posting.source in _ESTIMATES:
                     each.estimated += posting.amount
                     is_estimate = True
-        if charged:  # one charge, however many sources paid it
+        if charged:  # count one charge, even if several sources paid it
             counted = min(charged, key=itemgetter(0))[1]
             counted.charges += 1
             counted.estimates += is_estimate
@@ -130,7 +129,7 @@ def sums_of(of: Exported, zone: tzinfo) -> dict[_Key, Sum]:
 def _key(
     entry: Posting | Usage, counterparty: bytes, zone: tzinfo, *, is_back: bool = False
 ) -> _Key:
-    # Money comes back to the side that had paid.
+    # A refund is listed under the side of the original charge.
     side = entry.side
     if is_back:
         side = Side.CREDIT if side is Side.DEBIT else Side.DEBIT
@@ -138,7 +137,7 @@ def _key(
 
 
 def _opposite(of: Exported, usage: Usage, known: dict[tuple[int, int], bytes]) -> bytes:
-    """Returns the counterparty of a usage: its charge's, or its hold's if nothing was charged."""
+    """Returns the counterparty of a usage entry's charge, or else of its hold."""
     if usage.part is not None and (usage.sequence, usage.part) in known:
         return known[usage.sequence, usage.part]
     return of.counterparty(usage.origin) if of.counterparty is not None else b""

@@ -1,13 +1,12 @@
-"""Parquet files of postings and usage, a file for each account and day.
+"""Exports postings and usage as Parquet files, partitioned by unit and day.
 
-They have the layout that DuckDB, Spark and others read as it is: `unit=U/date=D/ACCOUNT.parquet`,
-D the day of booking in the export's time zone. Usage is in `_usage/`, which readers of the whole
-directory skip. Amounts are decimal128(38, 0). A u128 may have 39 digits; one that does not fit is
-refused, never rounded.
+DuckDB, Spark and others read the layout directly: `unit=U/date=D/ACCOUNT.parquet`, where D is the
+booking day in the export's time zone. Usage is in `_usage/`, which they skip when reading the whole
+directory. Amounts are decimal128(38, 0). A 39-digit u128 is rejected, never rounded.
 
-A file that is written again keeps its rows from outside the exported period: so half a day can be
-added to the other half. Exports into one directory wait for each other, and all must use the days
-of one time zone: `.zone` names it where it is not UTC.
+Rewriting a file keeps its rows from outside the export period, so a day can be exported in parts.
+Exports to one directory are serialized and must share a time zone, which `.zone` records unless it
+is UTC.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -42,20 +41,20 @@ def write_parquet(
     zone: tzinfo = UTC,
     period: tuple[int, int] | None = None,
 ) -> int:
-    """Writes the partitions that have postings; returns how many postings.
+    """Writes postings as partitioned Parquet files and returns the number of rows.
 
     Args:
-        directory: Made if it is not there.
-        exported: Whose postings.
-        overwrite: Whether a file may be there already.
-        zone: Whose days the partitions are.
-        period: First instant that was exported, and the first after it: what a file has from
-            before and after stays in it. None for the time of the first and last posting.
+        directory: The output directory, created if missing.
+        exported: The accounts to export.
+        overwrite: Whether existing files may be rewritten.
+        zone: The time zone that defines the partitions' days.
+        period: The exported `[start, end)` range. Existing rows outside it are kept. Defaults to
+            the range of the postings.
 
     Raises:
         ConfigurationError: pyarrow is not installed.
-        InvalidArgument: A file is there already, the directory has days of another zone, or an
-            amount has more than 38 digits.
+        InvalidArgument: A file already exists, the directory uses another time zone, or an amount
+            has more than 38 digits.
     """
     partitions = _Partitions(directory, directory, COLUMNS, zone, period, overwrite=overwrite)
     return partitions.write((of, of.postings, partial(_checked, of)) for of in exported)
@@ -69,9 +68,9 @@ def write_usage_parquet(
     zone: tzinfo = UTC,
     period: tuple[int, int] | None = None,
 ) -> int:
-    """Writes the partitions that have usage, in `_usage/`; returns its rows.
+    """Writes usage as Parquet files in `_usage/` and returns the number of rows.
 
-    Arguments and errors are those of `write_parquet`.
+    See `write_parquet` for arguments and errors.
     """
     place = directory.joinpath(USAGE_DIRECTORY)
     partitions = _Partitions(directory, place, USAGE_COLUMNS, zone, period, overwrite=overwrite)
@@ -79,7 +78,7 @@ def write_usage_parquet(
 
 
 class _Partitions:
-    """One table in a directory."""
+    """Writes one Parquet dataset, with a file per unit, day and account."""
 
     def __init__(
         self,
@@ -102,7 +101,7 @@ class _Partitions:
         self,
         tables: Iterable[tuple[Exported, Iterable[_Entry], Callable[[_Entry], Row]]],
     ) -> int:
-        """Writes what some accounts have; returns how many rows came from there."""
+        """Writes all accounts' rows under a directory lock, and returns the row count."""
         _pyarrow()
         self._root.mkdir(parents=True, exist_ok=True)
         with locked(self._root.joinpath("export")):
@@ -110,7 +109,10 @@ class _Partitions:
             return sum(self._write_account(*table) for table in tables)
 
     def _require_zone(self) -> None:
-        """Partitions by days of two zones would have some rows twice, and others never."""
+        """Records the export's time zone, or raises if the directory already uses another.
+
+        Mixing time zones would duplicate some rows and omit others.
+        """
         file = self._root.joinpath(_ZONE_FILE)
         has_some = any(self._root.glob("unit=*"))
         known = file.read_text(encoding="utf-8").strip() if file.exists() else "UTC"
@@ -141,7 +143,7 @@ class _Partitions:
         return count
 
     def _write_file(self, path: Path, rows: Iterator[Row]) -> int:
-        """Writes a file between what it had from before and from after the period."""
+        """Writes one day's rows, keeping any existing rows outside the export period."""
         arrow, parquet = _pyarrow()
         schema = _schema(arrow, self._columns)
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -162,7 +164,7 @@ class _Partitions:
 
 
 class _Counted:
-    """Rows on their way, and how many there were."""
+    """An iterator that counts rows and records the last timestamp."""
 
     def __init__(self, rows: Iterator[Row]) -> None:
         self._rows = rows
@@ -180,7 +182,7 @@ class _Counted:
 
 
 def _rows_in(path: Path) -> Iterator[Row]:
-    """What a file has; nothing if it is not there."""
+    """Yields the rows of a Parquet file, if it exists."""
     if not path.exists():
         return
     _, parquet = _pyarrow()

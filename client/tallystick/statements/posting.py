@@ -1,16 +1,15 @@
-"""Computes what one entry of an account's history moves in that account.
+"""Converts an account's history entries to postings.
 
-An account has four columns: debits and credits, each pending and posted. A *posting* adds to or
-takes from the pending one, the posted one, or both, on one side. It comes from the record itself
-(a TRANSFER, a RESERVE) or from an effect that the rules computed (a CAPTURE, an EXPIRY).
+An account has four balances: debits and credits, each pending and posted. A *posting* changes the
+pending balance, the posted balance, or both, on one side. It comes from a record (TRANSFER,
+RESERVE) or from an effect that the ledger computed (CAPTURE, EXPIRY).
 
-The tables `OF_RECORDS` and `OF_EFFECTS` have all rules. Each kind of record and each cause is in
-one of them or in `MOVE_NOTHING`; any other is refused, because an amount must not be omitted
-silently.
+Every record kind and effect cause must be in `OF_RECORDS`, `OF_EFFECTS` or `MOVE_NOTHING`. Anything
+else raises, so that no amount is silently omitted.
 
-EXTEND, TOP_UP and captures name a hold or channel, but no account, and captures of priced holds do
-not name the model. Both are known from the earlier RESERVE or CHANNEL (`Step.learned`), which has
-the id of the hold or channel; the model is in its CONTs, if these were read.
+EXTEND, TOP_UP and captures identify a hold or channel but no account, and captures omit the model.
+Both come from the earlier RESERVE or CHANNEL (`Step.learned`). The model is known only if that
+record's CONTs were read.
 
 Source: semantics.md section 3, format.md sections 6 and 7.
 """
@@ -53,30 +52,30 @@ from tallystick_ledger.results import Cause, Effect
 
 
 class UnknownMovement(TallystickError):  # noqa: N818 - says what happened
-    """A record or effect that this version cannot book."""
+    """A record or effect moves funds in a way that this version does not support."""
 
     code = "UNKNOWN_MOVEMENT"
     default_advice = "Install a version of tallystick that knows it."
 
 
 class Side(StrEnum):
-    """Which columns of the account."""
+    """The side of an account that a posting affects: debit or credit."""
 
     DEBIT = "debit"
     CREDIT = "credit"
 
 
 class Authority(StrEnum):
-    """The party that vouches for an amount."""
+    """The party that authorized a posting."""
 
     PAYER = "payer-signed"
     PAYEE = "payee-claimed"
-    RULE = "rule"  # nobody's: time ran out
+    RULE = "rule"  # applied automatically, such as on expiry
 
 
 @dataclass(frozen=True, slots=True)
 class Rule:
-    """How something is booked: +1 adds, -1 takes away, 0 leaves alone."""
+    """How a movement changes the pending and posted balances: +1, -1 or 0."""
 
     pending: int
     posted: int
@@ -101,61 +100,61 @@ OF_EFFECTS: Final[Mapping[Cause, Rule]] = {
     Cause.VOUCHER: Rule(-1, +1, Authority.PAYER),  # the payer's channel key signed it
     Cause.CHANNEL_CLOSE: Rule(-1, 0, Authority.PAYEE),
     Cause.METER: _POST,  # signed by the payer, or by the payee under a mandate
-    # Whoever had been paid gives back, and signs it: the payer of this posting.
+    # Corrections are signed by the original payee, who is the payer of this posting.
     Cause.REFUND: _POST,
     Cause.DISPUTE: _POST,
     Cause.REPRICE: _POST,
     Cause.GRANT_RETURN: Rule(0, +1, Authority.RULE),
-    Cause.CLAW_BACK: _POST,  # the sponsor's: its own money, out of the account of its own grant
+    Cause.CLAW_BACK: _POST,  # the sponsor signs, and the funds are its own
     Cause.GRANT: _POST,
     Cause.PIN: _PIN,
-    # Of netting: what members owe each other, set off by rule.
+    # Netting offsets the members' debts automatically.
     Cause.NETTING: Rule(0, +1, Authority.RULE),
     Cause.NETTED: Rule(-1, +1, Authority.RULE),
     Cause.POSITION: Rule(+1, 0, Authority.RULE),
-    # What is owed from now on: no column has it before it is paid.
+    # A claim affects no balance until it is paid.
     Cause.CLAIM: Rule(0, 0, Authority.PAYEE),
     Cause.PAY_CLAIM: _POST,
     Cause.EXCHANGE: _POST,  # the maker signed the quote; the other half is the TRANSFER itself
 }
-# What a CAPTURE takes that was not on hold: the payer signed for as much as its debt limit.
+# The part of a CAPTURE beyond the hold, which the payer authorized through the debt limit.
 _BEYOND: Final = Rule(0, +1, Authority.PAYEE)
-# With these a payee gives back of what it was paid, to each source its part.
+# The causes with which a payee refunds a payment to each of its sources.
 GIVES_BACK: Final = frozenset({Cause.REFUND.name, Cause.DISPUTE.name, Cause.REPRICE.name})
-# By themselves; what CAPTURE, METER, REFUND and the like do is in their effects.
+# Kinds that move nothing directly. CAPTURE, METER, REFUND and the like act through effects.
 MOVE_NOTHING: Final = frozenset(
     {record.KIND for record in RECORD_TYPES.values() if record.BOOKED is Booking.NOTHING}
     | {Kind.CONT}
 )
-# Of these the fields matter all the same: when it was, by which reference, about which record.
+# Kinds whose fields are still needed: the usage time, the reference and the cited record.
 _TELLING: Final = frozenset(
     {Kind.CAPTURE, Kind.METER, Kind.REFUND, Kind.REPRICE, Kind.DISPUTE_ANSWER}
 )
 _Dated: TypeAlias = Capture | Meter | Refund | Reprice
-_ORIGIN: Final = slice(8, 24)  # where these name their hold or channel
+_ORIGIN: Final = slice(8, 24)  # the hold or channel ID in the records below
 _NAMES_ORIGIN: Final = frozenset(
     {Kind.CAPTURE, Kind.RELEASE, Kind.VOUCHER, Kind.CHANNEL_CLOSE, Kind.EXTEND, Kind.TOP_UP}
 )
-# Effects that a sweep can cause, at a record that has nothing to do with them.
+# Effects that an expiry sweep can attach to an unrelated record.
 _SWEEPS: Final = frozenset({Cause.EXPIRY, Cause.CHANNEL_CLOSE, Cause.GRANT_RETURN})
-# These concern a deferred unit, not a hold or channel. So does the RELEASE of a FAIL, which frees
-# the amount of a POSITION: it is recognised by `Step.learned`.
+# Effects whose origin is a deferred unit, not a hold or channel. The same applies to the RELEASE of
+# a POSITION by a FAIL, which is recognized through `Step.learned`.
 _NETTING: Final = frozenset({Cause.NETTING, Cause.NETTED, Cause.POSITION})
 _CHARGES_OF_HOLDS: Final = frozenset({Cause.CAPTURE, Cause.CLAIM, Cause.PAY_CLAIM})
-_CARD: Final = slice(72, 88)  # of an effect, as format.md section 7 has it
+_CARD: Final = slice(72, 88)  # offsets in an effect (format.md section 7)
 _GRANT: Final = slice(88, 104)
 _NOTHING: Final = bytes(ID_BYTES)
 
 
 @dataclass(frozen=True, slots=True)
 class Origin:
-    """Known facts about a hold or channel: this account's side, and the counterparty.
+    """The details of a hold or channel that later postings need.
 
     Attributes:
-        side: The side of this account.
+        side: This account's side.
         counterparty: The account on the other side.
-        model: The model of a priced hold; empty if not known.
-        has_expired: Whether it is an expired hold.
+        model: The model of a priced hold, or empty if unknown.
+        has_expired: Whether the hold has expired.
     """
 
     side: Side
@@ -164,36 +163,36 @@ class Origin:
     has_expired: bool = False
 
 
-# What is learned of a deferred unit: nothing but that it is one.
+# A sentinel that marks an origin as a deferred unit.
 _UNIT: Final = Origin(Side.DEBIT, AccountId(b""))
 
 
 @dataclass(frozen=True, slots=True)
 class Posting:
-    """A change of one side of one account.
+    """One change to an account's pending or posted balance.
 
     Attributes:
-        sequence: Sequence number of the record at which it happened.
-        part: Its place among those of this record and account, from 0.
-        timestamp_ns: The record's: when it was booked.
-        occurred_at_ns: When the usage was, by its payee; 0 for unknown.
-        cause: Name of the kind of record or cause of the effect.
-        side: Which columns.
-        pending: +1, 0 or -1: what happens to the pending column, times `amount`.
-        posted: +1 or 0, likewise.
-        amount: In the unit's smallest step.
+        sequence: The sequence number of the record at which it occurred.
+        part: Its index among this account's postings for that record, from 0.
+        timestamp_ns: When it was booked, which is the record's timestamp.
+        occurred_at_ns: When the usage occurred according to the payee, or 0 if unknown.
+        cause: The name of the record's kind or the effect's cause.
+        side: Debit or credit.
+        pending: The multiplier of `amount` for the pending balance: +1, 0 or -1.
+        posted: The multiplier of `amount` for the posted balance: +1 or 0.
+        amount: The amount, in minor units.
         authority: The party that vouches for the amount.
-        counterparty: The account opposite; empty where it is not known yet.
-        origin: Hold, channel or mandate; empty for none.
-        end_state: What became of it, if it ended here: captured, released, expired, closed.
-        source: Who counted, in a CAPTURE or METER.
-        card: That priced it, or by which it is priced again; empty for none.
-        model: The model that was charged for, a NAME; empty if not known.
-        grant: The grant that paid, or that is clawed back; empty for none.
-        envelope_id: Empty, like `signer`, if the record does not concern the account.
+        counterparty: The other account, or empty if not yet known.
+        origin: The hold, channel or mandate, or empty.
+        end_state: How the origin ended, if it did here: captured, released, expired or closed.
+        source: The party that counted the usage of a CAPTURE or METER.
+        card: The rate card that priced or repriced the charge, or empty.
+        model: The name ID of the model, or empty if unknown.
+        grant: The grant that paid or was clawed back, or empty.
+        envelope_id: The record's envelope. Empty, like `signer`, if the record is unrelated.
         signer: The key that signed the record.
-        reference: The record's; 0 for none.
-        cited: Sequence number of the record of which this gives something back; 0 for none.
+        reference: The record's reference, or 0.
+        cited: The sequence number of the payment that this refunds, or 0.
     """
 
     sequence: SequenceNumber
@@ -220,17 +219,17 @@ class Posting:
 
     @property
     def posted_change(self) -> int:
-        """What the balance grows by; below zero for a payment."""
+        """The signed change to the posted balance, in minor units."""
         return self.posted * (self.amount if self.side is Side.CREDIT else -self.amount)
 
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """What an entry does.
+    """The postings of one history entry, and the origins that it added or changed.
 
     Attributes:
-        postings: In order.
-        learned: New facts about holds and channels from this entry.
+        postings: The postings, in order.
+        learned: New or changed details of holds and channels, by ID.
     """
 
     postings: tuple[Posting, ...] = ()
@@ -239,7 +238,7 @@ class Step:
 
 @dataclass(frozen=True, slots=True)
 class _Move:
-    """A posting before it has its place."""
+    """A posting without the fields that come from its history entry."""
 
     cause: str
     rule: Rule
@@ -255,16 +254,16 @@ class _Move:
 
 
 def postings_of(entry: HistoryRecord, account: AccountId, origins: Mapping[bytes, Origin]) -> Step:
-    """Returns what an entry of an account's history moves in it.
+    """Returns the postings that a history entry makes on an account.
 
     Args:
-        entry: As the ledger gives it.
-        account: Whose history.
-        origins: The known facts from all earlier entries.
+        entry: The history entry.
+        account: The account that the history belongs to.
+        origins: The details of holds and channels from all earlier entries.
 
     Raises:
-        UnknownMovement: A kind or cause without a rule.
-        LedgerError: The record cannot be read.
+        UnknownMovement: The record kind or an effect's cause has no posting rule.
+        LedgerError: The record cannot be decoded.
     """
     learned: dict[bytes, Origin] = {}
     moves = [
@@ -308,7 +307,7 @@ def postings_of(entry: HistoryRecord, account: AccountId, origins: Mapping[bytes
 
 
 def _executed(entry: HistoryRecord) -> Record | None:
-    """The record, if it was executed and its fields matter here."""
+    """Returns the entry's record if it took effect and is relevant to postings."""
     if not (entry.ok and entry.data):
         return None
     if entry.kind in MOVE_NOTHING - _TELLING:
@@ -345,7 +344,8 @@ def _of_effect(
             if effect.cause is Cause.POSITION:
                 learned[effect.origin] = _UNIT
             known = origins.get(effect.origin)
-            # Grants pay beside the payer, who is the one opposite; a mandate is nobody's hold.
+            # The payee's counterparty is the payer, not a grant. A mandate is not a hold, so skip
+            # it.
             tells = side is Side.DEBIT or effect.grant == _NOTHING
             if origin and effect.cause is not Cause.METER and tells:
                 before = known or _UNIT
@@ -372,7 +372,7 @@ def _of_effect(
 
 
 def _model(effect: Effect, entry: HistoryRecord, known: Origin | None) -> bytes:
-    """What a charge is for, as its METER says or the RESERVE of its hold did."""
+    """Returns a charge's model from its METER or its hold's RESERVE, if known."""
     if effect.cause in _CHARGES_OF_HOLDS and known is not None:
         return known.model
     record = entry.record if effect.cause is Cause.METER else None
@@ -380,7 +380,7 @@ def _model(effect: Effect, entry: HistoryRecord, known: Origin | None) -> bytes:
 
 
 def _reserved_model(effect: Effect, entry: HistoryRecord) -> bytes:
-    """What a hold is for that grants pay a part of: its RESERVE has an effect that names it."""
+    """Returns the model of a grant-funded hold, from the RESERVE that caused the PIN."""
     record = entry.record if effect.cause is Cause.PIN and entry.ok else None
     terms = record.terms if isinstance(record, Reserve) else None
     return b"" if terms is None else terms.model
@@ -423,7 +423,7 @@ def _of_record(
             yield _Move(kind.name, rule, side, amount, other, origin)
         return
     if any(effect.cause is Cause.PIN for effect in entry.effects):
-        return  # grants pay a part of the hold: the effects say how much each source pins
+        return  # partly grant-funded, so the effects give each source's share
     debit, credit, amount = _sides(record)
     terms = record.terms if isinstance(record, Reserve) else None
     for side, mine, other in ((Side.DEBIT, debit, credit), (Side.CREDIT, credit, debit)):

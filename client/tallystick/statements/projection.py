@@ -1,17 +1,15 @@
-"""A projection: postings of some accounts in one SQLite file, with running balances.
+"""A local SQLite projection of accounts' postings and usage.
 
-Theory of operation. An entry of an account's history is booked once. One transaction writes its
-postings, their usage, new facts about holds, the account's new columns, those of its UTC day, and
-the resume point. So the file is correct after a crash, and booking a page again changes nothing,
-because entries before the resume point are skipped. Everything is a function of the history: after
-`forget`, the same rows are built again.
+Each history entry is applied exactly once. One transaction writes its postings, usage, hold
+details, the account's new balances, the balances of its UTC day, and the resume point. The file is
+therefore consistent after a crash, and reapplying a page has no effect. All data derives from the
+history, so the same rows are rebuilt after `forget`.
 
-A statement reads only the balance of the last day before its period and the postings since that
-day.
+A statement reads only the last daily balance before its period, and the postings since.
 
-Amounts are u128 and do not fit SQLite's integers: they are 16 big-endian bytes, summed in Python;
-so are quantities, which are signed. A file of an older version is emptied and made again.
-Times and sequence numbers are integers; those above 2^63 (the year 2262) are refused.
+Amounts (u128) and signed quantities do not fit SQLite's integers, so they are stored as 16
+big-endian bytes and summed in Python. Times and sequence numbers above 2^63 (the year 2262) are
+rejected. A file with an older schema is rebuilt.
 """
 
 import sqlite3
@@ -40,9 +38,9 @@ from tallystick_ledger.limits import MAX_AMOUNT
 DAY_NS: Final = 86_400 * 1_000_000_000
 _SCHEMA_VERSION: Final = 4
 _MAX_INTEGER: Final = 2**63 - 1
-_BUSY_S: Final = 30  # another process that books a page is done by then
+_BUSY_S: Final = 30  # long enough for another process to apply a page
 _AMOUNT_BYTES: Final = 16
-_HOLD: Final = slice(8, 24)  # where a CAPTURE names it
+_HOLD: Final = slice(8, 24)  # the hold ID in a CAPTURE
 _COUNTED: Final = struct.Struct(">16sQ")  # meter, quantity
 
 _SCHEMA: Final = """
@@ -98,7 +96,7 @@ SELECT sequence, part, timestamp_ns, side, origin, model, tier, region, meter, q
 FROM usage WHERE account = ? AND timestamp_ns >= ? AND timestamp_ns < ?
 ORDER BY timestamp_ns, meter
 """
-# A grant pays beside the payer: their postings are of one record.
+# A grant's share and the payer's share of a charge are postings of the same record.
 _SELECT_SPONSORED: Final = """
 SELECT DISTINCT paid.counterparty, own.counterparty FROM posting AS paid JOIN posting AS own
 ON own.account = paid.account AND own.timestamp_ns = paid.timestamp_ns AND own.cause = paid.cause
@@ -112,7 +110,7 @@ WHERE account = ? AND cause = 'GRANT' AND side = 'debit'
 
 
 class ProjectionDamaged(TallystickError):  # noqa: N818 - says what happened
-    """The file contradicts itself or the ledger: do not rely on it."""
+    """The projection is inconsistent with itself or with the ledger."""
 
     code = "PROJECTION_DAMAGED"
     default_advice = "Read it all from the ledger again: --rebuild."
@@ -120,15 +118,15 @@ class ProjectionDamaged(TallystickError):  # noqa: N818 - says what happened
 
 @dataclass(frozen=True, slots=True)
 class Followed:
-    """An account that a projection has.
+    """An account in the projection, with its balances and sync position.
 
     Attributes:
-        account: Its id.
-        owner: Its principal.
-        unit: What it counts in.
-        resume_ns: Entries from this timestamp on are not booked yet.
-        next_sequence: All before this sequence number is booked.
-        columns: After all of it.
+        account: The account's ID.
+        owner: The account's principal.
+        unit: The account's unit.
+        resume_ns: The timestamp from which entries have not been applied yet.
+        next_sequence: All entries before this sequence number have been applied.
+        columns: The balances after all applied entries.
     """
 
     account: AccountId
@@ -140,17 +138,20 @@ class Followed:
 
 
 class Projection:
-    """A projection in a file. Belongs to one thread; several processes may have it open."""
+    """An SQLite database of postings and usage, built from account histories.
+
+    Use an instance from one thread only. Several processes can open the same file.
+    """
 
     def __init__(self, path: Path | str, ledger_id: LedgerId) -> None:
-        """Opens the file, or makes it.
+        """Opens or creates the projection database at `path`.
 
         Args:
-            path: The file; `:memory:` for none.
-            ledger_id: Whose accounts it has.
+            path: The database file, or `:memory:`.
+            ledger_id: The ledger that the accounts belong to.
 
         Raises:
-            ConfigurationError: It cannot be opened, or is that of another ledger or newer version.
+            ConfigurationError: The file cannot be opened, is for another ledger, or is too new.
         """
         self._ledger_id = ledger_id
         self._path = path
@@ -164,7 +165,7 @@ class Projection:
             raise ConfigurationError(f"{path} cannot be used: {error}.") from error
 
     def __enter__(self) -> Self:
-        """Returns itself."""
+        """Returns the projection."""
         return self
 
     def __exit__(
@@ -173,11 +174,11 @@ class Projection:
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        """Closes the file."""
+        """Closes the database."""
         self.close()
 
     def close(self) -> None:
-        """Closes the file."""
+        """Closes the database."""
         self._db.close()
 
     def _prepare(self) -> None:
@@ -211,7 +212,7 @@ class Projection:
     # -- booking ---------------------------------------------------------------------------------
 
     def add(self, account: AccountId, owner: PrincipalId, unit: UnitId) -> None:
-        """Starts with an account, from the beginning of its history. Nothing if it is there."""
+        """Starts tracking an account, unless it is already tracked."""
         with self._transaction():
             self._db.execute(
                 "INSERT OR IGNORE INTO account VALUES (?, ?, ?, 0, 0, ?)",
@@ -219,13 +220,13 @@ class Projection:
             )
 
     def forget(self, account: AccountId) -> None:
-        """Forgets all of an account; following it again makes the same rows."""
+        """Deletes all data of an account, which can be rebuilt from the ledger."""
         with self._transaction():
             for table in _OF_ACCOUNTS:
                 self._db.execute(f"DELETE FROM {table} WHERE account = ?", (account,))  # noqa: S608
 
     def followed(self, account: AccountId) -> Followed | None:
-        """Returns how far an account is booked, None for one that is not here."""
+        """Returns a tracked account's state, or None if it is not tracked."""
         row = self._db.execute("SELECT * FROM account WHERE account = ?", (account,)).fetchone()
         if row is None:
             return None
@@ -235,16 +236,16 @@ class Projection:
     def book(
         self, account: AccountId, entries: Iterable[HistoryRecord], next_sequence: int
     ) -> None:
-        """Books a page of an account's history, or none of it.
+        """Applies history entries in one transaction, skipping those already applied.
 
         Args:
-            account: One that was added.
-            entries: Oldest first, without a gap from `resume_ns` on; those before it are skipped.
-            next_sequence: Nothing before it is missing once they are booked.
+            account: An account that was added with `add`.
+            entries: The entries, oldest first, with no gaps from `resume_ns` on.
+            next_sequence: The sequence number up to which the history is then complete.
 
         Raises:
-            UnknownMovement: One cannot be booked.
-            ProjectionDamaged: A column would leave its range.
+            UnknownMovement: An entry is not supported.
+            ProjectionDamaged: A balance would be out of range.
         """
         with self._transaction():
             state = self._require(account)
@@ -315,7 +316,7 @@ class Projection:
         return Counted(tuple(_COUNTED.iter_unpack(lines)), bool(is_over))
 
     def _origins(self, account: AccountId, entry: HistoryRecord) -> dict[bytes, Origin]:
-        """What is known of the holds and channels that an entry may name."""
+        """Loads the stored origins of the holds and channels that an entry refers to."""
         wanted = {bytes(effect.origin) for effect in entry.effects} | {bytes(entry.data[8:24])}
         found = {}
         for origin in wanted:
@@ -337,18 +338,18 @@ class Projection:
     # -- reading ---------------------------------------------------------------------------------
 
     def accounts(self) -> list[AccountId]:
-        """Returns all accounts that it has, in order of their ids."""
+        """Returns the IDs of all tracked accounts, sorted."""
         rows = self._db.execute("SELECT account FROM account ORDER BY account")
         return [AccountId(account) for (account,) in rows]
 
     def postings(self, account: AccountId, from_ns: int, to_ns: int) -> Iterator[Posting]:
-        """Yields an account's postings of a period, in the order of booking."""
+        """Yields an account's postings in `[from_ns, to_ns)`, in order."""
         bounds = (min(from_ns, _MAX_INTEGER), min(to_ns, _MAX_INTEGER))
         for row in self._db.execute(_SELECT, (account, *bounds)):
             yield _posting(row)
 
     def usages(self, account: AccountId, from_ns: int, to_ns: int) -> Iterator[Usage]:
-        """Yields what an account's charges of a period were for, in the order of booking."""
+        """Yields an account's usage in `[from_ns, to_ns)`, in order."""
         bounds = (min(from_ns, _MAX_INTEGER), min(to_ns, _MAX_INTEGER))
         for row in self._db.execute(_SELECT_USAGE, (account, *bounds)):
             sequence, part, timestamp_ns, side, origin, model, tier, region, meter, packed = row
@@ -357,7 +358,7 @@ class Projection:
             yield Usage(sequence, part, timestamp_ns, Side(side), *ids, quantity)
 
     def last_sequence(self, account: AccountId, before_ns: int) -> int:
-        """Returns the number of an account's last record before an instant; 0 for none."""
+        """Returns the sequence number of the last posting before a time, or 0."""
         row = self._db.execute(
             "SELECT sequence FROM posting WHERE account = ? AND timestamp_ns < ? "
             "ORDER BY timestamp_ns DESC LIMIT 1",
@@ -366,24 +367,24 @@ class Projection:
         return 0 if row is None else int(row[0])
 
     def counterparty(self, account: AccountId, origin: bytes) -> bytes:
-        """Returns the counterparty of a hold or channel; empty if not known."""
+        """Returns the other account of a hold or channel, or empty bytes if unknown."""
         row = self._db.execute(
             "SELECT counterparty FROM origin WHERE account = ? AND origin = ?", (account, origin)
         ).fetchone()
         return b"" if row is None else bytes(row[0])
 
     def sponsored(self, account: AccountId) -> dict[AccountId, AccountId]:
-        """Returns grants' accounts that paid charges to an account, each with who was charged."""
+        """Maps each grant that paid this account to the payer account that it subsidized."""
         rows = self._db.execute(_SELECT_SPONSORED, (account,))
         return {AccountId(grant): AccountId(payer) for grant, payer in rows}
 
     def given(self, account: AccountId) -> set[AccountId]:
-        """Returns the accounts of the grants that this account has paid into."""
+        """Returns the accounts of the grants that this account funded."""
         rows = self._db.execute(_SELECT_GIVEN, (account,))
         return {AccountId(grant) for (grant,) in rows}
 
     def columns_at(self, account: AccountId, at_ns: int) -> Columns:
-        """Returns an account's columns before an instant, from the last day before it on."""
+        """Returns an account's balances just before `at_ns`."""
         day = min(at_ns, _MAX_INTEGER) // DAY_NS
         row = self._db.execute(
             "SELECT columns FROM day WHERE account = ? AND day < ? ORDER BY day DESC LIMIT 1",
@@ -397,13 +398,13 @@ class Projection:
     def statement(
         self, account: AccountId, from_ns: int, to_ns: int, *, log_time_ns: int = 0
     ) -> Statement:
-        """Makes an account's statement of a period.
+        """Returns an account's statement for `[from_ns, to_ns)`.
 
         Args:
-            account: One that is followed.
-            from_ns: First instant of the period.
-            to_ns: First instant after it.
-            log_time_ns: Log time, from GetStatus, before the account was brought up to date.
+            account: A tracked account.
+            from_ns: The inclusive start of the period.
+            to_ns: The exclusive end of the period.
+            log_time_ns: The log time from GetStatus, read before the account was updated.
         """
         state = self._require(account)
         is_all = to_ns >= state.resume_ns
@@ -422,14 +423,14 @@ class Projection:
         )
 
     def passed(self, account: AccountId, since: Columns, from_ns: int) -> Iterator[Columns]:
-        """Yields `since` and each state of an account's columns that followed it."""
+        """Yields `since`, and then the balances after each posting from `from_ns` on."""
         yield since
         for posting in self.postings(account, from_ns, _MAX_INTEGER):
             since = since.after(posting)
             yield since
 
     def rows(self) -> list[tuple[object, ...]]:
-        """Returns all that it holds, table by table; equal for equal histories."""
+        """Returns every row of every table, for comparing projections."""
         found: list[tuple[object, ...]] = []
         for table in _TABLES:
             rows = self._db.execute(f"SELECT * FROM {table}")  # noqa: S608 - one of ours
@@ -438,7 +439,7 @@ class Projection:
 
 
 class _Transaction:
-    """All or nothing, alone among the writers."""
+    """A write transaction that commits on success and rolls back on error."""
 
     def __init__(self, db: sqlite3.Connection) -> None:
         self._db = db

@@ -1,15 +1,14 @@
-"""Postings and usage as rows of flat tables; `csv_files` and `parquet_files` write them.
+"""Converts postings and usage to flat rows for export.
 
-A row is a posting. `amount_steps` and the two changes are in the unit's smallest step: a whole
-number; `exponent` says how many of its digits are decimals. The changes are signed, so that their
-sums are movements: `posted_steps` of the balance, `pending_debits_steps` and
-`pending_credits_steps` of what is on hold.
+Each posting is one row. The `_steps` columns are integers in minor units, and `exponent` is the
+number of decimals. The changes are signed, so they can be summed: `posted_steps` for the balance,
+and `pending_debits_steps` and `pending_credits_steps` for held funds.
 
-A second table says what charges were for: a row for each record and meter, `sequence` and `part`
-being those of the charge's posting. A quantity is a signed whole number.
+The usage table has one row per record and meter, with a signed integer quantity. Its `sequence` and
+`part` match the charge's posting.
 
-Both have more columns for people, behind the exact ones: the time as clocks show it, amounts in the
-unit itself, and names for ids.
+Both tables end with human-readable columns: local time, decimal amounts and names. `csv_files` and
+`parquet_files` write the rows.
 """
 
 from collections.abc import Callable, Iterable
@@ -32,12 +31,12 @@ def _nameless(_: bytes) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Names:
-    """Functions that return the names of ids; empty for an id without a name.
+    """Functions that return the display name of an ID, or "" if it has none.
 
     Attributes:
-        account: Names of accounts.
-        principal: Names of principals.
-        name: Texts of NAMEs: models, tiers, regions and meters.
+        account: Names accounts.
+        principal: Names principals.
+        name: Names models, tiers, regions and meters.
     """
 
     account: Name = _nameless
@@ -47,17 +46,17 @@ class Names:
 
 @dataclass(frozen=True, slots=True)
 class Exported:
-    """An account whose postings are exported.
+    """An account to export, with its postings and usage.
 
     Attributes:
-        account: Its id.
-        owner: Its principal.
-        unit: The unit's symbol, or its id.
-        exponent: The unit's decimals.
-        postings: Of the period.
-        usages: Of the period.
-        last_sequence: Returns the sequence number of its last posting before an instant.
-        counterparty: Returns the other side of a hold or channel.
+        account: The account's ID.
+        owner: The account's principal.
+        unit: The unit's symbol or ID.
+        exponent: The unit's number of decimals.
+        postings: The postings in the period.
+        usages: The usage in the period.
+        last_sequence: Returns the sequence number of the last posting before a timestamp.
+        counterparty: Returns the other account of a hold or channel.
     """
 
     account: AccountId
@@ -71,7 +70,7 @@ class Exported:
 
 
 def row_of(of: Exported, posting: Posting) -> Row:
-    """Returns a posting's exact row, by `COLUMNS`; None where there is no value."""
+    """Returns a posting's export row, with exact amounts and hex IDs."""
     pending = posting.pending * posting.amount
     is_debit = posting.side is Side.DEBIT
     return {
@@ -103,7 +102,7 @@ def row_of(of: Exported, posting: Posting) -> Row:
 
 
 def usage_row_of(of: Exported, usage: Usage) -> Row:
-    """Returns a usage's exact row, by `USAGE_COLUMNS`; None where there is no value."""
+    """Returns a usage entry's export row, with hex IDs."""
     return {
         "account": of.account.hex(),
         "owner": of.owner.hex(),
@@ -121,7 +120,7 @@ def usage_row_of(of: Exported, usage: Usage) -> Row:
 
 
 def readable_row_of(of: Exported, posting: Posting, names: Names, zone: tzinfo = UTC) -> Row:
-    """Returns what people read of a posting, by `READABLE_COLUMNS`."""
+    """Returns a posting's human-readable columns: local time, decimals and names."""
     exact = row_of(of, posting)
     amounts = ("amount", "posted", "pending_debits", "pending_credits")
     return {
@@ -136,7 +135,7 @@ def readable_row_of(of: Exported, posting: Posting, names: Names, zone: tzinfo =
 
 
 def readable_usage_row_of(of: Exported, usage: Usage, names: Names, zone: tzinfo = UTC) -> Row:
-    """Returns what people read of a usage, by `READABLE_USAGE_COLUMNS`."""
+    """Returns a usage entry's human-readable columns: local time and names."""
     return {
         "time": format_instant(usage.timestamp_ns, zone),
         "time_zone": str(zone),
@@ -150,22 +149,23 @@ def readable_usage_row_of(of: Exported, usage: Usage, names: Names, zone: tzinfo
 
 
 class Decimal(str):
-    """A number with a point as text, so that nothing makes a float of it."""
+    """A decimal number kept as a string, so that it is never converted to a float."""
 
     __slots__ = ()
 
 
 def decimal_text(steps: int, exponent: int) -> str:
-    """Writes an amount as a decimal, exactly, always with a fraction: whole numbers end in `.0`.
+    """Formats an amount in minor units as an exact decimal, such as `12.5`.
 
-    Readers that guess types take `18000` for an integer and refuse it in a column of decimals.
+    Whole numbers end in `.0`, because readers that infer types would take `18000` for an integer
+    and reject it in a decimal column.
     """
     digits = str(abs(steps)).rjust(exponent + 1, "0")
     whole, fraction = digits[: len(digits) - exponent], digits[len(digits) - exponent :]
     return Decimal(f"{'-' if steps < 0 else ''}{whole}.{fraction.rstrip('0') or '0'}")
 
 
-# An empty account, posting and usage: the columns are the keys of their rows.
+# Empty placeholders, used to derive the column names from the row builders.
 NOBODY: Final = Exported(AccountId(b""), PrincipalId(b""), "", 0, ())
 NOTHING: Final = Posting(
     SequenceNumber(0), 0, TimestampNs(0), 0, "", Side.DEBIT, 0, 0, 0, Authority.RULE, b""

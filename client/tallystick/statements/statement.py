@@ -1,9 +1,8 @@
-"""What an account did in a period: opening, movements, closing. Pure; no I/O.
+"""Account statements: opening balances, movements and closing balances.
 
-The movements are broken down in several ways, each of which has to lead from the opening to the
-closing, to the last unit. Opening and closing come from running balances that were kept when the
-postings were booked, the movements from the postings themselves: so the check can fail, and says
-that the projection is damaged.
+Movements are broken down in several ways, and each must reconcile exactly from opening to closing.
+Opening and closing come from stored running balances, and movements from the postings, so a
+mismatch means that the projection is corrupt. This module does no I/O.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -17,7 +16,7 @@ from tallystick_ledger.ids import AccountId, PrincipalId, UnitId
 
 @dataclass(frozen=True, slots=True)
 class Columns:
-    """An account's four columns, in the unit's smallest step; as `AccountRow` has them."""
+    """An account's pending and posted debits and credits, in minor units."""
 
     debits_pending: int = 0
     debits_posted: int = 0
@@ -26,11 +25,11 @@ class Columns:
 
     @property
     def balance(self) -> int:
-        """What was received less what was paid."""
+        """Posted credits minus posted debits."""
         return self.credits_posted - self.debits_posted
 
     def after(self, posting: Posting) -> Self:
-        """Returns them with one more posting."""
+        """Returns the balances after applying a posting."""
         pending, posted = posting.pending * posting.amount, posting.posted * posting.amount
         if posting.side is Side.DEBIT:
             debits = self.debits_pending + pending, self.debits_posted + posted
@@ -39,7 +38,7 @@ class Columns:
         return type(self)(self.debits_pending, self.debits_posted, *credits_)
 
     def plus(self, other: Self) -> Self:
-        """Returns the sums, column by column."""
+        """Returns the sum of two sets of balances."""
         return type(self)(
             self.debits_pending + other.debits_pending,
             self.debits_posted + other.debits_posted,
@@ -48,7 +47,7 @@ class Columns:
         )
 
     def as_json(self) -> dict[str, str]:
-        """Exact decimal strings."""
+        """Returns the balances as a JSON object, with amounts as strings."""
         return {
             "debits_pending": str(self.debits_pending),
             "debits_posted": str(self.debits_posted),
@@ -59,31 +58,31 @@ class Columns:
 
 @dataclass(frozen=True, slots=True)
 class Flow:
-    """Postings of one sort, summed up: how many, and what they add to the columns.
+    """The count and the combined balance change of a group of postings.
 
-    A pending column may go down: then `change` is below zero there.
+    The pending amounts in `change` can be negative.
     """
 
     count: int = 0
     change: Columns = field(default_factory=Columns)
 
     def after(self, posting: Posting) -> Self:
-        """Returns it with one more posting."""
+        """Returns the flow with one more posting added."""
         return type(self)(self.count + 1, self.change.after(posting))
 
     def as_json(self) -> dict[str, Any]:
-        """Exact decimal strings."""
+        """Returns the flow as a JSON object."""
         return {"count": self.count, **self.change.as_json()}
 
 
 @dataclass(frozen=True, slots=True)
 class Consumed:
-    """How much of one meter charges were for.
+    """The total usage of one model and meter.
 
     Attributes:
-        count: Charges.
-        debit: Quantity that the account pays for.
-        credit: Quantity that it is paid for.
+        count: The number of charges.
+        debit: The quantity that the account paid for.
+        credit: The quantity that the account was paid for.
     """
 
     count: int = 0
@@ -91,7 +90,7 @@ class Consumed:
     credit: int = 0
 
     def after(self, usage: Usage) -> Self:
-        """Returns it with one more."""
+        """Returns the totals with one more usage entry added."""
         debit, credit = self.debit, self.credit
         if usage.side is Side.DEBIT:
             debit += usage.quantity
@@ -100,7 +99,7 @@ class Consumed:
         return type(self)(self.count + 1, debit, credit)
 
 
-# What a statement is broken down by; a posting without the key is counted under "".
+# A statement's groupings. A posting without a value is grouped under "".
 BREAKDOWNS: Final[Mapping[str, Callable[[Posting], str]]] = {
     "cause": lambda posting: posting.cause,
     "counterparty": lambda posting: posting.counterparty.hex(),
@@ -115,19 +114,19 @@ BREAKDOWNS: Final[Mapping[str, Callable[[Posting], str]]] = {
 
 @dataclass(frozen=True, slots=True)
 class Statement:
-    """An account in a period.
+    """An account's balances and movements over a period.
 
     Attributes:
-        account: Whose.
-        owner: Its principal.
-        unit: What it counts in.
-        from_ns: First instant of the period.
-        to_ns: First instant after it.
-        is_final: Log time had passed `to_ns`: nothing can be added to the period any more.
-        opening: Columns before the period.
-        closing: Columns after it, as they were booked.
-        flows: By the names of `BREAKDOWNS`, then by key, in order of the keys.
-        usage: By model and meter, in order of their ids; the model is empty if not known.
+        account: The account's ID.
+        owner: The account's principal.
+        unit: The account's unit.
+        from_ns: The inclusive start of the period.
+        to_ns: The exclusive end of the period.
+        is_final: Whether log time has passed `to_ns`, so that the period can no longer change.
+        opening: The balances before the period.
+        closing: The stored balances after the period.
+        flows: The totals by `BREAKDOWNS` name and then by key, sorted by key.
+        usage: The totals by model and meter, sorted by ID. The model is empty if unknown.
     """
 
     account: AccountId
@@ -143,7 +142,7 @@ class Statement:
 
     @property
     def movements(self) -> Flow:
-        """All of them."""
+        """The total of all postings in the period."""
         flows = self.flows["cause"].values()
         total = Columns()
         for flow in flows:
@@ -152,7 +151,7 @@ class Statement:
 
     @property
     def adds_up(self) -> bool:
-        """Whether each breakdown leads from the opening to the closing."""
+        """Whether opening plus movements equals closing in every breakdown."""
         for flows in self.flows.values():
             total = self.opening
             for flow in flows.values():
@@ -162,7 +161,7 @@ class Statement:
         return True
 
     def as_json(self) -> dict[str, Any]:
-        """The statement as plain values: ids hexadecimal, amounts decimal strings."""
+        """Returns the statement as a JSON object, with hex IDs and amounts as strings."""
         return {
             "account": self.account.hex(),
             "owner": self.owner.hex(),
@@ -192,7 +191,7 @@ class Statement:
 
 
 def break_down(postings: Iterable[Posting]) -> dict[str, dict[str, Flow]]:
-    """Sums postings up by each of `BREAKDOWNS`."""
+    """Groups and totals postings by each of the `BREAKDOWNS`."""
     found: dict[str, dict[str, Flow]] = {name: {} for name in BREAKDOWNS}
     nothing = Flow()
     for posting in postings:
@@ -203,7 +202,7 @@ def break_down(postings: Iterable[Posting]) -> dict[str, dict[str, Flow]]:
 
 
 def sum_up(usages: Iterable[Usage]) -> dict[tuple[bytes, bytes], Consumed]:
-    """Sums quantities up by model and meter."""
+    """Totals usage by model and meter."""
     found: dict[tuple[bytes, bytes], Consumed] = {}
     nothing = Consumed()
     for usage in usages:

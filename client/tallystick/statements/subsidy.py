@@ -1,16 +1,14 @@
-"""Reports what grants paid to providers, and what these passed on to the grantees.
+"""Reports what grants paid, and what their payees paid back to the grantee.
 
-A sponsor reads the account of its grant like any other of its accounts. There stands every charge
-that the grant paid a part of, with the account that it went to, and what came back of it. What came
-back after the grant was over is in its pool, under the grant's id.
+A grant's account shows every charge that it subsidized, the payee, and any refunds. Refunds after
+the grant ended go to its pool, tagged with the grant's ID.
 
-Money of a grant is for what a provider sells. It makes a round trip if the provider hands a part
-of it back to the grantee. A ledger cannot know what a transfer is for, so the report does not
-judge: it sets all that went from providers to the grantee since the grant began beside what the
-grant paid to them. That stands in the providers' accounts, which are not the sponsor's to read: an
-AUDIT key reads them, and what the key at hand cannot read is named as unread.
+A provider could kick back part of a subsidy to the grantee. The ledger cannot know a transfer's
+purpose, so the report only lists all payments from providers to the grantee since the grant began,
+next to what the grant paid them. Reading providers' accounts requires an AUDIT key, and unreadable
+accounts are reported as unread.
 
-Source: docs/guides/statements.md. All but `gather` is pure.
+Source: docs/guides/statements.md. Everything except `gather` is pure.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -34,14 +32,13 @@ Owners = Mapping[AccountId, PrincipalId]
 
 @dataclass(frozen=True, slots=True)
 class Paid:
-    """What a grant paid to one account.
+    """What one grant paid to one account.
 
     Attributes:
-        account: Whose credit it was.
-        charges: How many charges it paid a part of.
-        charged: The sum of these parts.
-        given_back: What refunds, accepted disputes and new prices gave back of it, to the grant or
-            its pool.
+        account: The credited account.
+        charges: The number of charges that the grant subsidized.
+        charged: The grant's total share of those charges.
+        given_back: The amount refunded to the grant or its pool, including disputes and repricings.
     """
 
     account: AccountId
@@ -51,20 +48,20 @@ class Paid:
 
     @property
     def kept(self) -> int:
-        """How much of it the account still has."""
+        """The amount charged minus refunds."""
         return self.charged - self.given_back
 
 
 @dataclass(frozen=True, slots=True)
 class Passed:
-    """Money that moved from an account of a provider to one of the grantee.
+    """Payments from a grant's payee to its grantee, totaled by accounts and cause.
 
     Attributes:
-        debit_account: The provider's.
-        credit_account: The grantee's.
-        cause: TRANSFER, CAPTURE and the like.
-        count: How many movements.
-        amount: Their sum.
+        debit_account: The provider's account.
+        credit_account: The grantee's account.
+        cause: The kind of payment, such as TRANSFER or CAPTURE.
+        count: The number of payments.
+        amount: Their total.
     """
 
     debit_account: AccountId
@@ -76,16 +73,16 @@ class Passed:
 
 @dataclass(frozen=True, slots=True)
 class GrantReport:
-    """A grant from its beginning until now.
+    """A summary of where one grant's funds went.
 
     Attributes:
-        grant: Its terms, and what the ledger says is left of it.
-        columns: Of its account, as they were booked.
-        paid: By account, in order of the ids.
-        returned: What went back to the pool when it ended, or later when holds freed it.
-        back_to_pool: What was given back of its charges after that; a part of `given_back`.
-        passed: From providers that it paid to the grantee; as far as their accounts are followed.
-        unread: Accounts that it paid to of which nothing more is known.
+        grant: The grant's terms, and its balance according to the ledger.
+        columns: The balances of the grant's account in the projection.
+        paid: The totals per payee account, sorted by ID.
+        returned: Unspent funds returned to the pool when the grant ended or holds closed later.
+        back_to_pool: Refunds paid to the pool after the grant ended. Included in `given_back`.
+        passed: Payments from the grant's payees to the grantee, among the tracked accounts.
+        unread: Payee accounts whose history could not be read.
     """
 
     grant: GrantState
@@ -98,22 +95,22 @@ class GrantReport:
 
     @property
     def kept(self) -> int:
-        """How much of it all providers still have."""
+        """The total paid to all payees, net of refunds."""
         return sum(each.kept for each in self.paid)
 
     @property
     def passed_on(self) -> int:
-        """How much they passed on to the grantee."""
+        """The total that the grant's payees paid to the grantee."""
         return sum(each.amount for each in self.passed)
 
     @property
     def adds_up(self) -> bool:
-        """Whether what was set aside is what was paid, returned and is left, to the last unit."""
+        """Whether the reported amounts reconcile with the grant account's balance."""
         gone = self.kept + self.back_to_pool + self.returned
         return self.grant.terms.amount - gone == self.columns.balance
 
     def as_json(self, owners: Owners) -> dict[str, Any]:
-        """The report as plain values: ids hexadecimal, amounts decimal strings."""
+        """Returns the report as a JSON object."""
         return {
             "grant": self.grant.terms.grant.hex(),
             "sponsor": self.grant.sponsor.hex(),
@@ -155,12 +152,12 @@ class GrantReport:
 
 @dataclass(frozen=True, slots=True)
 class Gathered:
-    """Reports of several grants.
+    """The reports for several grants, with the result of checking them.
 
     Attributes:
-        reports: In the order asked for.
-        owners: Of all accounts that could be read.
-        compared: How the accounts of grants and pools compare with the ledger's own.
+        reports: The reports, in the requested order.
+        owners: The owner of each readable account.
+        compared: The comparison of the grant and pool accounts with the ledger.
     """
 
     reports: tuple[GrantReport, ...]
@@ -169,20 +166,20 @@ class Gathered:
 
     @property
     def is_right(self) -> bool:
-        """Whether all of them add up, and are what the ledger says."""
+        """Whether all reports reconcile and the projection matches the ledger."""
         return all(each.adds_up for each in self.reports) and not self.compared.differing
 
 
 def report_of(
     grant: GrantState, columns: Columns, own: Iterable[Posting], of_pool: Iterable[Posting]
 ) -> GrantReport:
-    """Sums a grant up.
+    """Builds a grant's report from the postings of its account and of its pool.
 
     Args:
         grant: The grant.
-        columns: Of its account.
-        own: All postings of its account.
-        of_pool: Those of its pool, at least since the grant began.
+        columns: The balances of the grant's account.
+        own: All postings of the grant's account.
+        of_pool: The pool's postings, at least since the grant began.
     """
     paid: dict[AccountId, Paid] = {}
     returned = back_to_pool = 0
@@ -212,14 +209,14 @@ def report_of(
 def with_passed(
     report: GrantReport, books: Mapping[AccountId, Sequence[Posting]], owners: Owners
 ) -> GrantReport:
-    """Adds to a report what its providers passed on to the grantee.
+    """Returns the report with the payments from its payees to its grantee added.
 
-    What is given back of a charge is left out: it is no payment.
+    Refunds are not counted as payments.
 
     Args:
-        report: Of a grant.
-        books: Postings of the accounts that are followed.
-        owners: Of these, and of the accounts opposite, as far as they are known.
+        report: The grant's report.
+        books: The postings of each tracked account.
+        owners: The owners of those accounts and of their counterparties, where known.
     """
     providers = {owners[each.account] for each in report.paid if each.account in owners}
     grantee, begin_ns = report.grant.terms.grantee, report.grant.terms.created_at_ns
@@ -242,7 +239,7 @@ def with_passed(
 def _movements(
     books: Mapping[AccountId, Sequence[Posting]],
 ) -> Iterator[tuple[AccountId, AccountId, Posting]]:
-    """Payments between accounts, each once, although both sides may be followed."""
+    """Yields each posted payment once, with its two accounts, excluding refunds."""
     for account, postings in books.items():
         for posting in postings:
             other = AccountId(posting.counterparty)
@@ -257,18 +254,18 @@ def gather(
     grants: Sequence[GrantState],
     accounts: Sequence[AccountId] = (),
 ) -> Gathered:
-    """Brings the accounts that matter up to date, and makes the reports.
+    """Updates the projection and builds a report for each grant.
 
     Args:
-        client: Whose key reads: the sponsor's, or an AUDIT key for the round trips.
-        projection: Where postings are kept.
-        grants: Of which.
-        accounts: Further accounts of providers or grantees to look for round trips in; those that
-            a grant paid to are looked at by themselves, where this key may.
+        client: A client with the sponsor's key, or with an AUDIT key to detect kickbacks.
+        projection: The projection that stores the postings.
+        grants: The grants to report on.
+        accounts: More provider or grantee accounts to check for kickbacks. Readable accounts that a
+            grant paid are included automatically.
 
     Raises:
-        InvalidArgument: A grant's account, or one of `accounts`, is not this key's to read.
-        TallystickError: What reading raises.
+        InvalidArgument: The key cannot read a grant's account or one of `accounts`.
+        TallystickError: A read failed.
     """
     own = [grant_account(each.terms.grant) for each in grants]
     pools = [each.terms.pool_account for each in grants]
@@ -302,7 +299,7 @@ def _columns(projection: Projection, account: AccountId) -> Columns:
 def _owners(
     client: Client, accounts: Sequence[AccountId]
 ) -> Iterator[tuple[AccountId, PrincipalId]]:
-    """Of those that this key may read."""
+    """Yields each account that the client can read, with its owner."""
     for account, row in zip(accounts, client.accounts.get_many(accounts), strict=True):
         if row is not None:
             yield account, row.owner

@@ -1,7 +1,7 @@
-"""Brings a projection up to date from a ledger, and compares it with the ledger's own balances.
+"""Updates a projection from the ledger and checks it against the ledger.
 
-Timestamps are unique and rise with sequence numbers, so "not older than the last one and a
-nanosecond" is exactly what is not booked yet. Nodes find it by their index; nothing is scanned.
+Timestamps are unique and increase with sequence numbers, so the unapplied entries are exactly those
+after the last applied timestamp. Nodes find them by index, without a scan.
 """
 
 from collections.abc import Sequence
@@ -19,11 +19,11 @@ from tallystick_ledger.state_rows import AccountRow
 
 @dataclass(frozen=True, slots=True)
 class Compared:
-    """How a projection compares with the ledger.
+    """The result of comparing a projection's balances with the ledger's.
 
     Attributes:
-        log_time_ns: All that was booked before this instant is in the projection.
-        differing: Accounts whose columns the ledger has otherwise.
+        log_time_ns: The projection contains everything committed before this time.
+        differing: The accounts whose balances differ from the ledger's.
     """
 
     log_time_ns: int
@@ -31,11 +31,11 @@ class Compared:
 
 
 def catch_up(client: Client, projection: Projection, accounts: Sequence[AccountId]) -> None:
-    """Books all that is missing of some accounts.
+    """Applies the accounts' new history entries to the projection.
 
     Raises:
-        InvalidArgument: There is no such account, or it is not this key's to read.
-        TallystickError: What reading raises; what is booked stays booked.
+        InvalidArgument: An account does not exist, or the key cannot read it.
+        TallystickError: A read failed. Entries already applied are kept.
     """
     unknown = [each for each in accounts if projection.followed(each) is None]
     if unknown:
@@ -60,7 +60,7 @@ def _follow(client: Client, projection: Projection, account: AccountId) -> None:
             page_token=token,
             with_conts=True,
         )
-        # Before the last page nobody knows how far the ones so far reach.
+        # Only the last page shows how far the history is complete.
         reached = 0 if page.page_token else page.next_sequence
         projection.book(account, page.records, reached)
         token = page.page_token
@@ -69,13 +69,13 @@ def _follow(client: Client, projection: Projection, account: AccountId) -> None:
 
 
 def compare(client: Client, projection: Projection, accounts: Sequence[AccountId]) -> Compared:
-    """Brings accounts up to date and compares their columns with the ledger's, linearizably.
+    """Updates the projection and finds accounts whose balances differ from the ledger.
 
-    The ledger may change meanwhile. So its balances must equal those of the projection at some
-    point between two updates, one before and one after reading them.
+    The reads are linearizable, but the ledger can change concurrently. Its balances must therefore
+    match the projection at some point between two updates, one before and one after the read.
 
     Raises:
-        TallystickError: As `catch_up`.
+        TallystickError: See `catch_up`.
     """
     log_time_ns = client.status(linearizable=True).log_time_ns
     catch_up(client, projection, accounts)

@@ -1,6 +1,6 @@
-"""Postings and usage as flat tables, for spreadsheets and databases: all that writes them.
+"""Re-exports the row builders and the CSV and Parquet writers.
 
-`rows` says what the columns are, `csv_files` and `parquet_files` how the files are made.
+`rows` defines the columns, and `csv_files` and `parquet_files` write the files.
 """
 
 from tallystick.statements.csv_files import Reader, write_csv, write_rows, write_usage_csv

@@ -1,12 +1,12 @@
-"""How much of which meter an entry of an account's history was for: a pure function.
+"""Extracts metered usage from an account's history entries.
 
-A METER says what it is for. A CAPTURE of a priced hold says what all of the hold is for so far:
-what it adds is the difference to the capture before, below zero where the payee corrected a meter
-downwards. Of a hold that has ended, by FINAL or its expiry, a CAPTURE counts if it still charged
-something; what merely repeats the last one changes nothing, and nobody has looked at its usage.
+A METER states its own usage. A CAPTURE of a priced hold states cumulative usage, so its own usage
+is the difference from the previous capture, which is negative if the payee corrected a meter
+downward. After a hold ends, by FINAL or expiry, a CAPTURE counts only if it charged something,
+because the ledger does not check the usage of a mere repeat.
 
-These are quantities. What one meter alone costs is not defined: a charge is priced as a whole, and
-rounded once. A refund gives money back and takes no usage back.
+Only quantities are reported. A charge is priced as a whole and rounded once, so a single meter has
+no defined cost. Refunds do not reduce usage.
 
 Source: semantics.md section 3, format.md section 6.
 """
@@ -29,20 +29,19 @@ _NOTHING: Final = bytes(ID_BYTES)
 
 @dataclass(frozen=True, slots=True)
 class Usage:
-    """What a charge was for, of one meter.
+    """The quantity of one meter that one record billed.
 
     Attributes:
-        sequence: Sequence number of the record that says so.
-        part: That of the posting of the charge, of the first if there are two; None if it added
-            nothing to pay.
-        timestamp_ns: The record's: when it was booked.
-        side: DEBIT where the account pays, CREDIT where it is paid.
-        origin: The hold, or the mandate of a METER; empty for none.
-        model: A NAME; empty where it is not known.
-        tier: The NAME of the tier that was served; empty for none.
-        region: Likewise.
-        meter: A NAME.
-        quantity: How much of it; below zero for a correction of what was said before.
+        sequence: The record's sequence number.
+        part: The `part` of the charge's first posting, or None if nothing more was charged.
+        timestamp_ns: When it was booked, which is the record's timestamp.
+        side: DEBIT if the account pays, or CREDIT if it is paid.
+        origin: The hold, or a METER's mandate. Empty if there is none.
+        model: The model's name ID, or empty if unknown.
+        tier: The tier's name ID, or empty.
+        region: The region's name ID, or empty.
+        meter: The meter's name ID.
+        quantity: The quantity, which is negative if it corrects an earlier capture.
     """
 
     sequence: SequenceNumber
@@ -59,11 +58,11 @@ class Usage:
 
 @dataclass(frozen=True, slots=True)
 class Counted:
-    """What the captures of a priced hold have said so far.
+    """A hold's cumulative usage as of its latest capture.
 
     Attributes:
-        lines: Meter, and quantity in all; ascending by meter.
-        is_over: Whether one of them was FINAL.
+        lines: `(meter, total quantity)` pairs, sorted by meter.
+        is_over: Whether a capture was FINAL.
     """
 
     lines: tuple[tuple[NameId, int], ...] = ()
@@ -72,11 +71,11 @@ class Counted:
 
 @dataclass(frozen=True, slots=True)
 class Used:
-    """What an entry says of usage.
+    """The usage in one history entry, and the hold's updated cumulative usage.
 
     Attributes:
-        usages: Ascending by meter; none with a quantity of zero.
-        counted: What is known of the entry's hold now; None if it is about no priced one.
+        usages: The nonzero quantities, sorted by meter.
+        counted: The hold's cumulative usage, or None if the entry has no priced hold.
     """
 
     usages: tuple[Usage, ...] = ()
@@ -84,7 +83,7 @@ class Used:
 
 
 def is_using(entry: HistoryRecord) -> bool:
-    """Whether the entry can be for a usage at all."""
+    """Whether an entry is an executed CAPTURE or METER that includes usage."""
     return entry.ok and entry.kind in _USING and bool(entry.conts)
 
 
@@ -94,19 +93,19 @@ def usage_of(
     known: Origin | None,
     before: Counted | None,
 ) -> Used:
-    """Returns what an entry was for.
+    """Returns the usage that a history entry adds.
 
     Args:
-        entry: As the ledger gives it, with its CONTs.
-        postings: What it moved.
-        known: Known facts about the hold that it names; None if there are none yet.
-        before: The usage that earlier captures of the hold have reported.
+        entry: The history entry, with its CONT records.
+        postings: The entry's postings.
+        known: The details of the entry's hold, or None if unknown.
+        before: The hold's cumulative usage from earlier captures.
 
     Raises:
-        LedgerError: The record cannot be read.
+        LedgerError: The record cannot be decoded.
     """
     record = entry.record if is_using(entry) else None
-    # A payer knows its own holds.
+    # A payer always knows its own holds, so an unknown hold means that this is the payee.
     known = known or Origin(Side.CREDIT, AccountId(b""))
     if isinstance(record, Meter):
         of = Origin(known.side, known.counterparty, record.model)

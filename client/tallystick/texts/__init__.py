@@ -1,1 +1,1 @@
-"""Ids, names, amounts and times as people write them, and the files that they keep."""
+"""Parsing and formatting of amounts, names, times and text files."""

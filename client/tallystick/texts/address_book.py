@@ -1,13 +1,13 @@
-"""The address book: names for ids, on this machine only.
+"""The address book, which maps names to the IDs of units, accounts and principals.
 
-The ledger knows ids; people want `alice` and `USD`. `tallystick-book.json`, beside the profile,
-holds what this machine's commands have registered or added (`unit add`, `account add`): units
-with their decimals, accounts with their unit, principals. It holds nothing secret, and nothing in
-it is believed by the ledger. Commands and clients take these names wherever they take ids.
+`tallystick-book.json`, next to the profile, stores what local commands have registered or added
+(`unit add`, `account add`): units with their decimals, accounts with their unit, and principals. It
+contains no secrets, and the ledger never relies on it. Commands and clients accept these names
+wherever they accept IDs.
 
-Commands may run at the same time. Each reads the book, works, and changes its copy;
-`AddressBook.save` puts only what it changed into the file as it is by then. A name gets another
-meaning only if that was asked for: payments to it would go elsewhere.
+Commands can run concurrently. Each changes its own copy, and `AddressBook.save` merges only those
+changes into the current file. A name is reassigned only on explicit request, because that would
+redirect payments.
 """
 
 import json
@@ -34,7 +34,7 @@ _SECTIONS: Final = ("units", "accounts", "principals")
 
 @dataclass(frozen=True, slots=True)
 class UnitEntry:
-    """A unit: its id and decimal places."""
+    """A unit's ID and number of decimals in the address book."""
 
     id: UnitId
     exponent: int
@@ -42,7 +42,7 @@ class UnitEntry:
 
 @dataclass(frozen=True, slots=True)
 class AccountEntry:
-    """An account: its id and its unit's symbol, empty where that is not known."""
+    """An account's ID and unit symbol (empty if unknown) in the address book."""
 
     id: AccountId
     unit: str = ""
@@ -53,14 +53,14 @@ _Entry = TypeVar("_Entry", UnitEntry, AccountEntry, PrincipalId)
 
 @dataclass(slots=True)
 class AddressBook:
-    """An address book; `save` writes what was changed in it.
+    """A local file of names for a ledger's units, accounts and principals.
 
     Attributes:
-        path: Its file.
-        units: By symbol.
-        accounts: By name.
-        principals: By name.
-        before: The same as it was read, None for a new book.
+        path: The address book's file.
+        units: The units, by symbol.
+        accounts: The accounts, by name.
+        principals: The principals, by name.
+        before: A copy as it was loaded, which `save` uses to find changes. None for a new book.
     """
 
     path: Path
@@ -71,46 +71,46 @@ class AddressBook:
 
     @property
     def exponents(self) -> Mapping[str, int]:
-        """Decimal places of each unit, by symbol."""
+        """The number of decimals of each unit, by symbol."""
         return {symbol: unit.exponent for symbol, unit in self.units.items()}
 
     def unit(self, text: str) -> UnitId:
-        """Returns the unit with this symbol or id."""
+        """Resolves a unit's symbol or hex ID."""
         entry = self.units.get(text)
         return UnitId(_id(text, "unit", self.units)) if entry is None else entry.id
 
     def symbol(self, unit: UnitId) -> str:
-        """Returns a unit's symbol, empty where it is not known."""
+        """Returns a unit's symbol, or "" if it is not in the address book."""
         return next((symbol for symbol, entry in self.units.items() if entry.id == unit), "")
 
     def account(self, text: str) -> AccountId:
-        """Returns the account with this name or id."""
+        """Resolves an account's name or hex ID."""
         entry = self.accounts.get(text)
         return AccountId(_id(text, "account", self.accounts)) if entry is None else entry.id
 
     def account_name(self, account: AccountId) -> str:
-        """Returns an account's name, or its id where it has none."""
+        """Returns an account's name, or its hex ID if it has none."""
         names = (name for name, entry in self.accounts.items() if entry.id == account)
         return next(names, account.hex())
 
     def principal(self, text: str) -> PrincipalId:
-        """Returns the principal with this name or id."""
+        """Resolves a principal's name or hex ID."""
         known = self.principals.get(text)
         return PrincipalId(_id(text, "principal", self.principals)) if known is None else known
 
     def principal_name(self, principal: PrincipalId) -> str:
-        """Returns a principal's name, or its id where it has none."""
+        """Returns a principal's name, or its hex ID if it has none."""
         names = (name for name, known in self.principals.items() if known == principal)
         return next(names, principal.hex())
 
     def save(self, *, replace: bool = False) -> None:
-        """Writes what was changed since the book was read; what others wrote meanwhile stays.
+        """Merges this object's changes into the file, under a file lock.
 
         Args:
-            replace: Whether a name in the file may get another meaning.
+            replace: Whether an existing name may be reassigned.
 
         Raises:
-            InvalidArgument: It may not, and a name would. All other changes are written.
+            InvalidArgument: A name would be reassigned without `replace`. Other changes are saved.
             ConfigurationError: The file cannot be read or written.
         """
         before = self.before or AddressBook(self.path)
@@ -134,11 +134,11 @@ class AddressBook:
             )
 
     def copy(self) -> "AddressBook":
-        """Returns a book with the same entries; changes of one do not show in the other."""
+        """Returns a copy of the entries."""
         return AddressBook(self.path, dict(self.units), dict(self.accounts), dict(self.principals))
 
     def encode(self) -> str:
-        """Returns the file's text."""
+        """Returns the address book as JSON text."""
         content = {
             "units": {
                 symbol: {"id": unit.id.hex(), "exponent": unit.exponent}
@@ -154,10 +154,10 @@ class AddressBook:
 
 
 def load_book(directory: Path) -> AddressBook:
-    """Reads the address book of a directory; there need not be one yet.
+    """Loads the address book in `directory`, or returns an empty one if it is missing.
 
     Raises:
-        ConfigurationError: The file is damaged.
+        ConfigurationError: The file is corrupt.
     """
     path = directory / FILE_NAME
     if not path.exists():
@@ -175,11 +175,7 @@ def load_book(directory: Path) -> AddressBook:
 
 
 def require_unused(name: str, names: Container[str]) -> None:
-    """Checks, before something is registered, that the book can then note it under this name.
-
-    Raises:
-        InvalidArgument: The name is taken.
-    """
+    """Raises InvalidArgument if `name` is already in `names`."""
     if name in names:
         raise InvalidArgument(
             f"{name} is in the address book already.", advice="Choose another name."
@@ -187,10 +183,9 @@ def require_unused(name: str, names: Container[str]) -> None:
 
 
 def require_name(name: str) -> str:
-    """Returns a name for the book.
+    """Returns `name`, or raises InvalidArgument if it is not a valid address book name.
 
-    Raises:
-        InvalidArgument: It looks like an id, or has characters that no name has.
+    A name must not look like an ID.
     """
     if _HEX_ID.fullmatch(name):
         raise InvalidArgument(
@@ -212,7 +207,7 @@ def _merge(
     *,
     replace: bool,
 ) -> list[str]:
-    """Brings the changes from `before` to `mine` into `there`; says which names were taken."""
+    """Applies the changes from `before` to `mine` to `there`, and returns conflicts."""
     taken = []
     for name, entry in mine.items():
         if entry == before.get(name):
@@ -228,7 +223,7 @@ def _merge(
 
 
 def _meaning(entry: UnitEntry | AccountEntry | PrincipalId) -> str:
-    """What a name stands for: an id, and a unit's decimals, which decide about amounts."""
+    """Describes what an entry refers to, for comparisons and error messages."""
     if isinstance(entry, UnitEntry):
         return f"{entry.id.hex()} with {entry.exponent} decimals"
     return entry.id.hex() if isinstance(entry, AccountEntry) else entry.hex()
@@ -250,10 +245,10 @@ def _id(text: str, what: str, names: Iterable[str]) -> bytes:
 
 
 def _parse(path: Path, text: str) -> AddressBook:
-    """Reads the file's text.
+    """Parses and validates the address book's JSON text.
 
     Raises:
-        SavedTextError: It has another shape; says where.
+        SavedTextError: The structure is invalid. The message gives the location.
     """
     book, sections = AddressBook(path), _object(text, (), parse_json(text), _SECTIONS)
     units, accounts, principals = (
@@ -283,7 +278,10 @@ def _parse(path: Path, text: str) -> AddressBook:
 def _object(
     text: str, keys: tuple[str, ...], value: object, known: Collection[str] = ()
 ) -> dict[str, Any]:
-    """Returns an object of the file. `known` are the keys that it may have; none for any."""
+    """Returns `value`, or raises unless it is a JSON object with only known keys.
+
+    An empty `known` allows any key.
+    """
     if not isinstance(value, dict):
         raise json_error(text, keys, "must be an object: { }")
     for key in value:

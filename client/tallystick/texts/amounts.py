@@ -1,14 +1,13 @@
-"""Amounts as people write them: `12.50 USD`, or whole smallest steps without a unit.
+"""Parses and formats amounts such as `12.50 USD`.
 
-A whole number without a unit counts the unit's smallest steps. A number with a unit counts whole
-units, and has at most as many decimals as the unit has. A number with a point or comma needs a
-unit: `12.00` could mean dollars, and must not be taken for twelve billionths of one.
+An integer without a symbol is in minor units. A number with a symbol is in whole units, with at
+most the unit's number of decimals. A number with a point or comma needs a symbol, so that `12.00`
+is never mistaken for twelve billionths of a dollar.
 
-A text is read only if it has one possible meaning. `12,50 USD`, `1,000,000 USD` and `1 000 USD`
-have one; `1,000 USD` has two, and is refused. In a unit without decimals a comma can only separate
-thousands: `1,000 JPY`. A single point begins the decimals. But `1.000 EUR`
-is refused, too: nobody writes three decimals of a unit that has two, and many write thousands so.
-Nothing is rounded, and all arithmetic is on ints.
+Only unambiguous text is accepted. `12,50 USD`, `1,000,000 USD` and `1 000 USD` are valid, but
+`1,000 USD` is not. For a unit without decimals, a comma always separates thousands: `1,000 JPY`. A
+single point starts the decimals, except that `1.000 EUR` is rejected, because it probably means a
+thousand. Nothing is rounded, and all arithmetic uses ints.
 """
 
 import re
@@ -20,13 +19,13 @@ from typing import Final
 from tallystick.errors import InvalidArgument
 from tallystick_ledger.limits import MAX_AMOUNT, MAX_UNIT_EXPONENT
 
-# 39 digits with separators, 18 decimals, a symbol, and room for needless zeros.
+# 39 digits with separators, 18 decimals, a symbol, and room for extra zeros.
 _MAX_CHARACTERS: Final = 160
 _SHOWN_CHARACTERS: Final = 40
 
 _DECIMAL_POINT: Final = re.compile(r"([0-9]+)(?:\.([0-9]+))?")
 _DECIMAL_COMMA: Final = re.compile(r"([0-9]+),([0-9]+)")
-# Groups of three with the same sign between all of them; another sign begins the decimals.
+# Groups of three digits with a consistent separator. A different one starts the decimals.
 _GROUPED: Final = re.compile(
     r"([1-9][0-9]{0,2}(?P<sign>[ ,.'])[0-9]{3}(?:(?P=sign)[0-9]{3})*)(?:(?!(?P=sign))[.,]([0-9]+))?"
 )
@@ -34,17 +33,17 @@ _WITHOUT_SPACE: Final = re.compile(r"([0-9][0-9.,' ]*)([A-Z][A-Z0-9._-]*)")
 _SYMBOL: Final = re.compile(r"[0-9._-]*[A-Z][A-Z0-9._-]*")
 _SCIENTIFIC: Final = re.compile(r"[0-9.,]+[eE][+-]?[0-9]+")
 _THOUSANDS: Final = re.compile("[1-9][0-9]{0,2}")
-# What keyboards for Chinese, Japanese and Korean type in place of ASCII; curly apostrophes.
+# Maps fullwidth characters from CJK keyboards, and curly apostrophes, to ASCII.
 _SAME_AS: Final = {code: code - 0xFEE0 for code in range(0xFF01, 0xFF5F)} | {0x2019: "'"}
 
 
 @dataclass(frozen=True, slots=True)
 class ParsedAmount:
-    """An amount.
+    """An amount in minor units, with the symbol of its unit.
 
     Attributes:
-        steps: In the unit's smallest step.
-        symbol: The unit's symbol, empty for a bare number.
+        steps: The amount, in minor units.
+        symbol: The unit's symbol, or empty for a bare number.
     """
 
     steps: int
@@ -53,7 +52,7 @@ class ParsedAmount:
 
 @dataclass(frozen=True, slots=True)
 class _Meaning:
-    """One way to read a text: digits before and behind the decimal sign, and the unit."""
+    """One possible interpretation of an amount's text."""
 
     whole: str
     fraction: str
@@ -63,18 +62,17 @@ class _Meaning:
 def parse_amount(
     text: str, exponents: Mapping[str, int], *, unit: str = "", example: str = "USD"
 ) -> ParsedAmount:
-    """Reads an amount.
+    """Parses an amount such as `12.50 USD`, and rejects ambiguous input.
 
     Args:
-        text: Digits, maybe with a fraction, maybe with a symbol: `1500`, `12.50 USD`.
-        exponents: Decimal places of each known unit, by symbol.
-        unit: The unit that a number without a symbol is in, where something else names it, such as
-            a price list. Empty: such a number is in smallest steps.
-        example: The unit that advice is written with.
+        text: A number with an optional symbol, such as `1500` or `12.50 USD`.
+        exponents: The number of decimals of each known unit, by symbol.
+        unit: The unit of a number without a symbol. If empty, such a number is in minor units.
+        example: The symbol to use in error advice.
 
     Raises:
-        InvalidArgument: It is not an amount, has more than one meaning, its unit is not known, or
-            it has more decimals than that.
+        InvalidArgument: The text is malformed or ambiguous, has an unknown unit, or has too many
+            decimals.
     """
     plain = " ".join(text.translate(_SAME_AS).split())
     shown = _shown(text)
@@ -106,7 +104,10 @@ def parse_amount(
 
 
 def format_amount(steps: int, symbol: str, exponent: int) -> str:
-    """Writes an amount: at least two decimals where the unit has them, no needless ones beyond."""
+    """Formats an amount in minor units, such as `12.50 USD`.
+
+    Shows at least two decimals if the unit has them, and no further trailing zeros.
+    """
     sign, digits = "-" if steps < 0 else "", str(abs(steps)).rjust(exponent + 1, "0")
     point = len(digits) - exponent
     whole = digits[:point]
@@ -141,7 +142,7 @@ def _meanings(plain: str) -> Iterator[_Meaning]:
 
 
 def _thousands(meaning: _Meaning, exponents: Mapping[str, int], unit: str) -> set[_Meaning]:
-    """The other meaning of `1.000` in a unit that has no thousandths; maybe none."""
+    """Returns the alternative reading of `1.000` as one thousand, if plausible."""
     exponent = exponents.get(meaning.symbol or unit, MAX_UNIT_EXPONENT)
     if exponent < 3 and meaning.fraction == "000" and _THOUSANDS.fullmatch(meaning.whole):
         return {_Meaning(f"{meaning.whole}000", "", meaning.symbol)}
@@ -149,7 +150,7 @@ def _thousands(meaning: _Meaning, exponents: Mapping[str, int], unit: str) -> se
 
 
 def _split(plain: str) -> Iterator[tuple[str, str]]:
-    """Each way to part a text into a number and a symbol."""
+    """Yields each way to split the text into a number and a symbol."""
     yield plain, ""
     before, _, last = plain.rpartition(" ")
     yield before, last
@@ -162,7 +163,7 @@ def _split(plain: str) -> Iterator[tuple[str, str]]:
 def _refuse_other_notations(
     plain: str, shown: str, exponents: Mapping[str, int], example: str
 ) -> None:
-    """Names the cause where people write amounts in a way that has no single meaning here."""
+    """Raises a specific error for negative, currency-sign and other unsupported forms."""
     if plain.startswith(("-", "\N{MINUS SIGN}")) and re.search("[0-9]", plain):
         raise InvalidArgument(
             f"{shown} is below zero.",
@@ -208,5 +209,5 @@ def _not_an_amount(
 
 
 def _shown(text: str) -> str:
-    """The text as it may stand in a message: no control characters, and not pages of it."""
+    """Quotes user input for an error message, truncating it if it is long."""
     return repr(text if len(text) <= _SHOWN_CHARACTERS else text[:_SHOWN_CHARACTERS] + "…")

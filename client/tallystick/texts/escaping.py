@@ -1,14 +1,14 @@
-"""Texts on their way out: none is more than text to a terminal, shell, spreadsheet or JavaScript.
+"""Escapes untrusted text for terminals, shells, CSV and JSON.
 
-Anybody may register a name like `=1+1`, and a message may hold any character. So every text that
-this package prints or writes to a table goes through one of these:
+Anyone can register a name like `=1+1`, so all text that this package prints or writes to a table
+goes through one of these functions:
 
-    for_terminal   no character that moves the cursor, hides text or turns its direction
-    for_shell      one word of a command that people are advised to type
-    for_csv        no formula, and no number that loses digits in a spreadsheet
-    for_json       whole numbers that JavaScript would round stand beside themselves as text
+    for_terminal   escapes characters that move the cursor, hide text or change its direction
+    for_shell      quotes an argument of a suggested command
+    for_csv        prevents formulas and loss of digits in spreadsheets
+    for_json       adds string copies of integers that JavaScript would round
 
-What they change they change visibly, and texts without such things stay as they are.
+All changes are visible, and safe text is left unchanged.
 """
 
 import re
@@ -17,13 +17,13 @@ import unicodedata
 from collections.abc import Mapping
 from typing import Any, Final
 
-# Control characters, invisible ones and those that turn the direction, lone surrogates, and
-# separators of lines and paragraphs.
+# Control, invisible and bidirectional characters, lone surrogates, and line and paragraph
+# separators.
 _UNSEEN: Final = frozenset({"Cc", "Cf", "Cs", "Zl", "Zp"})
-_JOINERS: Final = "\u200c\u200d"  # words of some languages, and emoji, are spelt with them
+_JOINERS: Final = "\u200c\u200d"  # needed by emoji and by some languages
 _FORMULA: Final = re.compile(r"[\s\ufeff]*[=+\-@\uff1d\uff0b\uff0d\uff20]|[\t\r\n]")
 _NUMBER: Final = re.compile(r"[+-]?[0-9]+(\.[0-9]+)?")
-# More than 15 digits, which is what a spreadsheet keeps; leading zeros; an exponent.
+# More than the 15 digits that a spreadsheet keeps, leading zeros, or an exponent.
 _CHANGED: Final = re.compile(
     r"[+-]?(?:0*[1-9][0-9]{15,}|0[0-9]+|[0-9]+(?:\.[0-9]+)?e[+-]?[0-9]+)", re.IGNORECASE
 )
@@ -32,21 +32,16 @@ TEXT_SUFFIX: Final = "_text"
 
 
 class Exact(str):
-    """A whole number that may exceed 2^53, in a JSON object that is still to be printed.
+    """The digits of an integer that may exceed 2^53, for JSON output.
 
-    `for_json` makes two fields of it. Whoever dumps the object without that gets its exact text.
+    `for_json` writes it as both a number and a string. Otherwise it serializes as a string.
     """
 
     __slots__ = ()
 
 
 def for_terminal(text: str, keep: str = "") -> str:
-    r"""Returns a text with everything unseen written out, such as `\x1b` or `\u202e`.
-
-    Args:
-        text: Of whatever origin.
-        keep: Characters that stay: `\n` where the text may have lines.
-    """
+    """Escapes control and invisible characters, except those in `keep`."""
     if text.isascii() and text.isprintable():
         return text
     return "".join(
@@ -59,20 +54,20 @@ def for_terminal(text: str, keep: str = "") -> str:
 
 def _is_seen(character: str, before: str) -> bool:
     if character in _JOINERS:
-        return not before.isascii()  # in `gpt\u200d-5` it would only hide a difference
+        return not before.isascii()  # after ASCII, a joiner would only hide a difference
     return unicodedata.category(character) not in _UNSEEN
 
 
 def for_shell(text: str) -> str:
-    """Returns a text as one word of a command line, whatever a shell would make of it."""
+    """Quotes text as a single shell argument."""
     return shlex.quote(text)
 
 
 def for_csv(text: str) -> str:
-    """Returns a text as a cell that a spreadsheet shows, and neither computes nor changes.
+    """Escapes a cell so that a spreadsheet neither evaluates nor alters it.
 
-    What would be a formula gets an apostrophe in front. What would be a number and lose digits gets
-    a tab: a spreadsheet then takes it for text, and programs that read numbers skip it.
+    A would-be formula is prefixed with an apostrophe. A number that would lose digits is prefixed
+    with a tab, which spreadsheets treat as text and number parsers ignore.
     """
     if is_changed_by_spreadsheet(text):
         return f"\t{text}"
@@ -80,15 +75,15 @@ def for_csv(text: str) -> str:
 
 
 def is_changed_by_spreadsheet(text: str) -> bool:
-    """Whether a spreadsheet would take a text for a number and write another one."""
+    """Whether a spreadsheet would parse the text as a number and alter it."""
     return _CHANGED.fullmatch(text) is not None
 
 
 def for_json(data: Any) -> Any:  # noqa: ANN401 - any JSON
-    """Returns JSON data in which no whole number is lost to those who read numbers as doubles.
+    """Adds a `_text` string copy of each integer that JavaScript could round.
 
-    An object's field that is `Exact`, beyond 2^53, or a time in nanoseconds (`..._ns`) stays a
-    number and gets a neighbour with the same digits as text: `timestamp_ns_text`.
+    This applies to fields that are `Exact`, exceed 2^53, or end in `_ns`. For example,
+    `timestamp_ns` stays a number and gains `timestamp_ns_text`.
     """
     if isinstance(data, Mapping):
         made: dict[str, Any] = {}

@@ -1,20 +1,17 @@
-"""Ids and keys as people paste them: hexadecimal digits, with what other programs add to them."""
+"""Parses IDs written in hexadecimal."""
 
 import re
 from typing import Final
 
 from tallystick_ledger.limits import ID_BYTES
 
-# As databases print 16 bytes.
+# The format in which databases print 16-byte values.
 _UUID: Final = re.compile("[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}", re.IGNORECASE)
 _DIGITS: Final = re.compile("[0-9a-f]+", re.IGNORECASE)
 
 
 def digits_of(text: str) -> str:
-    """Returns the digits without spaces around, `0x` before or a UUID's dashes between them.
-
-    What is no hexadecimal number stays as it is.
-    """
+    """Strips whitespace, a `0x` prefix or UUID dashes from a hex ID."""
     plain = text.strip()
     if _UUID.fullmatch(plain):
         return plain.replace("-", "")
@@ -22,7 +19,7 @@ def digits_of(text: str) -> str:
 
 
 def bytes_of(text: str) -> bytes:
-    """Returns the bytes that the digits mean; none if they are not hexadecimal."""
+    """Decodes a hex ID, or returns empty bytes if it is invalid."""
     try:
         return bytes.fromhex(digits_of(text))
     except ValueError:
@@ -30,7 +27,7 @@ def bytes_of(text: str) -> bytes:
 
 
 def id_advice(text: str) -> str:
-    """Returns the advice for a text that should be an id and is not one."""
+    """Returns advice on the expected format for an invalid ID."""
     digits = digits_of(text)
     wanted = 2 * ID_BYTES
     has = f"; this has {len(digits)}" if _DIGITS.fullmatch(digits) and len(digits) != wanted else ""

@@ -1,6 +1,6 @@
-"""Members files as people and profiles keep them: who the nodes of a ledger were, and are.
+"""Reads and writes members files.
 
-A profile's own file lies beside it. The client writes it, once the nodes of the ledger have changed
+After a membership change, the client caches a members file next to the profile
 (`tallystick.reading.membership`).
 """
 
@@ -24,10 +24,10 @@ GET_ONE: Final = (
 
 
 def read_kept(path: Path, genesis: Genesis) -> MembersFile:
-    """Reads what a client has kept, and verified before; without a file nothing has changed yet.
+    """Reads the cached, already verified members file, or returns an empty one.
 
     Raises:
-        ConfigurationError: It is damaged, or of another ledger.
+        ConfigurationError: The file is corrupt, or is for another ledger.
     """
     if not path.is_file():
         return MembersFile(genesis)
@@ -44,11 +44,11 @@ def read_kept(path: Path, genesis: Genesis) -> MembersFile:
 
 
 def keep(path: Path, file: MembersFile) -> None:
-    """Writes a verified file, unless another process has kept a longer one there.
+    """Saves a members file, unless the existing file has a longer history.
 
     Raises:
-        ConfigurationError: What is there cannot be used.
-        OSError: It cannot be written.
+        ConfigurationError: The existing file is invalid.
+        OSError: The file cannot be written.
     """
     with locked(path):
         if len(read_kept(path, file.genesis).steps) <= len(file.steps):
@@ -56,10 +56,10 @@ def keep(path: Path, file: MembersFile) -> None:
 
 
 def read_given(path: Path, genesis: Genesis) -> tuple[MembersFile, History]:
-    """Reads a members file from anybody, and verifies it.
+    """Reads a user-supplied members file and verifies it against the genesis.
 
     Raises:
-        InvalidArgument: It cannot be read, or proves nothing about this ledger.
+        InvalidArgument: The file cannot be read, or fails verification.
     """
     try:
         file = MembersFile.parse(read_text(path, error_type=InvalidArgument))
@@ -69,15 +69,15 @@ def read_given(path: Path, genesis: Genesis) -> tuple[MembersFile, History]:
 
 
 def find_history(genesis: Genesis, given: Path | None, directory: Path) -> History:
-    """Returns who the nodes of a ledger were, for somebody who asks none of them.
+    """Returns a ledger's membership history from local files, without any requests.
 
     Args:
-        genesis: Of the ledger.
-        given: A members file that the user names.
-        directory: Where one may lie otherwise. Without any, the nodes are those of the genesis.
+        genesis: The ledger's genesis.
+        given: A members file that the user specified.
+        directory: Where to look for a cached file otherwise. Without one, the genesis is used.
 
     Raises:
-        InvalidArgument: The file cannot be read, or proves nothing about this ledger.
+        InvalidArgument: The file cannot be read, or fails verification.
     """
     path = given or directory / file_name(genesis.ledger_id)
     if given is None and not path.is_file():
@@ -86,13 +86,13 @@ def find_history(genesis: Genesis, given: Path | None, directory: Path) -> Histo
 
 
 def authorities(tls: bytes, file: MembersFile, history: History) -> bytes:
-    """Returns the TLS authorities that a client trusts, as operators have changed them.
+    """Returns the CAs to trust: `tls` plus added certificates, minus removed ones.
 
     Args:
-        tls: Those that it has been given, PEM.
-        file: Has the certificates of those that came later.
-        history: Of the file. What it says was ended counts no longer, unless that leaves none:
-            gRPC would trust those of the system then.
+        tls: The configured CA certificates, as PEM.
+        file: The members file, with the certificates of added CAs.
+        history: The file's history, which lists removed CAs. Removals are ignored if they would
+            leave none, because gRPC would then trust the system's CAs.
     """
     given = [ssl.PEM_cert_to_DER_cert(each) for each in _PEM.findall(tls.decode())]
     known = dict.fromkeys((*given, *file.certificates))

@@ -1,7 +1,7 @@
-"""Converts arguments to ids: bytes, hexadecimal digits, or names of the address book.
+"""Resolves hex IDs and address book names in the client's arguments.
 
-Client methods accept all three forms. The address book is read again when its file has changed, so
-names mean the same to programs and commands.
+Client methods accept IDs as bytes, hex strings or names. The address book is reloaded when its file
+changes, so programs and CLI commands always agree on names.
 """
 
 from collections.abc import Callable, Container, Iterable
@@ -18,11 +18,11 @@ _Id = TypeVar("_Id", bound=bytes)
 
 
 class HasPrincipal(Protocol):
-    """An object with a principal, such as a signer."""
+    """Any object with a principal, such as a `Signer`."""
 
     @property
     def principal(self) -> PrincipalId:
-        """Its id."""
+        """The principal's ID."""
 
 
 Party: TypeAlias = PrincipalId | str | HasPrincipal
@@ -30,25 +30,25 @@ _Stamp: TypeAlias = tuple[int, int, int]
 
 
 class NamedIds:
-    """Returns ids for a client's arguments."""
+    """Resolves names and hex strings to IDs, using the client's address book."""
 
     def __init__(self, directory: Path | None) -> None:
-        """Reads nothing yet; `directory` has the address book, None for no book."""
+        """Uses the address book in `directory`, or none if it is None."""
         self._book = AddressBook(Path() if directory is None else directory)
         self._directory = directory
         self._stamp: _Stamp | None = None
 
     @property
     def directory(self) -> Path | None:
-        """Where the address book is; None for no book."""
+        """The address book's directory, or None if the client has none."""
         return self._directory
 
     @property
     def book(self) -> AddressBook:
-        """The current address book; empty if there is none.
+        """The address book, reloaded whenever its file changes.
 
         Raises:
-            ConfigurationError: The file is damaged.
+            ConfigurationError: The file is corrupt.
         """
         if self._directory is None:
             return self._book
@@ -60,30 +60,30 @@ class NamedIds:
 
     @property
     def known(self) -> AddressBook:
-        """The address book for messages: empty if its file is damaged, which has its own error."""
+        """The address book for error messages, or an empty one if its file is corrupt."""
         try:
             return self.book
         except ConfigurationError:
             return AddressBook(self._book.path)
 
     def account(self, account: AccountId | str) -> AccountId:
-        """Returns an account's id.
+        """Resolves an account's name or hex ID.
 
         Raises:
-            InvalidArgument: The text is no id, and no name in the address book.
+            InvalidArgument: The string is neither an ID nor a name in the address book.
         """
         return self.book.account(account) if isinstance(account, str) else account
 
     def accounts(self, accounts: Iterable[AccountId | str]) -> list[AccountId]:
-        """Returns the ids of several accounts; as `account`."""
+        """Resolves the names or hex IDs of several accounts."""
         return [self.account(account) for account in accounts]
 
     def unit(self, unit: UnitId | str) -> UnitId:
-        """Returns a unit's id; as `account`."""
+        """Resolves a unit's symbol or hex ID."""
         return self.book.unit(unit) if isinstance(unit, str) else unit
 
     def principal(self, principal: Party) -> PrincipalId:
-        """Returns a principal's id; like `account`, but also accepts a signer."""
+        """Resolves a principal's name, hex ID or signer."""
         if isinstance(principal, str):
             return self.book.principal(principal)
         return principal if isinstance(principal, bytes) else principal.principal
@@ -91,10 +91,10 @@ class NamedIds:
     def note_customer(
         self, name: str, customer: HasPrincipal, account: AccountId, unit: UnitId
     ) -> None:
-        """Adds a customer and its account to the address book.
+        """Adds a customer's principal and account to the address book.
 
         Raises:
-            InvalidArgument: There is no book, or the name belongs to somebody else.
+            InvalidArgument: The client has no address book, or the name is already taken.
             ConfigurationError: The file cannot be written.
         """
         if self._directory is None:
@@ -110,10 +110,10 @@ class NamedIds:
         book.save()
 
     def plain(self, kind: Callable[[bytes], _Id], value: _Id | str) -> _Id:
-        """Returns the id of an object without names in the address book, such as a hold.
+        """Converts a hex string to an ID of type `kind`, and returns bytes unchanged.
 
         Raises:
-            InvalidArgument: The text is not an id.
+            InvalidArgument: The string is not valid hex.
         """
         if not isinstance(value, str):
             return value
@@ -125,13 +125,13 @@ class NamedIds:
             ) from None
 
     def account_text(self, account: AccountId | None) -> str:
-        """Names an account in a message, by its name or id."""
+        """Describes an account for the start of an error message."""
         return (
             "The account" if account is None else f"The account {self.known.account_name(account)}"
         )
 
     def write_known(self, amount: int, unit: UnitId | None, accounts: Container[AccountId]) -> str:
-        """Writes an amount of this unit, or of these accounts' unit; empty if neither is known."""
+        """Formats an amount in the unit of `unit` or `accounts`, or returns "" if unknown."""
         book = self.known
         symbols = ["" if unit is None else book.symbol(unit)]
         symbols += [entry.unit for entry in book.accounts.values() if entry.id in accounts]
@@ -139,19 +139,19 @@ class NamedIds:
         return "" if known is None else format_amount(amount, known, book.units[known].exponent)
 
     def read_amount(self, text: str) -> int:
-        """Reads an amount such as `12.50 USD`; returns it in the unit's smallest step.
+        """Parses an amount such as `12.50 USD` and returns it in minor units.
 
         Raises:
-            InvalidArgument: It is not an amount, or of a unit that is not in the address book.
+            InvalidArgument: The text is malformed, or its unit is not in the address book.
         """
         return parse_amount(text, self.book.exponents).steps
 
     def write_amount(self, steps: int, unit: UnitId | str) -> str:
-        """Writes an amount for people, such as `12.50 USD`; raises what `decimals` does."""
+        """Formats an amount in minor units, such as `12.50 USD`."""
         return format_amount(steps, *self.decimals(unit))
 
     def decimals(self, unit: UnitId | str) -> tuple[str, int]:
-        """Returns a unit's symbol and decimal places.
+        """Returns a unit's symbol and number of decimals.
 
         Raises:
             InvalidArgument: The unit is not in the address book.
@@ -167,7 +167,7 @@ class NamedIds:
 
 
 def _stamp(path: Path) -> _Stamp | None:
-    """What changes when a file is written; None where there is none."""
+    """Returns a file's inode, modification time and size, or None if it is missing."""
     try:
         stat = path.stat()
     except OSError:

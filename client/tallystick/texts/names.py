@@ -1,9 +1,8 @@
-"""Checks names before they are registered for good, so that no two can be confused.
+"""Validates and normalizes names before they are registered on the ledger.
 
-A name on the ledger never changes, and two that look alike are different names. So these are
-refused: invisible characters, outer spaces, letters and hyphens that only look like those of a
-keyboard, and words that mix Latin with Cyrillic letters. Accents must be composed, as keyboards
-type them (NFC). Existing names do not change.
+Names are permanent, and two that look alike would be distinct. So these are rejected: invisible
+characters, surrounding spaces, lookalike letters and hyphens, and words that mix Latin and
+Cyrillic. Accents must be composed (NFC). Existing names are unaffected.
 """
 
 import re
@@ -15,32 +14,28 @@ from tallystick.errors import InvalidArgument
 from tallystick_ledger.limits import MAX_NAME_BYTES
 
 _SHOWN_CHARACTERS: Final = 40
-# Invisible although Unicode has no category for that; see Default_Ignorable_Code_Point.
+# Invisible characters that no Unicode category identifies. See Default_Ignorable_Code_Point.
 _IGNORABLE: Final = re.compile(
     "[\u034f\u115f\u1160\u17b4\u17b5\u180b-\u180f\u3164\ufe00-\ufe0f\uffa0]"
 )
-# Letters and digits in full width or in the styles of formulas; a hyphen that keeps words together.
+# Fullwidth and mathematical letters and digits, and the non-breaking hyphen.
 _STYLES: Final = ("<wide>", "<font>", "<noBreak>")
 _HYPHEN: Final = re.compile("(?<=\\w)[\u2010-\u2013\u2212](?=\\w)")
 _WORD: Final = re.compile(r"[^\W\d_]+")
 
 
 def each_text(texts: str | Iterable[str]) -> list[str]:
-    """Returns texts as a list. A single text becomes a list of one, not of its letters."""
+    """Returns a list of strings, treating a single string as one item."""
     return [texts] if isinstance(texts, str) else list(texts)
 
 
 def composed(text: str) -> str:
-    """Returns the text with composed accents (NFC), as keyboards type them."""
+    """Normalizes text to Unicode NFC."""
     return unicodedata.normalize("NFC", text)
 
 
 def require_name_size(text: str) -> str:
-    """Returns the text if its size fits a name.
-
-    Raises:
-        InvalidArgument: It is empty, too long, or has half a character.
-    """
+    """Returns `text`, or raises InvalidArgument unless it is 1 to 256 bytes of UTF-8."""
     if not text.isprintable() and any(unicodedata.category(each) == "Cs" for each in text):
         raise InvalidArgument(f"The name {_shown(text)} is not text in UTF-8.")
     size = len(text.encode("utf-8", "surrogatepass"))
@@ -53,11 +48,7 @@ def require_name_size(text: str) -> str:
 
 
 def require_distinct(text: str) -> str:
-    """Returns the text if it cannot be confused with another one.
-
-    Raises:
-        InvalidArgument: It has invisible characters or outer spaces, or looks like another text.
-    """
+    """Returns `text`, or raises InvalidArgument if it could pass for another name."""
     if text != text.strip():
         raise InvalidArgument(
             f"The name {_shown(text)} begins or ends with a space.",
@@ -86,7 +77,7 @@ def require_distinct(text: str) -> str:
 
 
 def _without_style(character: str) -> str:
-    """Returns the plain letter or digit that a character looks like, or the character itself."""
+    """Maps a fullwidth or styled letter or digit to plain ASCII."""
     if not unicodedata.decomposition(character).startswith(_STYLES):
         return character
     plain = unicodedata.normalize("NFKC", character)
@@ -99,7 +90,7 @@ def _is_mixed(word: str) -> bool:
 
 
 def _is_hidden(character: str) -> bool:
-    """Whether a character is invisible, or a space that is not the ordinary one."""
+    """Whether a character is invisible, or is a space other than U+0020."""
     category = unicodedata.category(character)
     is_other_space = category == "Zs" and character != " "
     return (
@@ -108,5 +99,5 @@ def _is_hidden(character: str) -> bool:
 
 
 def _shown(text: str) -> str:
-    """The text with hidden characters spelled out, cut where it is long."""
+    """Quotes a name in ASCII for an error message, truncating it if it is long."""
     return ascii(text) if len(text) <= _SHOWN_CHARACTERS else ascii(text[:_SHOWN_CHARACTERS]) + "…"

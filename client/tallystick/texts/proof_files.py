@@ -1,9 +1,8 @@
-"""Receipts and checkpoints as people keep and send them.
+"""Reads receipts and checkpoints that editors or email may have reformatted.
 
-Both formats are C2SP's, and `tallystick_ledger` reads them strictly: one way to write each. Editors
-and e-mail leave another: Windows line ends, a byte-order mark, spaces at line ends, a `>` before
-each line, long lines folded at their spaces, a hyphen for the long dash. `parse_sent` changes that
-back first. Nothing is believed because of it: signatures decide, as they do for the original.
+`tallystick_ledger` parses these C2SP formats strictly. `parse_sent` first undoes Windows line
+endings, byte-order marks, trailing spaces, `>` quoting, line wrapping, and hyphens in place of the
+em dash. This is safe, because the signatures are still verified.
 """
 
 import re
@@ -19,21 +18,21 @@ _EXTRA: Final = "extra"
 
 
 def parse_sent(data: bytes, parse: Callable[[str], _T]) -> _T:
-    """Reads a receipt or checkpoint.
+    """Decodes a proof file, undoes any reformatting, and parses it with `parse`.
 
     Args:
-        data: The file.
+        data: The file's contents.
         parse: `SignedReceipt.parse` or `Note.parse`.
 
     Raises:
-        SavedTextError: It is no text.
-        ProofError: It is none, also without what its way here has changed.
+        SavedTextError: The data is not text.
+        ProofError: The text is invalid even after cleanup.
     """
     return parse(restored(decode_text(data)))
 
 
 def restored(text: str) -> str:
-    """Returns a receipt's or checkpoint's text as its writer wrote it."""
+    """Undoes email quoting, dash substitution and line wrapping in a proof's text."""
     text = tidy_lines(text)
     if all(line.startswith(">") for line in text.splitlines()):
         text = tidy_lines(_QUOTED.sub("", text))
@@ -47,6 +46,6 @@ def restored(text: str) -> str:
 
 
 def _is_folded(line: str) -> bool:
-    """Whether a line lacks its end: `extra` its bytes, a signature its name or bytes."""
+    """Whether a line was wrapped and continues on the next line."""
     is_signature = line.startswith("\N{EM DASH}")
     return line == _EXTRA or (is_signature and len(line.split()) < len(("dash", "name", "bytes")))

@@ -1,4 +1,4 @@
-"""Settings files of the services beside the SDK: sections that refuse unknown names."""
+"""Shared helpers for services' settings files and listen addresses."""
 
 import re
 import socket
@@ -25,12 +25,12 @@ Address = Annotated[str, AfterValidator(_address)]
 
 
 def listen(address: str, who: str, advice: str) -> tuple[socket.socket, str]:
-    """Opens a listening socket at an `Address`; returns the socket and its URL.
+    """Opens a listening socket, and returns it with its HTTP URL.
 
     `[::]` accepts both IPv6 and IPv4. Accepted connections inherit `TCP_NODELAY`.
 
     Raises:
-        ConfigurationError: The address is taken, or not this machine's.
+        ConfigurationError: The address is in use, or does not belong to this machine.
     """
     host, _, port = address.rpartition(":")
     family = socket.AF_INET6 if host.startswith("[") else socket.AF_INET
@@ -52,7 +52,7 @@ def listen(address: str, who: str, advice: str) -> tuple[socket.socket, str]:
 
 
 class Section(BaseModel):
-    """A file of settings, or a table in it."""
+    """The base model for a settings section, which rejects unknown keys."""
 
     model_config = ConfigDict(extra="forbid", frozen=True)
 
@@ -61,15 +61,15 @@ _S = TypeVar("_S", bound=Section)
 
 
 def checked(kind: type[_S], fields: Mapping[str, object], where: str) -> _S:
-    """Makes settings of values that somebody has typed.
+    """Validates settings against a model, or raises ConfigurationError.
 
     Args:
-        kind: The section.
-        fields: Their values.
-        where: Where these stand, for the message.
+        kind: The section's model.
+        fields: The values to validate.
+        where: The values' location, for the error message.
 
     Raises:
-        ConfigurationError: One is missing or wrong.
+        ConfigurationError: A setting is missing, unknown or invalid.
     """
     try:
         return kind.model_validate(fields)

@@ -1,8 +1,8 @@
-"""Text files on this machine: read as people save them, written whole or not at all.
+"""Reads text files with size limits, and writes them atomically.
 
-Reading goes through `tallystick_ledger.config.text_files`, which takes what editors make of a file
-and says what is wrong where. Writing leaves the old file or the new one, also after a power cut,
-and never half of either. Commands that change what is in a file hold its lock meanwhile.
+Reads use `tallystick_ledger.config.text_files`, which tolerates editors' encodings and reports
+where an error is. A write leaves either the old file or the new one, even after a power failure.
+Commands hold a file's lock while they modify it.
 """
 
 import errno
@@ -21,9 +21,9 @@ from tallystick_ledger.config.documents import parse_json, parse_toml
 from tallystick_ledger.config.text_files import decode_text
 from tallystick_ledger.errors import SavedTextError
 
-# Nothing that a person writes is longer; whatever is, is another file.
+# Larger than any handwritten file.
 MAX_BYTES: Final = 16 << 20
-# How file systems without hard links refuse one: exFAT, some network and container mounts.
+# The errors of file systems without hard links: exFAT, and some network and container mounts.
 _NO_LINKS: Final = frozenset({errno.EPERM, errno.EOPNOTSUPP, errno.ENOSYS, errno.EMLINK})
 _T = TypeVar("_T")
 
@@ -34,15 +34,15 @@ def read_text(
     max_bytes: int = MAX_BYTES,
     error_type: type[TallystickError] = ConfigurationError,
 ) -> str:
-    """Reads a text file.
+    """Reads a text file of at most `max_bytes`, or raises `error_type`.
 
     Args:
-        path: Which.
-        max_bytes: A longer file is refused.
-        error_type: What is raised. For a file named on the command line, `InvalidArgument`.
+        path: The file to read.
+        max_bytes: The maximum file size.
+        error_type: The exception to raise. Use `InvalidArgument` for a command-line argument.
 
     Raises:
-        TallystickError: It cannot be read, or is no text; says which file, why and where.
+        TallystickError: The file cannot be read or is not text. The message gives the location.
     """
     return _read(path, decode_text, max_bytes, error_type)
 
@@ -50,7 +50,7 @@ def read_text(
 def read_toml(
     path: Path, *, error_type: type[TallystickError] = ConfigurationError
 ) -> dict[str, Any]:
-    """Reads a TOML file; arguments and errors are those of `read_text`."""
+    """Reads a TOML file, or raises `error_type`."""
     return _read(path, lambda data: parse_toml(decode_text(data)), MAX_BYTES, error_type)
 
 
@@ -59,25 +59,25 @@ def read_json(
     *,
     error_type: type[TallystickError] = ConfigurationError,
 ) -> Any:  # noqa: ANN401
-    """Reads a JSON file; arguments and errors are those of `read_text`."""
+    """Reads a JSON file, or raises `error_type`."""
     return _read(path, lambda data: parse_json(decode_text(data)), MAX_BYTES, error_type)
 
 
 def write_text(path: Path, text: str, *, mode: int | None = None, replace: bool = True) -> None:
-    """Writes a text file in UTF-8, whole or not at all, and has the disk keep it.
+    """Writes a UTF-8 text file atomically and durably.
 
     Args:
-        path: Where to. A link stays one; the file that it leads to is written. So does a device or
-            a pipe, which gets the text.
-        text: What.
-        mode: Permissions. Default: those of the file that is replaced, else the usual ones.
-        replace: Whether a file of that name may be there already.
+        path: The file to write. Symlinks are followed, and devices and pipes are written directly.
+        text: The contents.
+        mode: The permissions. Defaults to the replaced file's, or else to the system's default.
+        replace: Whether to overwrite an existing file.
 
     Raises:
-        FileExistsError: It is there, and may not be.
-        OSError: It cannot be written.
+        FileExistsError: The file exists, and `replace` is false.
+        OSError: The file cannot be written.
     """
-    if replace and _is_special(path):  # at once: a key for a pipe must never be on a disk
+    # no temporary file: a key sent to a pipe must never reach the disk
+    if replace and _is_special(path):
         path.write_text(text, encoding="utf-8", newline="\n")
         return
     with replacing(path, mode=mode, usual=0o666, replace=replace) as new:
@@ -88,10 +88,10 @@ def write_text(path: Path, text: str, *, mode: int | None = None, replace: bool 
 def replacing(
     path: Path, *, mode: int | None = None, usual: int = 0o600, replace: bool = True
 ) -> Iterator[Path]:
-    """Returns a new file for the block, whose content is in `path` afterwards, unless that fails.
+    """Yields a temporary path that atomically replaces `path` when the block succeeds.
 
-    Arguments and errors are those of `write_text`. But facts about accounts are for their owner: a
-    file that replaces none has the permissions `usual`, less what this process masks.
+    See `write_text` for arguments and errors. A new file gets the permissions `usual` minus the
+    umask. They default to owner-only, because account data is private.
     """
     if replace and _is_special(path):
         with tempfile.TemporaryDirectory() as home:
@@ -110,7 +110,7 @@ def replacing(
         yield new
         with new.open("rb+") as file:
             if mode is not None:
-                new.chmod(mode)  # as it is, whatever this process masks
+                new.chmod(mode)  # exact, regardless of the umask
             os.fsync(file.fileno())
         if replace:
             new.replace(path)
@@ -122,14 +122,14 @@ def replacing(
 
 
 def _is_special(path: Path) -> bool:
-    """Whether something is there that no file may replace: a pipe, or a device as /dev/null."""
+    """Whether `path` exists but is not a regular file, such as a pipe or a device."""
     return path.exists() and not path.is_file()
 
 
 def sync_directory(directory: Path) -> None:
-    """Has the disk keep which files a directory holds: fsync(2) of a file does not.
+    """Flushes a directory's entries to disk, ignoring errors.
 
-    Some network mounts cannot do it, nor can Windows. The files are written all the same.
+    fsync(2) on a file does not do this. Windows and some network mounts do not support it.
     """
     with suppress(OSError):
         descriptor = os.open(directory, os.O_RDONLY)
@@ -141,14 +141,14 @@ def sync_directory(directory: Path) -> None:
 
 @contextmanager
 def locked(path: Path, *, is_shared: bool = False) -> Iterator[None]:
-    """Keeps other commands from changing a file meanwhile; they wait.
+    """Holds an advisory lock on `path`, using a lock file next to it.
 
-    The lock is a hidden file beside it, because the file itself is replaced. The system frees it
-    when the process ends, however it ends.
+    The lock file is separate because `path` itself gets replaced. The OS releases the lock when the
+    process exits.
 
     Args:
-        path: The file.
-        is_shared: Whether others may share it: those that only keep away who needs it alone.
+        path: The file to lock.
+        is_shared: Whether to take a shared lock instead of an exclusive one.
     """
     import fcntl  # noqa: PLC0415 - Windows has none, and the SDK is imported there, too
 
@@ -162,9 +162,9 @@ def locked(path: Path, *, is_shared: bool = False) -> Iterator[None]:
 
 
 def _link(temporary: Path, path: Path) -> None:
-    """Gives a file its name unless that is taken."""
+    """Puts the temporary file at `path`, or raises FileExistsError if it exists."""
     try:
-        os.link(temporary, path)  # the name appears together with its content
+        os.link(temporary, path)  # atomic: the file appears with its full content
     except OSError as error:
         if error.errno not in _NO_LINKS:
             raise

@@ -1,11 +1,8 @@
-"""Time zones out of the newest time-zone database at hand.
+"""Loads time zones from the newer of the system's and the `tzdata` database.
 
-Governments change their clocks at short notice, and each change is a new version of the database.
-Python's `zoneinfo` takes the operating system's, whatever its age, and the package `tzdata` only
-where there is none. Images of containers often have one that is years old. So the versions are
-compared here, and the newer database is read.
-
-Source: IANA's `tzdata.zi`, whose first line names the version: `# version 2026f`.
+Time zone rules change at short notice. Python's `zoneinfo` prefers the system's database regardless
+of age, and container images often have one that is years old. This module compares the versions,
+from the first line of IANA's `tzdata.zi`: `# version 2026f`.
 """
 
 import zoneinfo
@@ -21,16 +18,16 @@ _HEAD: Final = "# version "
 
 @cache
 def database() -> str:
-    """Returns the version of the database that zones are read from, such as 2026f."""
+    """Returns the version of the tz database in use, such as `2025b`."""
     return max(_version_in(_package()), _of_system())
 
 
 @cache
 def time_zone(name: str) -> zoneinfo.ZoneInfo:
-    """Returns a zone by its name in the database; the same one each time.
+    """Loads a time zone from the newest available tz database.
 
     Raises:
-        LookupError, ValueError, OSError: There is none of that name.
+        LookupError, ValueError, OSError: The zone does not exist.
     """
     zone = zoneinfo.ZoneInfo(name)
     file = _package().joinpath(*name.split("/"))
@@ -50,7 +47,7 @@ def _of_system() -> str:
 
 
 def _version_in(folder: Traversable) -> str:
-    """The version of the database in a folder; empty where there is none or nothing says."""
+    """Returns the version of the tz database in `folder`, or "" if unknown."""
     try:
         with folder.joinpath(_FILE).open(encoding="ascii") as file:
             head = file.readline()

@@ -1,17 +1,14 @@
-"""Reads and writes dates and times, with the same rules for every option.
+"""Parses and formats timestamps.
 
-    2026-12-31                      the first instant of that day, in the zone of the option
+    2026-12-31                      the start of that day, in the given zone
     20261231                        the same
-    2026-12-31 18:00                that minute in the zone; `T` for the space, seconds, fractions
-    2026-12-31T18:00:00Z            that instant, whatever the zone; also +01:00, +0100 and UTC
-    1798740000                      seconds since 1970, as programs write them; also thousandths,
-                                    millionths and nanoseconds, and seconds with a fraction
+    2026-12-31 18:00                local time in the zone; `T`, seconds and fractions are allowed
+    2026-12-31T18:00:00Z            an absolute time; also +01:00, +0100 and UTC
+    1798740000                      Unix time in seconds, with an optional fraction, or in
+                                    milliseconds, microseconds or nanoseconds
 
-The zone is UTC unless an option names another. When clocks change, some times of day occur twice or
-not at all. These are refused, because they are ambiguous; a day always begins only once. All
-results are exact nanoseconds since 1970.
-
-Source of the zones: `time_zones`.
+The zone defaults to UTC. Local times that a clock change skips or repeats are rejected, but a plain
+date is always valid. Results are exact Unix nanoseconds. Zones come from `time_zones`.
 """
 
 import re
@@ -24,7 +21,7 @@ from tallystick.errors import InvalidArgument
 from tallystick.texts.time_zones import time_zone
 from tallystick_ledger.ids import TimestampNs
 
-LAST_NS: Final = 2**63 - 1  # in the year 2262; what people write for "no end" is later
+LAST_NS: Final = 2**63 - 1  # the year 2262; later dates, often used for "never", are clamped
 _NS_PER_S: Final = 1_000_000_000
 _EPOCH: Final = datetime(1970, 1, 1)  # noqa: DTZ001 - local times are counted from it, too
 _INSTANT: Final = re.compile(
@@ -39,7 +36,7 @@ _INSTANT: Final = re.compile(
     )?""",
     re.ASCII | re.IGNORECASE | re.VERBOSE,
 )
-# Until 2033. Later ones begin with 20, like a year, and would be ambiguous.
+# Unix times until 2033. Later ones start with 20 and could be mistaken for a date.
 _SINCE_1970: Final = re.compile(
     r"(1\d{9}) (?: ((?:\d{3}){0,3}) | [.,](\d{1,9}) )", re.ASCII | re.VERBOSE
 )
@@ -47,17 +44,18 @@ _ADVICE: Final = "Write a day, 2026-12-31, or an instant, 2026-12-31T18:00 or 20
 
 
 def parse_instant(text: str, zone: tzinfo = UTC) -> TimestampNs:
-    """Reads an instant, or the first one of a day.
+    """Parses an ISO 8601 or Unix timestamp and returns Unix nanoseconds.
 
     Args:
-        text: As above.
-        zone: The time zone, if `text` has no offset.
+        text: A date or time in one of the module's formats.
+        zone: The time zone to use if `text` has no offset.
 
     Returns:
-        Nanoseconds since 1970; `LAST_NS` for all that is later.
+        Unix nanoseconds, clamped to `LAST_NS`.
 
     Raises:
-        InvalidArgument: It is not a time, is before 1970, or occurs twice or never in the zone.
+        InvalidArgument: The text is malformed, before 1970, or skipped or repeated by a clock
+            change.
     """
     if counted := _SINCE_1970.fullmatch(text.strip()):
         digits, more, fraction = counted.groups(default="")
@@ -82,10 +80,10 @@ def parse_instant(text: str, zone: tzinfo = UTC) -> TimestampNs:
 
 
 def parse_zone(name: str) -> tzinfo:
-    """Returns a time zone by its name in the time-zone database.
+    """Returns the time zone with an IANA name, or UTC.
 
     Raises:
-        InvalidArgument: There is no such zone.
+        InvalidArgument: The zone is unknown.
     """
     if name.upper() in {"UTC", "Z"}:
         return UTC
@@ -98,33 +96,33 @@ def parse_zone(name: str) -> tzinfo:
 
 
 def format_instant(at_ns: int, zone: tzinfo = UTC, form: str = "%Y-%m-%d %H:%M:%S") -> str:
-    """Writes an instant in a time zone, to the second."""
+    """Formats a timestamp as local time in `zone`."""
     return in_zone(at_ns, zone).strftime(form)
 
 
 def in_zone(at_ns: int, zone: tzinfo = UTC) -> datetime:
-    """Returns an instant as a date and time in a time zone, to the second."""
+    """Converts a timestamp to a datetime in `zone`, truncated to whole seconds."""
     return (_EPOCH.replace(tzinfo=UTC) + timedelta(seconds=at_ns // _NS_PER_S)).astimezone(zone)
 
 
 @lru_cache(1_024)
 def start_of(day: date, zone: tzinfo = UTC) -> TimestampNs:
-    """Returns the first instant of a day in a zone."""
+    """Returns the timestamp at which a day starts in `zone`."""
     return parse_instant(day.isoformat(), zone)
 
 
 def month_of(at_ns: int, zone: tzinfo = UTC) -> tuple[TimestampNs, TimestampNs]:
-    """Returns the first instant of a zone's month that `at_ns` is in, and that of the next one."""
+    """Returns the start and exclusive end of the month that contains `at_ns`."""
     first = in_zone(at_ns, zone).date().replace(day=1)
     following = (first + timedelta(days=32)).replace(day=1)
     return start_of(first, zone), start_of(following, zone)
 
 
 def _local(found: Mapping[str, str]) -> datetime:
-    """The time on the zone's clocks.
+    """Builds a naive datetime from the matched fields.
 
     Raises:
-        ValueError: There is no such day, or no such time of day.
+        ValueError: The date or time is out of range.
     """
     days, clock = found["days"], found["clock"]
     year, month, day = (
@@ -140,10 +138,10 @@ def _local(found: Mapping[str, str]) -> datetime:
 
 
 def _fixed(offset: str) -> tzinfo:
-    """The zone of an offset as it is written.
+    """Converts a UTC offset such as `+02:00` to a fixed time zone.
 
     Raises:
-        ValueError: It is a day or more.
+        ValueError: The offset is 24 hours or more.
     """
     if offset.upper() in {"Z", "UTC"}:
         return UTC
@@ -158,7 +156,7 @@ def _offset(local: datetime, zone: tzinfo, fold: int = 0) -> timedelta:
 
 
 def _require_once(text: str, local: datetime, zone: tzinfo) -> None:
-    """Raises an error for a time of day that occurs twice or never on that day."""
+    """Raises InvalidArgument if a clock change skips or repeats the local time."""
     before, after = _offset(local, zone), _offset(local, zone, fold=1)
     if before == after:
         return

@@ -1,7 +1,7 @@
-"""Makes tables of time zones for the ledger from the newest time-zone database on this machine.
+"""Builds the time zone tables that the ledger uses for spending limits.
 
-Nodes do not use such a database. `make` lists when the offset changes between two instants, and an
-operator publishes the table with `client.zones.publish`. Then all nodes use it.
+Nodes do not use a tz database. `make` lists a zone's offset changes from the newest local database,
+and an operator publishes the table with `client.zones.publish`, so that all nodes use the same one.
 """
 
 from datetime import UTC, datetime, timedelta
@@ -14,21 +14,21 @@ from tallystick_ledger.ids import TimestampNs
 from tallystick_ledger.limits import MAX_TRANSITIONS
 from tallystick_ledger.zones import SECOND_NS, ZoneTable
 
-# No zone has changed its clocks twice within less than this.
+# No zone has changed its offset twice within this interval.
 _STEP_S: Final = 86_400
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 def make(name: str, since: datetime, until: datetime) -> ZoneTable:
-    """Returns a zone's table for the time from `since` to `until`.
+    """Builds a time zone's table of UTC offsets for a period, from the tz database.
 
     Args:
-        name: As in the time-zone database, such as Europe/Berlin.
-        since: When the table begins; with a time zone.
-        until: When it ends; all windows must end before.
+        name: The zone's IANA name, such as Europe/Berlin.
+        since: The start of the table, as an aware datetime.
+        until: The end of the table. All limit windows must end before it.
 
     Raises:
-        InvalidArgument: The zone or time is not valid, or the offset changes more than 64 times.
+        InvalidArgument: The zone or period is invalid, or has more than 64 offset changes.
     """
     try:
         zone = time_zone(name)
@@ -60,7 +60,7 @@ def make(name: str, since: datetime, until: datetime) -> ZoneTable:
 
 
 def _change(zone: ZoneInfo, before: int, after: int) -> int:
-    """Returns the first second whose offset differs from that at `before`."""
+    """Returns the first second after `before` with a different offset, by bisection."""
     offset = _offset_s(zone, before)
     while after - before > 1:
         middle = (before + after) // 2
@@ -72,7 +72,7 @@ def _change(zone: ZoneInfo, before: int, after: int) -> int:
 
 
 def _offset_s(zone: ZoneInfo, second: int) -> int:
-    """Returns a zone's offset from UTC, at a time in seconds since 1970."""
+    """Returns a zone's UTC offset, in seconds, at a Unix time."""
     offset = (_EPOCH + timedelta(seconds=second)).astimezone(zone).utcoffset() or timedelta()
     return offset.days * _STEP_S + offset.seconds
 

@@ -1,1 +1,1 @@
-"""Sends envelopes and read requests to the nodes, and interprets the answers."""
+"""Connections to the nodes, and the submission and retry of envelopes."""

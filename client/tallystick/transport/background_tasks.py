@@ -1,9 +1,8 @@
-"""Finishes charges after their callers were cancelled.
+"""Runs captures and other work that must finish even if the caller is cancelled.
 
-When a customer hangs up, a web framework cancels the task that serves the request, and every
-`await` in it, even in `finally`. So each charge runs in a task of its own, and the caller waits for
-that. If the caller is cancelled, the task continues, and `client.close()` waits for it. Its errors
-have no caller, so they are logged as errors of the logger `tallystick`.
+When a customer disconnects, a web framework cancels the request's task, including any `await` in a
+`finally` block. Each capture therefore runs in its own task, which outlives a cancelled caller and
+which `client.close()` waits for. Its errors are then logged to the `tallystick` logger.
 """
 
 import asyncio
@@ -18,34 +17,34 @@ _T = TypeVar("_T")
 
 
 class Charged(Protocol):
-    """An open hold that must be charged before the client closes."""
+    """A hold whose observed usage must be captured before the client closes."""
 
     id: HoldId
 
     async def end(self, *, is_complete: bool = True) -> object:
-        """Charges what was observed."""
+        """Captures the observed usage and closes the hold."""
 
 
 class BackgroundTasks:
-    """The unfinished work of one client."""
+    """Tracks a client's background tasks and its holds with uncaptured usage."""
 
     def __init__(self) -> None:
         self._tasks: set[asyncio.Task[Any]] = set()
-        self._uncharged: dict[Charged, None] = {}  # in the order in which they are charged
+        self._uncharged: dict[Charged, None] = {}  # an ordered set
 
     def begin(self, work: Coroutine[Any, Any, _T]) -> "asyncio.Task[_T]":
-        """Starts a task that `close` waits for; the caller handles its errors."""
+        """Starts a task that `close` waits for. The caller handles its errors."""
         task = asyncio.get_running_loop().create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         return task
 
     def start(self, work: Coroutine[Any, Any, object], what: str) -> None:
-        """Starts a task without a caller; if it fails, the log names it with `what`."""
+        """Starts a tracked task, and logs any failure under the description `what`."""
         self.begin(work).add_done_callback(lambda done: _report(done, what))
 
     async def see_through(self, work: Coroutine[Any, Any, _T], what: str) -> _T:
-        """Runs a task and returns its result; it continues if the caller is cancelled."""
+        """Awaits `work`, which keeps running even if the caller is cancelled."""
         task = self.begin(work)
         try:
             return await asyncio.shield(task)
@@ -54,20 +53,20 @@ class BackgroundTasks:
             raise
 
     def owes(self, hold: Charged) -> None:
-        """Notes a hold with observed usage that is not charged."""
+        """Registers a hold to be captured and closed when the client closes."""
         self._uncharged[hold] = None
 
     def charged(self, hold: Charged) -> None:
-        """Forgets the hold, because it was charged or has ended."""
+        """Unregisters a hold that no longer needs capturing."""
         self._uncharged.pop(hold, None)
 
     def forget(self) -> None:
-        """Forgets all work of an event loop that has ended or belongs to a parent process."""
+        """Drops all tasks and holds, which belong to a previous event loop."""
         self._tasks.clear()
         self._uncharged.clear()
 
     async def close(self, timeout_s: float) -> None:
-        """Charges open holds for observed usage, and waits up to `timeout_s` for all tasks."""
+        """Closes all registered holds, and waits up to `timeout_s` for pending tasks."""
         for hold in self._uncharged:
             self.start(hold.end(is_complete=False), f"Charging the hold {hold.id.hex()}")
         self._uncharged.clear()
@@ -82,5 +81,5 @@ def _report(task: "asyncio.Task[Any]", what: str) -> None:
 
 
 def report(what: str, error: BaseException) -> None:
-    """Logs an error that has no caller."""
+    """Logs a failure that has no caller left to raise it to."""
     _LOG.error("%s failed after its caller had gone: %s", what, error)

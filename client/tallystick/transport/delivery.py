@@ -1,12 +1,11 @@
-"""Sends envelopes to the presumed leader, repeatedly, until each has its outcome.
+"""The retry loop shared by the submitter and submit streams.
 
-This is the common part of `submitter`, which sends envelopes, and `stream`, which sends whole
-messages of them. Both send the *same bytes* until there is an outcome. `outcomes.py` interprets the
-answer to each attempt.
+`submitter` sends envelopes and `stream` sends whole messages. Both resend the *same bytes* until
+there is an outcome, and `outcomes.py` interprets each response.
 
-At its deadline, an envelope that no attempt can have ordered is refused (or the connection failed);
-any other raises `OutcomeUnknown`. The default deadline is `valid_until` and a margin, because
-nothing can be ordered afterwards.
+At its deadline, an envelope that cannot have been committed fails with a rejection or a connection
+error. Any other raises `OutcomeUnknown`. The default deadline is `valid_until` plus a margin,
+because nothing can be committed after that.
 """
 
 import asyncio
@@ -30,7 +29,7 @@ _NS_PER_S: Final = 1_000_000_000
 
 
 class Delivery(ABC, Generic[Outcome]):
-    """Envelopes or messages without an outcome, and the nodes that they are sent to."""
+    """Sends envelopes to the leader, retrying until each has an outcome or times out."""
 
     def __init__(self, pool: NodePool, surroundings: Environment, attempt_timeout_s: float) -> None:
         """Starts nothing yet.
@@ -46,7 +45,7 @@ class Delivery(ABC, Generic[Outcome]):
         self._alarm = Alarm(self._end_late)
 
     def give_up_at(self, stored: Sendable, deadline_s: float | None = None) -> float:
-        """Returns when to give up on an envelope, by the event loop's clock."""
+        """Returns an envelope's deadline, in event loop time."""
         if deadline_s is None:
             left_ns = stored.valid_until_ns - self._environment.now_ns()
             deadline_s = max(0.0, left_ns / _NS_PER_S) + limits.DECISION_MARGIN_S
@@ -54,11 +53,11 @@ class Delivery(ABC, Generic[Outcome]):
 
     @abstractmethod
     def _open(self) -> Iterable[Waiting[Outcome]]:
-        """Returns everything without an outcome."""
+        """Returns all envelopes that are still waiting for an outcome."""
 
     @abstractmethod
     async def _attempt(self, node: Node, batch: list[Waiting[Outcome]]) -> Step:
-        """Sends the batch to `node` once, and passes outcomes to the callers."""
+        """Sends a batch to one node once, and returns how to proceed."""
 
     def _end_late(self, now_s: float) -> float:
         earliest_s = math.inf
@@ -70,7 +69,7 @@ class Delivery(ABC, Generic[Outcome]):
         return earliest_s
 
     async def _deliver(self, batch: list[Waiting[Outcome]], backoff: Backoff) -> None:
-        """Makes attempts until each of the batch has an outcome; the first may have begun."""
+        """Retries a batch until every envelope has a result, even on errors."""
         try:
             await self._attempts(batch, backoff)
         except asyncio.CancelledError:
@@ -81,7 +80,7 @@ class Delivery(ABC, Generic[Outcome]):
             for waiting in batch:
                 waiting.fail(error)
         except BaseException as error:
-            # Nobody awaits this task: after a defect, callers would wait for ever.
+            # Nothing awaits this task, so after a bug the callers would hang forever.
             for waiting in batch:
                 waiting.give_up(f"{type(error).__name__} in the SDK: {error}")
             raise
@@ -103,7 +102,7 @@ class Delivery(ABC, Generic[Outcome]):
                 await asyncio.sleep(backoff.next_delay_s(step.retry_after_s))
 
     async def _try(self, node: Node, batch: list[Waiting[Outcome]]) -> Step:
-        """Makes one attempt or finishes it, and turns its errors into a `Step`."""
+        """Makes or finishes one attempt, converting connection errors to a `Step`."""
         try:
             await node.connect(min(limits.CONNECT_TIMEOUT_S, self._attempt_timeout_s))
             return await self._attempt(node, batch)
@@ -116,6 +115,6 @@ class Delivery(ABC, Generic[Outcome]):
 
 
 def _drop_answered(batch: list[Waiting[Outcome]]) -> bool:
-    """Removes those with an outcome; returns whether any are left."""
+    """Removes finished envelopes from the batch, and returns whether any remain."""
     batch[:] = [waiting for waiting in batch if not waiting.future.done()]
     return bool(batch)

@@ -1,16 +1,14 @@
-"""A link to a node: small messages over plain TLS, beside gRPC.
+"""Direct TLS connections to nodes: a fast path for submissions that bypasses gRPC.
 
-Theory of operation
--------------------
-A stream of messages (persistent_stream.py) tells where the node takes links. They cost both ends
-much less than gRPC, so each small message goes this way as soon as a link is open. Where none can
-be opened, as through a proxy or a firewall, nothing changes.
+A persistent stream (persistent_stream.py) advertises the node's port for direct connections. These
+cost both sides much less than gRPC, so small messages use one as soon as it is open. If none can be
+opened, for example behind a proxy or a firewall, gRPC is used as before.
 
-Both ends send four bytes of length, and then a message: envelopes one way, and a `SubmitResponse`
-for each the other way, in their order. The node shows the same certificate as on its other port.
+Each frame is a four-byte length and a message: envelopes in one direction, and one `SubmitResponse`
+per message, in order, in the other. The node presents the same certificate as on its gRPC port.
 
-A link that breaks leaves the outcome of its messages unknown, as a call does, and fails with the
-same errors.
+A broken connection leaves its messages' outcomes unknown, and raises the same errors as a gRPC
+call.
 """
 
 import asyncio
@@ -35,14 +33,14 @@ Answering = asyncio.Future[wire.SubmitResponse]
 
 @dataclass(slots=True)
 class _PendingRequest:
-    """A message without an answer. Times are those of the event loop."""
+    """A message that is waiting for its response. Times are in event loop time."""
 
     answer: Answering
     sent_s: float
     due_s: float
 
     def end(self, outcome: wire.SubmitResponse | grpc.aio.AioRpcError) -> None:
-        if self.answer.done():  # it was late, or its caller has gone
+        if self.answer.done():  # timed out, or the caller was cancelled
             return
         if isinstance(outcome, wire.SubmitResponse):
             self.answer.set_result(outcome)
@@ -51,15 +49,16 @@ class _PendingRequest:
 
 
 class DirectConnection(asyncio.Protocol):
-    """Belongs to the event loop that opened it.
+    """A direct TLS connection that pipelines Submit messages to one node.
+
+    Use it only from the event loop that opened it.
 
     Attributes:
-        ended: Set once it is over.
-        is_mute: Whether messages have got no answer, not even the first one.
+        ended: Set when the connection closes.
+        is_mute: Whether messages were sent but no response has ever arrived.
     """
 
     def __init__(self) -> None:
-        """Opens nothing; see `open_link`."""
         self.ended = asyncio.Event()
         self.is_mute = False
         self._has_answered = False
@@ -71,7 +70,7 @@ class DirectConnection(asyncio.Protocol):
         self._asked_s = self._heard_s = self._loop.time()
 
     def takes(self, size_bytes: int) -> bool:
-        """Whether a message of this size can go this way."""
+        """Whether the connection is open and accepts a message of this size."""
         is_open = self._transport is not None and not self._transport.is_closing()
         return is_open and size_bytes <= wire.MAX_LINK_MESSAGE_BYTES
 
@@ -96,7 +95,7 @@ class DirectConnection(asyncio.Protocol):
         return asked.answer
 
     def end(self) -> None:
-        """Ends it; messages without an answer fail."""
+        """Aborts the connection and fails all pending requests."""
         if self._transport is not None:
             self._transport.abort()
             self.connection_lost(None)
@@ -105,7 +104,7 @@ class DirectConnection(asyncio.Protocol):
         for asked in tuple(self._unanswered):
             if asked.due_s <= now_s and not asked.answer.done():
                 asked.end(error_of(grpc.StatusCode.DEADLINE_EXCEEDED, "no answer in time"))
-                if self._heard_s < asked.sent_s:  # nor to anything else
+                if self._heard_s < asked.sent_s:  # nothing at all was received since
                     self.end()
         open_ = (each.due_s for each in self._unanswered if not each.answer.done())
         return min(open_, default=math.inf)
@@ -119,15 +118,14 @@ class DirectConnection(asyncio.Protocol):
         else:
             self._loop.call_later(max(1.0, limits.LINK_IDLE_S - idle_s), self._end_if_idle)
 
-    # What the event loop calls.
+    # asyncio.Protocol callbacks.
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """TLS has begun."""
         self._transport = cast("SecureTransport", transport)
         self._loop.call_later(limits.LINK_IDLE_S, self._end_if_idle)
 
     def data_received(self, data: bytes) -> None:
-        """Hands out the answers that are whole."""
+        """Decodes responses and matches them to pending requests, in order."""
         self._heard_s = self._loop.time()
         for message in self._cutter.cut(data):
             self._answered(message)
@@ -135,7 +133,7 @@ class DirectConnection(asyncio.Protocol):
             self.end()
 
     def connection_lost(self, _: Exception | None) -> None:
-        """Whoever waits for an answer is told that there will be none."""
+        """Fails all pending requests with UNAVAILABLE."""
         self._transport = None
         self._alarm.cancel()
         self.ended.set()
@@ -159,16 +157,16 @@ class DirectConnection(asyncio.Protocol):
 
 
 async def open_link(address: str, port: int, tls: bytes, name: str) -> DirectConnection:
-    """Opens a link to a node.
+    """Opens a direct TLS connection to `port` on a node's host.
 
     Args:
-        address: `host:port` of its client port.
-        port: That for links.
-        tls: PEM certificates of the authorities to trust.
-        name: What the node's certificate has to name; empty for the host.
+        address: The node's `host:port` client address.
+        port: The node's port for direct connections.
+        tls: The trusted CA certificates, as PEM.
+        name: The name to expect in the node's certificate. Defaults to the host.
 
     Raises:
-        OSError: It cannot be reached, or shows no good certificate.
+        OSError: The node is unreachable, or its certificate is invalid.
     """
     host = address.rpartition(":")[0].strip("[]")
     link = DirectConnection()
@@ -188,11 +186,11 @@ def _context(tls: bytes) -> ssl.SSLContext:
 
 
 def error_of(code: grpc.StatusCode, details: str) -> grpc.aio.AioRpcError:
-    """Returns the error of a call that ended like this."""
+    """Creates a gRPC error with a status code and details."""
     nothing = grpc.aio.Metadata()
     return grpc.aio.AioRpcError(code, nothing, nothing, details=details)
 
 
 def fail(code: grpc.StatusCode, details: str) -> NoReturn:
-    """Raises it."""
+    """Raises a gRPC error with a status code and details."""
     raise error_of(code, details)

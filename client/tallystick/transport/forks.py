@@ -1,13 +1,13 @@
-"""Closes connections before the process forks, and opens them again afterwards.
+"""Makes the SDK's use of gRPC safe across `os.fork`.
 
-gRPC does not survive a fork: its threads stay in the parent, and a call in the child crashes or
-hangs. But if gRPC is not running during the fork, the child can start it again. So clients close
-their connections before a fork, and parent and child reconnect with their next call. Programs that
-fork after their first call work: Celery, `gunicorn --preload`, `multiprocessing`.
+gRPC's threads do not survive a fork, so a call in the child would crash or hang. But the child can
+restart gRPC if it was not running during the fork. Clients therefore drop their connections before
+a fork, and both processes reconnect on their next call. This supports Celery, `gunicorn --preload`
+and `multiprocessing`.
 
-gRPC may still be running, because of a call in another thread or another library's channel. Then
-clients in the child raise an error that says so, instead of hanging. This needs gRPC's own fork
-handlers to be off, which `tallystick/__init__.py` does before gRPC is loaded.
+If gRPC is still running, because of another thread or library, clients in the child raise an error
+instead of hanging. This requires gRPC's own fork handlers to be off, which `tallystick/__init__.py`
+ensures before gRPC is imported.
 """
 
 import asyncio
@@ -23,36 +23,36 @@ from typing import Final, Protocol
 
 from tallystick.errors import ConfigurationError
 
-# How long a fork may be held up: for an event loop to take its turn, and for gRPC to end.
+# How long a fork may wait for an event loop iteration, and for gRPC to shut down.
 _TURN_TIMEOUT_S: Final = 1.0
 _END_TIMEOUT_S: Final = 0.5
 _POLL_S: Final = 0.005
-_TURNS_TO_CANCEL: Final = 4  # until a task that was cancelled has let go of its channel
-# How the names of gRPC's threads begin, that of its shutdown included.
+_TURNS_TO_CANCEL: Final = 4  # loop iterations until a cancelled task releases its channel
+# The name prefixes of gRPC's threads, including its shutdown thread.
 _GRPC_THREADS: Final = ("event_engine", "grpc_", "lifeguard")
 _THREADS: Final = Path("/proc/self/task")
 
 
 class Connections(Protocol):
-    """What holds channels that belong to an event loop."""
+    """A set of gRPC connections that must be dropped before a fork."""
 
     @property
     def loop(self) -> asyncio.AbstractEventLoop | None:
-        """The event loop of the channels, also of past ones; None if there was none."""
+        """The event loop of the current or last connections, or None."""
 
     def let_go(self) -> None:
-        """Forgets all channels. Called in the event loop's thread, or where no loop runs."""
+        """Drops all connections. Runs on their loop's thread, unless it has stopped."""
 
 
 _ALL: Final["weakref.WeakSet[Connections]"] = weakref.WeakSet()
 
 
 class _Process:
-    """What this process knows of its last fork.
+    """The fork handlers and their per-process state.
 
     Attributes:
-        may_open: Held while the process forks: no channel is opened meanwhile.
-        lost_grpc: Whether gRPC ran in the parent when this process was forked.
+        may_open: Held during a fork, so that no channel is opened.
+        lost_grpc: Whether gRPC was running in the parent when this process was forked.
     """
 
     def __init__(self) -> None:
@@ -61,7 +61,7 @@ class _Process:
         self._grpc_runs = False
 
     def before(self) -> None:
-        """Lets go of all connections."""
+        """Drops all connections and waits for gRPC's threads to exit before a fork."""
         connected = [(each, each.loop) for each in list(_ALL)]
         blocked = set[asyncio.AbstractEventLoop | None]()
         for each, loop in connected:
@@ -73,15 +73,15 @@ class _Process:
         self.may_open.acquire()
         self._grpc_runs = _outlives(_END_TIMEOUT_S if connected else 0.0)
         for loop in {loop for _, loop in connected} - (blocked if self._grpc_runs else set()):
-            # One that just ends a channel would leave a lock behind.
+            # A loop that is still closing a channel would leave a lock held in the child.
             _in_loop(loop, _do_nothing, _TURN_TIMEOUT_S)
 
     def after_in_parent(self) -> None:
-        """Lets channels be opened again."""
+        """Allows the parent to open connections again."""
         self.may_open.release()
 
     def after_in_child(self) -> None:
-        """Notes whether gRPC can be started here."""
+        """Resets the state, and records whether gRPC is unusable in the child."""
         self.may_open = threading.Lock()
         self.lost_grpc = self.lost_grpc or self._grpc_runs
         _ALL.clear()
@@ -96,17 +96,17 @@ os.register_at_fork(
 
 
 def watch(connections: Connections) -> None:
-    """Has these connections end before the process forks."""
+    """Registers connections to be dropped before the next fork."""
     _ALL.add(connections)
 
 
 def may_open() -> threading.Lock:
-    """Returns the lock to hold while a channel is opened."""
+    """Returns the lock that must be held while opening a gRPC channel."""
     return _PROCESS.may_open
 
 
 def require_grpc() -> None:
-    """Raises ConfigurationError in a forked process in which gRPC cannot run."""
+    """Raises ConfigurationError if this process was forked while gRPC was running."""
     if _PROCESS.lost_grpc:
         raise ConfigurationError(
             "This process was forked while its parent used gRPC, which cannot run here.",
@@ -116,7 +116,7 @@ def require_grpc() -> None:
 
 
 def running_loop() -> asyncio.AbstractEventLoop | None:
-    """Returns the event loop that runs in this thread, if one does."""
+    """Returns the running event loop, or None."""
     try:
         return asyncio.get_running_loop()
     except RuntimeError:
@@ -126,10 +126,9 @@ def running_loop() -> asyncio.AbstractEventLoop | None:
 def _in_loop(
     loop: asyncio.AbstractEventLoop | None, work: Callable[[], None], patience_s: float
 ) -> bool:
-    """Does something in a loop's thread; here, where no other thread runs it.
+    """Runs `work` on a loop's thread, and returns whether it finished in time.
 
-    Returns:
-        False if the loop is blocked: it has not come to the work within `patience_s`.
+    If no other thread is running the loop, `work` runs in the calling thread.
     """
     if loop is None or not loop.is_running() or loop is running_loop():
         work()
@@ -147,13 +146,13 @@ def _in_loop(
 
 
 def _do_nothing() -> None:
-    """Shows that the loop's thread is through with what it did before."""
+    """Does nothing. Used to wait for one iteration of an event loop."""
 
 
 def _outlives(patience_s: float) -> bool:
-    """Whether gRPC still runs after so long; it ends with its last channel."""
+    """Whether gRPC's threads are still running after up to `patience_s` seconds."""
     if patience_s and _grpc_runs():
-        gc.collect()  # errors that were raised keep channels in their tracebacks
+        gc.collect()  # exception tracebacks keep channels alive
     give_up_at = time.monotonic() + patience_s
     while _grpc_runs():
         if time.monotonic() >= give_up_at:
@@ -171,5 +170,5 @@ def _grpc_runs() -> bool:
 def _name(thread: Path) -> str:
     try:
         return thread.read_text()
-    except OSError:  # it has just ended
+    except OSError:  # the thread has just exited
         return ""

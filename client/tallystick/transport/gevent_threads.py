@@ -1,12 +1,12 @@
-"""Starts real threads when gevent has replaced them.
+"""Runs the SDK on native threads when gevent has monkey-patched `threading`.
 
-Under `gevent.monkey.patch_all()` a thread is a greenlet: all of them take turns in one real thread.
-gRPC's own thread never gives way, so as a greenlet it would stop the process for good. gevent keeps
-the originals of what it replaced; with these the event loop and gRPC's thread are real ones.
+After `gevent.monkey.patch_all()`, threads are greenlets that share one native thread. gRPC's thread
+never yields, so as a greenlet it would hang the process. This module uses the unpatched originals
+to run the event loop and gRPC on native threads.
 
-Locks of patched modules work among the greenlets of one thread only. So nothing of them is shared
-with the event loop's thread: an answer travels through a watcher of the caller's hub, which gevent
-wakes up safely, and the future that the caller waits for is touched in the caller's thread alone.
+Patched locks work only within one native thread, so none is shared with the event loop. Results are
+delivered through a thread-safe watcher on the caller's hub, and the caller's future is touched only
+from the caller's thread.
 """
 
 import asyncio
@@ -22,7 +22,7 @@ from tallystick.errors import ConfigurationError
 
 _T = TypeVar("_T")
 _Arguments = TypeVarTuple("_Arguments")
-_STARTED: Final[list[bool]] = []  # not empty once gRPC has its thread
+_STARTED: Final[list[bool]] = []  # non-empty once gRPC's thread has started
 _ADVICE: Final = (
     "Run it where threads are real: gunicorn with -k gthread or uvicorn's workers, Celery with its"
     " prefork pool."
@@ -30,10 +30,10 @@ _ADVICE: Final = (
 
 
 def is_patched() -> bool:
-    """Whether gevent has replaced this process's threads.
+    """Whether gevent has monkey-patched `threading`.
 
     Raises:
-        ConfigurationError: eventlet has, under which gRPC cannot run.
+        ConfigurationError: eventlet has patched it, which gRPC does not support.
     """
     eventlet = sys.modules.get("eventlet.patcher")
     if eventlet is not None and eventlet.is_monkey_patched("thread"):
@@ -45,14 +45,14 @@ def is_patched() -> bool:
 
 
 def start_loop() -> asyncio.AbstractEventLoop:
-    """Starts an event loop in a real thread."""
+    """Starts an event loop on a native thread and returns it."""
     loop = _Loop(_original("selectors", "DefaultSelector")())
     _start_thread(loop.run_forever)
     return loop
 
 
 def start(coroutine: Coroutine[Any, Any, _T], loop: asyncio.AbstractEventLoop) -> "Future[_T]":
-    """Runs a coroutine in the loop; greenlets may wait for its future, and cancel it."""
+    """Runs a coroutine on `loop`, and returns a future that greenlets can wait on."""
     future: Future[_T] = Future()
     tasks: list[asyncio.Task[_T]] = []
     watcher = sys.modules["gevent"].get_hub().loop.async_()
@@ -87,7 +87,7 @@ def start(coroutine: Coroutine[Any, Any, _T], loop: asyncio.AbstractEventLoop) -
 
 
 async def in_thread(function: Callable[[], _T]) -> _T:
-    """Runs a function in a real thread and waits for it, as `asyncio.to_thread` does elsewhere."""
+    """Runs a function on a new native thread and returns its result."""
     loop = asyncio.get_running_loop()
     ended: asyncio.Future[_T] = loop.create_future()
     results: list[_T] = []
@@ -113,12 +113,12 @@ async def in_thread(function: Callable[[], _T]) -> _T:
 
 
 def start_grpc() -> None:
-    """Has gRPC start its thread as a real one, where gevent has patched the process.
+    """Starts gRPC's poller on a native thread if gevent is active.
 
-    To be called in an event loop before its first channel. Nothing shuts that thread down again.
+    Call it in an event loop before the first channel is opened. The thread is never stopped.
 
     Raises:
-        ConfigurationError: gRPC cannot run here.
+        ConfigurationError: gRPC cannot run in this process.
     """
     if not is_patched() or _STARTED:
         return
@@ -135,12 +135,12 @@ def start_grpc() -> None:
 
 
 class _Loop(asyncio.SelectorEventLoop):
-    """Hands what blocks to real threads; an executor's greenlets would never get a turn."""
+    """An event loop that runs blocking work on native threads, not on greenlets."""
 
     def run_in_executor(
         self, _executor: object, func: Callable[[*_Arguments], _T], *args: *_Arguments
     ) -> "asyncio.Future[_T]":
-        """Calls the function in a thread of its own."""
+        """Runs a function on a new native thread, ignoring the executor."""
         return self.create_task(in_thread(lambda: func(*args)))
 
     async def getaddrinfo(
@@ -153,20 +153,22 @@ class _Loop(asyncio.SelectorEventLoop):
         proto: int = 0,
         flags: int = 0,
     ) -> Any:  # noqa: ANN401 - as `socket.getaddrinfo`
-        """Asks the system; gevent's resolver would start a hub in each thread."""
+        """Resolves a host with the unpatched `getaddrinfo`, on a native thread.
+
+        gevent's resolver would start a hub in each thread.
+        """
         look_up = _original("_socket", "getaddrinfo")
         return await in_thread(lambda: look_up(host, port, family, type, proto, flags))
 
 
 class _RealThread:
-    """What gRPC needs of `threading.Thread`."""
+    """A minimal replacement for `threading.Thread` that starts a native thread."""
 
     def __init__(self, target: Callable[[], object], *, daemon: bool) -> None:
         del daemon  # a bare thread never keeps the process alive
         self._target = target
 
     def start(self) -> None:
-        """Starts it."""
         _start_thread(self._target)
 
 

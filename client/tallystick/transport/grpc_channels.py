@@ -1,13 +1,12 @@
-"""Connects to nodes: gRPC's options, and proxies of the environment.
+"""Creates gRPC channels, and determines whether they use an HTTP proxy.
 
-A connection can die silently, for example when a router drops it or a laptop sleeps. Two things
-detect that: gRPC pings an idle connection as often as nodes allow, and `Node` replaces one on which
+A connection can die silently, for example when a router drops it or a laptop sleeps. gRPC detects
+this by pinging idle connections as often as nodes allow, and `Node` replaces a connection whose
 calls time out (nodes.py).
 
-gRPC sends every connection through the HTTP proxy of the environment, even to loopback addresses,
-which a proxy cannot reach. So nodes on this machine are always connected directly. All others use
-the proxy, and `proxy_advice` names its variable if the connection fails.
-Source: http_proxy_mapper.cc of gRPC, which reads lower-case variables only.
+gRPC sends every connection through the environment's HTTP proxy, even to loopback addresses. Local
+nodes therefore bypass the proxy. For other nodes, `proxy_advice` names the proxy variable if a
+connection fails. Source: gRPC's http_proxy_mapper.cc, which reads only lowercase variables.
 """
 
 import ipaddress
@@ -36,36 +35,36 @@ _OPTIONS: Final[tuple[tuple[str, int], ...]] = (
     ("grpc.initial_reconnect_backoff_ms", 50),
     ("grpc.min_reconnect_backoff_ms", 50),
     ("grpc.max_reconnect_backoff_ms", 500),
-    # A restarted node may have a new address; gRPC would look its name up after 30 s.
+    # A restarted node may have a new address. By default gRPC re-resolves only after 30 s.
     ("grpc.dns_min_time_between_resolutions_ms", 1_000),
     ("grpc.keepalive_time_ms", limits.KEEPALIVE_MS),
     ("grpc.keepalive_timeout_ms", limits.KEEPALIVE_TIMEOUT_MS),
-    # gRPC waits for a ping by this one, a minute by default, whatever the keepalive timeout says.
+    # This sets the real ping timeout, one minute by default, regardless of the keepalive timeout.
     ("grpc.http2.ping_timeout_ms", limits.KEEPALIVE_TIMEOUT_MS),
     ("grpc.keepalive_permit_without_calls", 1),
     ("grpc.http2.max_pings_without_data", 0),
 )
 
-# In gRPC's order: the first that is set counts, even if it is empty, which means no proxy.
+# In gRPC's order of precedence. The first that is set wins, and an empty value means no proxy.
 _PROXY_VARIABLES: Final = ("grpc_proxy", "https_proxy", "http_proxy")
 _EXCEPTION_VARIABLES: Final = ("no_grpc_proxy", "no_proxy")
 _LOOPBACK_NAMES: Final = frozenset(
     {"localhost", "localhost4", "localhost6", "ip6-localhost", "ip6-loopback"}
 )
 _SCHEME: Final = re.compile(r"(?:dns|ipv4|ipv6):/*")
-_LOOPBACK_V4: Final = re.compile(r"127(?:\.[0-9]+){1,3}")  # also 127.1, as the resolver reads it
+_LOOPBACK_V4: Final = re.compile(r"127(?:\.[0-9]+){1,3}")  # includes short forms such as 127.1
 
 Trust = bytes | grpc.ChannelCredentials | None
-"""PEM certificates of the authorities to trust, or gRPC's own credentials; None for no TLS."""
+"""Trusted CAs as PEM, ready-made gRPC credentials, or None for no TLS."""
 
 
 def dial(address: str, tls: Trust, name: str = "") -> grpc.aio.Channel:
-    """Returns a channel to the node at `address`; it connects on first use.
+    """Creates a gRPC channel to `address`, optionally expecting the TLS name `name`.
 
     Args:
-        address: `host:port`.
-        tls: Whom to trust.
-        name: What the node's certificate has to name; empty for the host.
+        address: The node's `host:port`.
+        tls: The trusted CAs.
+        name: The name to expect in the node's certificate. Defaults to the host.
     """
     options: tuple[tuple[str, int | str], ...]
     options = (*_OPTIONS, ("grpc.enable_http_proxy", int(not is_this_machine(address))))
@@ -79,7 +78,7 @@ def dial(address: str, tls: Trust, name: str = "") -> grpc.aio.Channel:
 
 
 def is_this_machine(address: str) -> bool:
-    """Whether `host:port` is this machine: a loopback address, or its own name."""
+    """Whether an address refers to the local machine."""
     host = _host(address)
     if host.split(".")[0] in _LOOPBACK_NAMES or host.endswith(".localhost"):
         return True
@@ -90,7 +89,7 @@ def is_this_machine(address: str) -> bool:
 
 
 def proxy_variable(address: str) -> str:
-    """Returns the variable that makes gRPC use a proxy for `host:port`; empty for none."""
+    """Returns the environment variable that proxies `address`, or "" if none does."""
     variable = next((name for name in _PROXY_VARIABLES if name in os.environ), "")
     if not variable or not os.environ[variable] or is_this_machine(address):
         return ""
@@ -101,7 +100,7 @@ def proxy_variable(address: str) -> str:
 
 
 def proxy_advice(address: str) -> str:
-    """Returns advice if `host:port` cannot be reached; empty if there is no proxy."""
+    """Returns advice about the proxy for a connection error, or "" if none is used."""
     variable = proxy_variable(address)
     if not variable:
         return ""
@@ -112,7 +111,7 @@ def proxy_advice(address: str) -> str:
 
 
 def _host(address: str) -> str:
-    """The host of `host:port`, without gRPC's scheme and without brackets."""
+    """Returns the lowercase host of a gRPC address."""
     host = _SCHEME.sub("", address, count=1).rpartition(":")[0]
     return host.strip("[]").rstrip(".").lower()
 
@@ -127,7 +126,7 @@ def _ip(host: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
 
 
 def _matches(host: str, exception: str) -> bool:
-    """Whether an entry of `no_proxy` covers the host: the end of its name, or a subnet."""
+    """Whether a `no_proxy` entry matches a host, by name suffix or by subnet."""
     if host.endswith(exception):
         return True
     ip = _ip(host)

@@ -1,25 +1,23 @@
-"""The nodes of a ledger: their channels, the presumed leader, and which one to ask next.
+"""Connections to the ledger's nodes, and tracking of the current leader.
 
-Theory of operation
--------------------
-A pool has one address per node and opens a channel on first use. One node is the *target*, the
-presumed leader. Every operation starts there: writes must, and linearizable reads are fastest
-there. The target moves only on evidence about the current one:
+A pool has one address per node, and opens channels on first use. Every operation starts at the
+*target*, the presumed leader: writes must go there, and linearizable reads are fastest there. The
+target changes only on evidence about the current one:
 
     evidence                        next target
     NOT_LEADER with a hint          the hinted node (added if it was not configured)
     NOT_LEADER without, UNAVAILABLE the next in the list (round robin)
     no connection, RPC failed       the next in the list
 
-When a node dies, several operations fail together. Each reports *which* node it asked. The first
-report moves the target; the others find that it has already moved, and change nothing.
+When a node dies, several operations fail together. Each reports *which* node it used, so only the
+first report moves the target.
 
-A connection can die silently. If a call times out and nothing else arrived on its connection
-meanwhile, `Node` replaces the connection. It also replaces idle connections to other nodes, because
-whatever ended one, a router or a sleep, has probably ended them all.
+A connection can die silently. If a call times out and nothing else has arrived on its connection,
+`Node` replaces it. Idle connections to other nodes are dropped too, because the same cause probably
+killed them.
 
-`connect` separates "never sent" from "sent, answer lost": bytes are sent only after it has
-returned, so only later failures leave an outcome unknown.
+`connect` distinguishes "never sent" from "sent, response lost": bytes are sent only after it
+returns, so only later failures leave an outcome unknown.
 """
 
 import asyncio
@@ -49,11 +47,11 @@ _Message = TypeVar("_Message", bound=Message)
 
 @dataclass(frozen=True, slots=True)
 class ReadMethod(Generic[Answer]):
-    """An RPC that reads.
+    """A read RPC's path and response decoder.
 
     Attributes:
-        path: Its full name, which its tokens are signed over.
-        decode: Reads its answer.
+        path: The RPC's full name, which read tokens sign.
+        decode: Decodes the response.
     """
 
     path: str
@@ -61,7 +59,7 @@ class ReadMethod(Generic[Answer]):
 
 
 def _read_method(answer: type[_Message]) -> ReadMethod[_Message]:
-    """Returns the RPC with this answer: `GetRowsResponse` is that of `GetRows`."""
+    """Derives a read RPC from its response type, such as `GetRowsResponse`."""
     name = answer.DESCRIPTOR.name.removesuffix("Response")
     return ReadMethod(f"/{wire.SERVICE}/{name}", answer.FromString)
 
@@ -97,15 +95,15 @@ WATCH: Final = _read_method(ledger_pb2.WatchResponse)
 
 
 def _read_metadata(token: bytes | None) -> tuple[tuple[str, bytes], ...] | None:
-    """Returns the metadata of a call with this read token."""
+    """Returns the gRPC metadata that carries a read token."""
     return None if token is None else ((METADATA_KEY, token),)
 
 
 class NotConnected(Exception):  # noqa: N818 - says what happened; never leaves the SDK
-    """No connection to the node within the time: nothing was sent to it.
+    """The connection to a node failed, so nothing was sent.
 
     Attributes:
-        advice: What to try, where this side knows a reason; may be empty.
+        advice: A suggested fix if the cause is known, or else empty.
     """
 
     def __init__(self, message: str, advice: str = "") -> None:
@@ -114,9 +112,10 @@ class NotConnected(Exception):  # noqa: N818 - says what happened; never leaves 
 
 
 class Node:
-    """One node's channel and the calls on it. Belongs to the event loop that first uses it.
+    """The gRPC channel and fast-path connections to one node.
 
-    A call that has begun keeps its connection, also when the node's channel is replaced.
+    Use it only from the event loop that first uses it. A call in progress keeps its connection even
+    if the channel is replaced.
     """
 
     def __init__(
@@ -126,12 +125,12 @@ class Node:
         lost: Callable[["Node"], None] = lambda _: None,
         name: str = "",
     ) -> None:
-        """Opens a channel.
+        """Creates the channel without connecting.
 
         Args:
-            address: `host:port`.
-            credentials: Whom to trust. Links need the certificates themselves.
-            lost: Called when a connection is found dead.
+            address: The node's `host:port`.
+            credentials: The trusted CAs. Direct connections require them as PEM.
+            lost: Called when the connection is found to be dead.
             name: See `dial`.
         """
         self.address = address
@@ -143,8 +142,8 @@ class Node:
         self._link: DirectConnection | None = None
         self._linking: asyncio.Task[None] | None = None
         self._no_links_until_s = -math.inf
-        self._waiting = 0  # calls without an answer yet
-        self._silent_since_s = math.inf  # on a connection from which somebody awaits an answer
+        self._waiting = 0  # calls in progress
+        self._silent_since_s = math.inf  # since when calls have waited without any response
         self._patience_s = limits.SILENCE_S
 
     async def submit(
@@ -153,7 +152,7 @@ class Node:
         *,
         timeout: float,  # noqa: ASYNC109 - its name in gRPC
     ) -> wire.SubmitResponse:
-        """Sends a message of envelopes; returns the answer."""
+        """Sends one Submit message by the fastest available transport."""
         if self.has_link_for(len(message)):
             return await self._answer(cast("DirectConnection", self._link).send(message, timeout))
         line = self._line
@@ -169,7 +168,7 @@ class Node:
         return await self._submitted(line, call(message, timeout=timeout))
 
     def has_link_for(self, size_bytes: int) -> bool:
-        """Whether a link is open that takes a message of this size."""
+        """Whether an open direct connection can carry a message of this size."""
         return self._link is not None and self._link.takes(size_bytes)
 
     async def _submitted(
@@ -180,7 +179,7 @@ class Node:
         return answer
 
     def _found_links(self, port: int) -> None:
-        """Opens a link for the next messages, unless there is one."""
+        """Opens a direct connection to the port that the node advertised, if possible."""
         if self._linking is not None and not self._linking.done():
             return
         if asyncio.get_running_loop().time() < self._no_links_until_s:
@@ -190,19 +189,19 @@ class Node:
             self._linking = asyncio.get_running_loop().create_task(link)
 
     async def _keep_link(self, port: int, tls: bytes) -> None:
-        """Opens a link, and ends it when the event loop ends and cancels its tasks."""
-        with suppress(OSError, ValueError):  # ssl.SSLError and TimeoutError are some
+        """Opens a direct connection, and closes it if this task is cancelled."""
+        with suppress(OSError, ValueError):  # includes ssl.SSLError and TimeoutError
             self._link = link = await open_link(self.address, port, tls, self._name)
             try:
                 await link.ended.wait()
             finally:
                 link.end()
-                if link.is_mute:  # something else is there, or between
+                if link.is_mute:  # probably another service or a middlebox
                     now_s = asyncio.get_running_loop().time()
                     self._no_links_until_s = now_s + limits.LINK_IDLE_S
 
     def let_go(self) -> None:
-        """Ends what would stay open without the channel; messages on the link fail."""
+        """Closes the persistent stream and the direct connection."""
         self._line.end()
         if self._linking is not None:
             self._linking.cancel()
@@ -211,7 +210,7 @@ class Node:
         self._linking = self._link = None
 
     def submit_stream(self) -> "grpc.aio.StreamStreamCall[bytes, wire.SubmitResponse]":
-        """Opens a stream of messages and their answers."""
+        """Opens a bidirectional SubmitStream call."""
         call: grpc.aio.StreamStreamMultiCallable[bytes, wire.SubmitResponse]
         call = self._channel.stream_stream(
             wire.SUBMIT_STREAM_METHOD,
@@ -223,13 +222,13 @@ class Node:
     async def ask(
         self, method: ReadMethod[Answer], request: bytes, token: bytes | None, timeout_s: float
     ) -> Answer:
-        """Sends a request; returns the answer.
+        """Sends one read request and returns the response.
 
         Args:
-            method: The RPC.
-            request: The bytes of the request message.
-            token: The read token over these bytes, if the RPC needs one.
-            timeout_s: When to give up.
+            method: The RPC to call.
+            request: The serialized request.
+            token: The read token for the request, if the RPC needs one.
+            timeout_s: The timeout.
         """
         call: grpc.aio.UnaryUnaryMultiCallable[bytes, Answer] = self._channel.unary_unary(
             method.path, response_deserializer=method.decode
@@ -239,7 +238,7 @@ class Node:
     def follow(
         self, method: ReadMethod[Answer], request: bytes, token: bytes | None
     ) -> "grpc.aio.UnaryStreamCall[bytes, Answer]":
-        """Sends a request for a stream of answers; like `ask`, but without a deadline."""
+        """Starts a server-streaming read call."""
         call: grpc.aio.UnaryStreamMultiCallable[bytes, Answer] = self._channel.unary_stream(
             method.path, response_deserializer=method.decode
         )
@@ -247,11 +246,11 @@ class Node:
 
     @property
     def is_idle(self) -> bool:
-        """Whether no call waits for an answer; streams and watches do not count."""
+        """Whether no call is waiting for a response, not counting streams and watches."""
         return not self._waiting
 
     async def _answer(self, call: Awaitable[Answer]) -> Answer:
-        """Waits for a call, and replaces its connection if that is dead."""
+        """Awaits a call, and replaces the connection if the node stays silent."""
         self._call_began()
         is_silent = True
         try:
@@ -279,13 +278,13 @@ class Node:
             self.replace()
 
     def replace(self) -> None:
-        """Makes the next call use a new connection, because nothing arrives on this one."""
+        """Replaces a connection that appears to be dead."""
         self.open(self._tls)
         self._patience_s = min(2 * self._patience_s, limits.MAX_SILENCE_S)
         self._lost(self)
 
     def open(self, tls: Trust) -> None:
-        """Makes the next call use a new connection, which trusts these authorities."""
+        """Replaces the channel with a new one that trusts `tls`."""
         self._tls = tls
         self.let_go()
         self._line = PersistentStream(self.submit_stream, self._found_links)
@@ -293,15 +292,15 @@ class Node:
         self._silent_since_s = math.inf
 
     async def connect(self, timeout_s: float, *, patient: bool = False) -> None:
-        """Returns once the channel is connected.
+        """Waits until the channel is ready, or raises `NotConnected`.
 
         Args:
-            timeout_s: When to give up.
-            patient: Whether to try a node again that refused the last connection. Otherwise this
-                fails at once, until gRPC has reached the node in the background.
+            timeout_s: The timeout.
+            patient: Whether to wait for a node that refused the last connection. Otherwise this
+                fails immediately until gRPC reconnects in the background.
 
         Raises:
-            NotConnected: The connection was refused, or took longer than `timeout_s`.
+            NotConnected: The connection was refused or timed out.
         """
         channel = self._channel
         state = channel.get_state(try_to_connect=True)
@@ -323,7 +322,7 @@ class Node:
         return NotConnected(f"{self.address} {what}", proxy_advice(self.address))
 
     async def close(self) -> None:
-        """Ends the channel; calls under way fail with CANCELLED."""
+        """Closes the channel. Calls in progress fail with CANCELLED."""
         self.let_go()
         await self._channel.close()
 
@@ -333,7 +332,7 @@ def _is_silence(error: BaseException) -> bool:
     return isinstance(error, grpc.aio.AioRpcError) and error.code() is is_late
 
 
-# Of a channel that asked and was refused; gRPC itself tries again in the background.
+# States after a failed connection attempt. gRPC keeps retrying in the background.
 _HOPELESS: Final = (
     grpc.ChannelConnectivity.TRANSIENT_FAILURE,
     grpc.ChannelConnectivity.SHUTDOWN,
@@ -341,24 +340,24 @@ _HOPELESS: Final = (
 
 
 class NodePool:
-    """All nodes of one ledger, and which of them is asked first.
+    """The ledger's nodes, their connections, and the presumed leader.
 
     Attributes:
-        witnesses: The configured addresses, or those that `learn` was given. Only these count if
-            several nodes must agree, because a lying node can invent others.
-        is_lone: Whether there is only one, so that no other can confirm its answers.
-        has_news: Whether a hint has named a node that nobody has configured: it may have joined.
+        witnesses: The addresses that were configured or passed to `learn`. Only these can confirm a
+            response, because a malicious node could invent others.
+        is_lone: Whether there is only one such node, so that nothing can be confirmed.
+        has_news: Whether a leader hint named an unknown node, which may have just joined.
     """
 
     def __init__(self, endpoints: Sequence[str], tls: bytes | None) -> None:
-        """Checks the addresses; nothing is opened yet.
+        """Validates the endpoints without connecting.
 
         Args:
-            endpoints: `host:port` of each node's client port, at least one.
-            tls: PEM certificates of the authorities to trust; None for a connection without TLS.
+            endpoints: The `host:port` client address of each node, at least one.
+            tls: The trusted CA certificates as PEM, or None to disable TLS.
 
         Raises:
-            ConfigurationError: no endpoint, or one that is no `host:port`.
+            ConfigurationError: `endpoints` is empty, or one is not `host:port`.
         """
         if isinstance(endpoints, str):
             endpoints = endpoints.split(",")
@@ -369,26 +368,26 @@ class NodePool:
             require_address(address)
         self._tls = tls
         self._nodes: dict[str, Node] = {}
-        self._names: dict[str, str] = {}  # that nodes at learned addresses have to show
-        self._former: frozenset[str] = frozenset()  # endpoints that are a last resort
+        self._names: dict[str, str] = {}  # the TLS names expected at learned addresses
+        self._former: frozenset[str] = frozenset()  # former endpoints, used only as a fallback
         self.witnesses = tuple(self._addresses)
         self.is_lone = len(self.witnesses) == 1
         self._target = 0
         self.has_news = False
-        self.loop: asyncio.AbstractEventLoop | None = None  # of the channels, also of past ones
+        self.loop: asyncio.AbstractEventLoop | None = None  # of the current or last channels
 
     @property
     def addresses(self) -> tuple[str, ...]:
-        """Every `host:port` known, without endpoints in whose place `learn` has put others."""
+        """The addresses of the nodes, excluding former members."""
         return tuple(each for each in self._addresses if each not in self._former)
 
     @property
     def target(self) -> Node:
-        """The node to ask first."""
+        """The presumed leader, which receives the next request."""
         return self.node(self._addresses[self._target])
 
     def node(self, address: str) -> Node:
-        """Returns the node at `address`; its channel opens with the first call."""
+        """Returns the pooled node for an address, creating it on first use."""
         node = self._nodes.get(address)
         if node is None:
             self.loop = asyncio.get_running_loop()
@@ -399,21 +398,20 @@ class NodePool:
         return node
 
     def named(self, address: str, name: str) -> Node:
-        """Returns another connection to an address, where only the node with this name answers.
+        """Returns an unpooled node that must present the TLS name `name`.
 
         Raises:
-            ConfigurationError: It is no address.
+            ConfigurationError: The address is invalid.
         """
         require_address(address)
         forks.watch(self)
         return Node(address, self._tls, name=name)
 
     def learn(self, places: Mapping[str, str]) -> None:
-        """Prefers nodes that have joined since the endpoints were configured.
+        """Updates the pool with the current members' addresses and TLS names.
 
         Args:
-            places: Addresses of a majority of the ledger's voters, one each, with the names in
-                their certificates.
+            places: Maps the addresses of a majority of the voters to their certificate names.
         """
         target = self._addresses[self._target]
         own = [each for each in self._addresses if each not in places]
@@ -426,7 +424,7 @@ class NodePool:
         self.is_lone = len(places) == 1
 
     def trust(self, tls: Callable[[bytes], bytes]) -> None:
-        """Changes the authorities to trust, if there is TLS: from PEM to PEM."""
+        """Updates the trusted CAs with the function `tls`, reconnecting if they change."""
         found = None if self._tls is None else tls(self._tls)
         if found == self._tls:
             return
@@ -435,31 +433,31 @@ class NodePool:
             node.open(found)
 
     def let_go(self) -> None:
-        """Forgets all channels; the next calls open new ones, even in another event loop."""
+        """Drops all connections. New ones are opened on demand."""
         for node in self._nodes.values():
             with suppress(RuntimeError):  # its event loop is closed
                 node.let_go()
         self._nodes = {}
 
     def silent(self, node: Node) -> None:
-        """Notes that an expected answer of `node` did not arrive on its connection."""
+        """Replaces the connection to a node that has stopped responding."""
         if self._nodes.get(node.address) is node:
             node.replace()
 
     def _connection_lost(self, lost: Node) -> None:
-        """Drops all idle channels: whatever ended one has probably ended them all."""
+        """Drops the other idle connections, because they may be dead too."""
         for node in list(self._nodes.values()):
             if node is not lost and node.is_idle:
                 del self._nodes[node.address]
                 node.let_go()
 
     def failed(self, node: Node) -> None:
-        """Notes that `node` could not answer; the next one becomes the target."""
+        """Switches to the next node if `node` is the presumed leader."""
         if self._addresses[self._target] == node.address:
             self._target = (self._target + 1) % len(self._addresses)
 
     def not_leader(self, node: Node, hint: wire.LeaderHint | None) -> bool:
-        """Notes that `node` does not lead; returns whether a hint names another node."""
+        """Follows a NOT_LEADER response's hint, and returns whether it was usable."""
         if hint is None or not _is_address(hint.address) or hint.address == node.address:
             self.failed(node)
             return False
@@ -474,14 +472,14 @@ class NodePool:
         return True
 
     async def close(self) -> None:
-        """Closes every channel."""
+        """Closes all connections."""
         nodes, self._nodes = list(self._nodes.values()), {}
         for node in nodes:
             await node.close()
 
 
 def require_address(address: str) -> None:
-    """Raises ConfigurationError unless `address` is `host:port`."""
+    """Raises ConfigurationError unless `address` has the form `host:port`."""
     scheme, is_url, place = address.partition("://")
     if is_url and scheme.lower() in {"http", "https"}:
         raise ConfigurationError(

@@ -1,22 +1,22 @@
-"""Interprets the answer to an attempt, for each envelope that was sent.
+"""Interprets nodes' responses to submitted envelopes.
 
-    answer                              meaning                            then
-    0, 64 without refused records       ordered and done                   receipt
-    0, 64 with some; 65 to 67           ordered, in vain at least in part  ask a second node
-    11 OVERLOADED, 12 NOT_LEADER        this attempt ordered nothing       again, later or elsewhere
-    11 because the disk is full         likewise, perhaps for hours        refused after a few
-    14 UNAVAILABLE, RPC failed          this attempt may have ordered it   again; doubt is noted
-    no connection                       this attempt sent nothing          again elsewhere
-    1 to 7, 13                          the bytes are wrong, for ever      refused, if they are
-    8, 9, without doubt; else 1 to 7    nothing was ordered                once elsewhere, refused
-    10, without doubt                   nothing was ordered, nor will be   ask a second node
-    8 to 10, with doubt                 only this attempt ordered nothing  ask two nodes
+    response                            meaning                            action
+    0, 64 without rejected records      committed and executed             return the receipt
+    0, 64 with some; 65 to 67           committed, at least partly failed  confirm with another node
+    11 OVERLOADED, 12 NOT_LEADER        this attempt committed nothing     retry later or elsewhere
+    11 because the disk is full         likewise, perhaps for hours        fail after a few retries
+    14 UNAVAILABLE, RPC failed          this attempt may have committed    retry; now in doubt
+    no connection                       this attempt sent nothing          retry elsewhere
+    1 to 7, 13                          the bytes are invalid              fail if verified locally
+    8, 9, without doubt; else 1 to 7    nothing was committed              try one other node, fail
+    10, without doubt                   not committed, and never will be   confirm with another node
+    8 to 10, with doubt                 applies only to this attempt       query two nodes
 
-An envelope is in *doubt* after an attempt without an answer. Only the ledger itself can end that:
-with the results of the first ordering, or with what other nodes know of the envelope.
+An envelope is in *doubt* after an attempt without a response. Only the ledger can resolve that, by
+returning the original results or through a lookup on other nodes.
 
-A single node that answers "this was not paid" is not trusted: it could order the envelope after the
-payer has paid again. So a refusal that no second node confirms is also an `OutcomeUnknown`
+One node's claim that an envelope was not paid is not trusted, because it could commit the envelope
+after the payer pays again. An unconfirmed rejection is therefore also an `OutcomeUnknown`
 (`tallystick.transport.unconfirmed_refusals`), unless the ledger has only one node.
 """
 
@@ -53,31 +53,31 @@ from tallystick_proto.transport import wire
 
 Outcome = TypeVar("Outcome")
 Verdict = Receipt | TallystickError
-"""The outcome of an envelope, according to a node."""
+"""An envelope's outcome according to one node: a receipt or an error."""
 
 
 class Lookup(Protocol):
-    """Asks other nodes for the outcome of an envelope."""
+    """A function that confirms an envelope's outcome with other nodes."""
 
     async def __call__(
         self, stored: Sendable, verdict: Verdict | None = None, source: str = "", /
     ) -> Verdict | None:
-        """Returns the outcome; None if it is not certain yet.
+        """Returns the confirmed outcome, or None if it is still undecided.
 
         Args:
             stored: The envelope.
-            verdict: The outcome according to one node, if it answered.
-            source: The address of that node.
+            verdict: The outcome that one node reported, if any.
+            source: That node's address.
         """
 
 
-# Nothing is wrong with the envelope: try another node, or try later.
+# The envelope itself is fine: retry later or on another node.
 ELSEWHERE: Final = frozenset({Code.OVERLOADED, Code.NOT_LEADER, Code.UNAVAILABLE})
 FULL: Final = "the disks of the nodes are full"
-# Decided by state or clock at the time of the attempt, not by the bytes alone.
+# Rejections that depend on the state or the clock at the time of the attempt.
 OF_THE_MOMENT: Final = frozenset({Code.ID_IN_FUTURE, Code.UNKNOWN_SIGNER, Code.TOO_LATE})
 
-# A node that is only busy names a fraction of a second.
+# A node that is merely busy requests a delay well below this.
 _LONG_WAIT_S: Final = 5.0
 _NO_ROOM: Final = (
     "The nodes had no room for it in time: they are too busy, or its principal has sent as many "
@@ -86,7 +86,7 @@ _NO_ROOM: Final = (
 _UNKNOWN_ADVICE: Final = (
     "Read with a key that is registered and active; check this machine's clock."
 )
-# How gRPC, on either side, says that a message is above its limit: so it would be on any node.
+# gRPC's text for an oversized message, on either side. Another node would fail the same way.
 _TOO_LARGE: Final = "message larger than max"
 _SIZE_ADVICE: Final = (
     "Request less at a time, or update the SDK: nodes may send more than it accepts."
@@ -103,20 +103,20 @@ _NOT_UNDERSTOOD: Final = frozenset(
 
 @dataclass(slots=True, eq=False)
 class Waiting(Generic[Outcome]):
-    """An envelope, or a message of several, without an outcome.
+    """The retry state of a submitted envelope that has no outcome yet.
 
     Attributes:
-        stored: The envelope; for a message, the first one with the bytes of all.
+        stored: The envelope. For a message, the first envelope's header with the bytes of all.
         future: Receives the outcome or the error.
-        give_up_at: The deadline, by the event loop's clock.
-        doubt: Whether an earlier attempt may have ordered it.
-        under_way: Whether an attempt has sent it and waits for the answer.
-        refusal: Why the last answered attempt ordered nothing.
-        cause: The last problem, in words.
-        advice: What to do about it, if known.
-        full_answers: How many attempts in a row found a full disk.
-        suspected: A refusal that may be a lie, so that another node is asked.
-        is_lone: Whether there is only one node, which is trusted.
+        give_up_at: The deadline, in event loop time.
+        doubt: Whether an earlier attempt may have committed it.
+        under_way: Whether an attempt is in flight.
+        refusal: The rejection code of the last response.
+        cause: A description of the last problem.
+        advice: A suggested fix, if known.
+        full_answers: The number of consecutive disk-full responses.
+        suspected: An unconfirmed rejection code, pending an attempt on another node.
+        is_lone: Whether there is only one node, which is then trusted.
     """
 
     stored: Sendable
@@ -132,27 +132,27 @@ class Waiting(Generic[Outcome]):
     is_lone: bool = False
 
     def succeed(self, receipt: Outcome) -> None:
-        """Answers the caller, if it still waits."""
+        """Resolves the future with a receipt, unless it is already done."""
         if not self.future.done():
             self.future.set_result(receipt)
 
     def fail(self, error: TallystickError) -> None:
-        """Answers the caller, if it still waits."""
+        """Fails the future with an error, unless it is already done."""
         if not self.future.done():
             self.future.set_exception(error)
 
     def refuse(self, error: TallystickError) -> None:
-        """Answers the caller with the refusal of a node that has received the bytes."""
+        """Fails with an unconfirmed rejection, which is also an `OutcomeUnknown`."""
         self.fail(error if self.is_lone else unsettled(error, self.stored))
 
     def explained(self, error: TallystickError) -> TallystickError:
-        """Returns an error that nodes have confirmed, with the cause if it waited too long."""
+        """Adds overload as the cause to a `TooLate` error, if applicable."""
         if isinstance(error, TooLate) and self.refusal is Code.OVERLOADED:
             error.message = error.details = f"{error.details} {_NO_ROOM}"
         return error
 
     def suspect(self, error: Refused, step: "Step") -> None:
-        """Answers the caller if this is the second such refusal; otherwise asks another node."""
+        """Records a rejection and tries another node, or fails if it was seen before."""
         if self.is_lone or self.suspected == error.refusal:
             self.refuse(error)
         else:
@@ -160,7 +160,7 @@ class Waiting(Generic[Outcome]):
             step.node_failed = True
 
     def give_up(self, reason: str) -> None:
-        """Answers the caller with what is known at the deadline."""
+        """Fails the future with the error that best describes what is known."""
         stored = self.stored
         cause = f"{reason}; {self.cause}" if self.cause else reason
         if self.doubt or self.under_way:
@@ -183,16 +183,15 @@ class Waiting(Generic[Outcome]):
 
 @dataclass(slots=True)
 class Step:
-    """The consequences of one attempt for the next.
+    """The result of one attempt, which determines how to retry.
 
     Attributes:
-        node_failed: Ask another node.
-        not_leader: The node does not lead.
-        leader: The leader, if the node knew it.
-        retry_after_s: The delay that the node asked for.
-        answered_at_ns: When the answer arrived, nanoseconds since 1970.
-        in_doubt: Envelopes to ask other nodes about, each with its outcome according to this one;
-            None if it does not know.
+        node_failed: Whether to switch to another node.
+        not_leader: Whether the node is not the leader.
+        leader: The node's leader hint, if any.
+        retry_after_s: The delay that the node requested.
+        answered_at_ns: When the response arrived, in Unix nanoseconds.
+        in_doubt: Envelopes to look up on other nodes, each with this node's result or None.
     """
 
     node_failed: bool = False
@@ -206,12 +205,12 @@ class Step:
 def interpret(
     batch: list[Waiting[Receipt]], response: wire.SubmitResponse, now_ns: int | None = None
 ) -> Step:
-    """Answers the callers whose outcome is certain; returns what to do for the rest.
+    """Applies a Submit response to its batch, and returns how to proceed.
 
     Args:
-        batch: The envelopes that were sent.
-        response: A node's answer.
-        now_ns: When it arrived, nanoseconds since 1970; None for now, by the machine's clock.
+        batch: The envelopes that were sent. Those with a final outcome are resolved.
+        response: The node's response.
+        now_ns: When the response arrived, in Unix nanoseconds. Defaults to now.
     """
     step = Step(
         retry_after_s=response.retry_after_ms / 1000,
@@ -225,9 +224,9 @@ def interpret(
         return step
     rows = list(split_results(outcomes, response.results))
     if len(rows) == 1 and rows[0][0] in ELSEWHERE:
-        rows *= len(batch)  # said once for the whole message
+        rows *= len(batch)  # one code for the whole message
     if len(rows) != len(batch) and rows[-1][0] != Code.MALFORMED:
-        # After MALFORMED a node reads no further; the rest was not ordered.
+        # A node stops reading after MALFORMED, so the rest was not committed.
         return note_rpc_failure(batch, ConnectionFailed("A node's answer is incomplete."))
     for waiting, (code, record_count, placed, result_bytes) in zip(batch, rows, strict=False):
         if code and code < FIRST_RESULT_CODE:
@@ -251,7 +250,7 @@ def interpret(
 
 
 def _succeed_fast_path(batch: list[Waiting[Receipt]], response: wire.SubmitResponse) -> bool:
-    """Answers callers for as long as their envelopes were executed just now; True if all were."""
+    """Resolves envelopes while they fully succeeded, and returns whether all did."""
     outcomes = response.outcomes
     if response.results or len(outcomes) != OUTCOME.size * len(batch):
         return False
@@ -265,16 +264,16 @@ def _succeed_fast_path(batch: list[Waiting[Receipt]], response: wire.SubmitRespo
     return True
 
 
-settle = interpret  # its name in earlier versions
+settle = interpret  # legacy alias
 
 
 def is_done(outcome: Verdict) -> TypeGuard[Receipt]:
-    """Whether all records of an envelope took effect."""
+    """Whether an outcome is a receipt with no rejected records."""
     return isinstance(outcome, Receipt) and (not outcome.result_bytes or not any(outcome.refusals))
 
 
 def gist(verdict: Verdict | None) -> Hashable:
-    """Returns the part of an outcome in which two nodes must agree."""
+    """Returns the part of an outcome that two nodes must agree on."""
     if isinstance(verdict, Receipt):
         return verdict.sequence, verdict.timestamp_ns, verdict.result_bytes
     if isinstance(verdict, OutcomeUnknown):
@@ -283,7 +282,7 @@ def gist(verdict: Verdict | None) -> Hashable:
 
 
 def note_rpc_failure(batch: Iterable[Waiting[Outcome]], error: TallystickError) -> Step:
-    """Notes an attempt without a usable answer; answers callers if a retry cannot help."""
+    """Records a failed call on each envelope of a batch, and marks the node as failed."""
     for waiting in batch:
         if isinstance(error, AccessDenied | ProtocolError) and not waiting.doubt:
             waiting.refuse(error)
@@ -294,7 +293,7 @@ def note_rpc_failure(batch: Iterable[Waiting[Outcome]], error: TallystickError) 
 
 
 def rpc_error(error: grpc.aio.AioRpcError, address: str) -> TallystickError:
-    """Returns the typed error for a call that failed on the node at `address`."""
+    """Converts a gRPC error to an SDK error."""
     message = f"{address}: {error.code().name} {error.details() or ''}".strip(" .") + "."
     if error.code() is grpc.StatusCode.UNAUTHENTICATED:
         return AccessDenied(message, advice=_UNKNOWN_ADVICE)
@@ -308,12 +307,12 @@ def rpc_error(error: grpc.aio.AioRpcError, address: str) -> TallystickError:
 
 
 def connection_error(cause: str, advice: str = "") -> ConnectionFailed:
-    """Returns the error for an envelope or read that never reached a node."""
+    """Returns the error for a request that reached no node."""
     return ConnectionFailed(f"No node could be asked: {cause.rstrip('.')}.", advice=advice)
 
 
 def _not_ordered(waiting: Waiting[Receipt], number: int, step: Step, *, storage_full: bool) -> None:
-    """Handles a code which says that this attempt ordered nothing."""
+    """Handles an envelope that a node rejected before adding it to the log."""
     try:
         code = Code(number)
     except ValueError:
@@ -341,7 +340,7 @@ def _not_ordered(waiting: Waiting[Receipt], number: int, step: Step, *, storage_
 
 
 def _refused_for_good(waiting: Waiting[Receipt], code: Code, step: Step) -> None:
-    """Handles a final refusal by one node: finds out who must confirm it."""
+    """Handles a rejection that a retry would not fix, confirming it if necessary."""
     error = refused(code, waiting.stored.envelope_id)
     if waiting.doubt and code in OF_THE_MOMENT:
         waiting.refusal = code
@@ -356,7 +355,7 @@ def _refused_for_good(waiting: Waiting[Receipt], code: Code, step: Step) -> None
 
 
 def _do_not_wait_in_vain(waiting: Waiting[Receipt], step: Step) -> None:
-    """Answers the caller at once if the node asks for a delay beyond the deadline."""
+    """Stops retrying early if a node's retry delay would pass the deadline."""
     wait_s = step.retry_after_s
     loop_s = asyncio.get_running_loop().time()
     if wait_s < _LONG_WAIT_S or loop_s + wait_s < waiting.give_up_at:

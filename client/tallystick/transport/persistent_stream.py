@@ -1,15 +1,12 @@
-"""A call that stays open for consecutive messages.
+"""A persistent gRPC stream for frequent, sequential submissions.
 
-Theory of operation
--------------------
-Each call costs both sides more than the message in it: headers, a status, and objects for these. A
-program that makes one payment after another would spend most of its time on that. So a message that
-is sent soon after the last answer uses a `SubmitStream` that stays open. It carries one message at
-a time, so the next answer belongs to it. Messages that come while it is busy use calls of their
-own.
+A gRPC call's overhead (headers, status and their objects) exceeds the cost of a small message. A
+message sent soon after the last response therefore reuses an open `SubmitStream`. It carries one
+message at a time, so the next response always belongs to it. While it is busy, other messages use
+unary calls.
 
-A line ends when it was idle for `LINE_IDLE_S`, and after `LINE_LIFE_S`, long before a node would
-end it. If it breaks, the outcome of its message is unknown, as with a call.
+The stream closes after `LINE_IDLE_S` of inactivity or after `LINE_LIFE_S`, well before a node would
+close it. If it breaks, its message's outcome is unknown, as with a unary call.
 """
 
 import asyncio
@@ -28,7 +25,7 @@ if TYPE_CHECKING:
 
     Call = grpc.aio.StreamStreamCall[bytes, wire.SubmitResponse]
 
-# With it a node says when to come back with a call that it has not read.
+# A node sets this key, with a retry delay, when it rejects a call without reading it.
 _PUSHBACK_KEY: Final = "grpc-retry-pushback-ms"
 _MAX_PORT: Final = 65_535
 _PORT_DIGITS: Final = 5
@@ -36,26 +33,26 @@ _ENDED: Final = "the node ended the call"
 
 
 class StreamUnavailable(Exception):  # noqa: N818 - says what happened; never leaves the SDK
-    """The node accepts no stream and has not read the message: send it in a call of its own."""
+    """The node rejected the stream without reading the message. Use a unary call."""
 
 
 class PersistentStream:
-    """The open call of one channel. Belongs to its event loop."""
+    """A reusable SubmitStream call that carries one message at a time."""
 
     def __init__(
         self, open_call: "Callable[[], Call]", found_links: "Callable[[int], None]"
     ) -> None:
-        """Opens nothing yet.
+        """Creates the stream without opening it.
 
         Args:
-            open_call: Begins a `SubmitStream`.
-            found_links: Told the port at which the node takes links.
+            open_call: Opens a `SubmitStream` call.
+            found_links: Called with the node's port for direct connections.
         """
         self._open_call = open_call
         self._found_links = found_links
         self._call: Call | None = None
         self._is_busy = False
-        self._is_over = False  # as soon as it is no longer busy
+        self._is_over = False  # close as soon as the current request finishes
         self._is_refused = False
         self._is_new = False
         self._opened_s = 0.0
@@ -64,21 +61,21 @@ class PersistentStream:
 
     @property
     def is_worthwhile(self) -> bool:
-        """Whether the next message should go this way."""
+        """Whether the stream is free and the node responded recently enough to use it."""
         if self._is_busy or self._is_refused:
             return False
         return asyncio.get_running_loop().time() - self._answered_s < limits.LINE_IDLE_S
 
     def answered(self) -> None:
-        """Notes an answer on this channel, by this line or another call: more may follow."""
+        """Records that the node has just responded."""
         self._answered_s = asyncio.get_running_loop().time()
 
     async def ask(self, message: bytes, timeout_s: float) -> wire.SubmitResponse:
-        """Sends a message of envelopes; returns the answer.
+        """Sends a message on the stream and returns the response.
 
         Raises:
-            StreamUnavailable: The node takes no stream.
-            grpc.aio.AioRpcError: The line broke, or nothing came in time.
+            StreamUnavailable: The node does not accept streams.
+            grpc.aio.AioRpcError: The stream broke or timed out.
         """
         self._is_busy = True
         answer: object = None
@@ -94,7 +91,7 @@ class PersistentStream:
             task = asyncio.current_task()
             if task is None or task.cancelling():
                 raise
-            # gRPC raises it, too, when a call ends under a write.
+            # gRPC also raises this when a call ends during a write.
             fail(grpc.StatusCode.UNAVAILABLE, _ENDED)
         except (asyncio.InvalidStateError, grpc.aio.UsageError):
             fail(grpc.StatusCode.UNAVAILABLE, _ENDED)
@@ -117,7 +114,7 @@ class PersistentStream:
         return answer
 
     def end(self) -> None:
-        """Ends the call, once a message that is on its way has its answer."""
+        """Closes the stream, after the current request if one is in flight."""
         self._is_over = self._is_busy
         if self._is_busy:
             return

@@ -1,18 +1,16 @@
-"""A stream for bulk: full messages, several at a time, with answers in their order.
+"""Streams for bulk submission of signed envelopes.
 
-Theory of operation
--------------------
-A `SubmitStream` saves the cost of one call for each message. Answers come in the order of the
-messages, so they need no tag. `send` waits while `STREAM_WINDOW` messages are unanswered.
+A `SubmitStream` avoids one call per message. Responses arrive in order, so they need no tags.
+`send` waits while `STREAM_WINDOW` messages are in flight.
 
-An attempt of `delivery.py` is one stream here. It ends when its node dies, or when an answer has a
-code that asks for a retry (OVERLOADED, NOT_LEADER, UNAVAILABLE). Then another stream is opened, and
-every unanswered message is sent again, in order and with the same bytes. Envelopes that were
-already ordered are answered with DUPLICATE and their results: resending orders nothing twice.
+Each gRPC stream is one attempt in the sense of `delivery.py`. It ends when its node dies or returns
+a retryable code (OVERLOADED, NOT_LEADER, UNAVAILABLE). A new stream then resends all pending
+messages, in order and unchanged. Envelopes that were already committed return DUPLICATE with their
+original results, so nothing is executed twice.
 
-Doubt is treated as in `outcomes`: after an attempt without an answer, a refusal that depends on
-time or state is not final, and the message is sent again until its deadline. If a node answers that
-something was not paid, a second node must confirm it; otherwise the outcome is unknown.
+Doubt works as in `outcomes`: after an attempt without a response, a rejection that depends on time
+or state is not final, and the message is resent until its deadline. A second node must confirm any
+rejection, or the outcome is unknown.
 """
 
 import asyncio
@@ -53,12 +51,12 @@ _Call = grpc.aio.StreamStreamCall[bytes, wire.SubmitResponse]
 
 @dataclass(frozen=True, slots=True)
 class MessageOutcome:
-    """The outcomes of the envelopes of one message, decoded on demand.
+    """The outcomes of all envelopes in one message.
 
     Attributes:
-        message: The envelopes.
-        outcomes: 32 bytes for each, see ledger.proto.
-        results: 16 bytes for each ordered record; empty when all are OK.
+        message: The envelopes that were sent.
+        outcomes: 32 bytes per envelope, as defined in ledger.proto.
+        results: 16 bytes per committed record, or empty if all are OK.
     """
 
     message: bytes
@@ -67,7 +65,7 @@ class MessageOutcome:
 
     @property
     def envelope_count(self) -> int:
-        """Envelopes in the message."""
+        """The number of envelopes that have an outcome."""
         return len(self.outcomes) // OUTCOME.size
 
     @property
@@ -78,7 +76,7 @@ class MessageOutcome:
         )
 
     def __iter__(self) -> Iterator[Receipt | Refused]:
-        """Yields the receipt of each envelope, or the error if it was not executed."""
+        """Yields a receipt or a `Refused` error for each envelope, in order."""
         answers = split_results(self.outcomes, self.results)
         for envelope, (code, count, placed, results) in zip(
             split(self.message), answers, strict=False
@@ -91,7 +89,10 @@ class MessageOutcome:
 
 
 class SubmitStream(Delivery[MessageOutcome]):
-    """A stream of messages to the leader; made by `client.stream()`, for use in `async with`."""
+    """A stream that pipelines messages of signed envelopes, with automatic retries.
+
+    Create one with `client.stream()`, and use it in `async with`.
+    """
 
     def __init__(
         self,
@@ -100,21 +101,21 @@ class SubmitStream(Delivery[MessageOutcome]):
         attempt_timeout_s: float,
         lookup: Lookup | None = None,
     ) -> None:
-        """Opens nothing yet; the arguments are those of `Submitter`.
+        """Creates the stream without connecting. See `Submitter` for the arguments.
 
-        Without `lookup`, it trusts each node.
+        Without `lookup`, rejections are not confirmed with a second node.
         """
         super().__init__(pool, surroundings, attempt_timeout_s)
         self._lookup = lookup
         self._judged: dict[asyncio.Task[None], Waiting[MessageOutcome]] = {}
         self._slots = asyncio.Semaphore(limits.STREAM_WINDOW)
-        self._unanswered: list[Waiting[MessageOutcome]] = []  # in their order
+        self._unanswered: list[Waiting[MessageOutcome]] = []  # oldest first
         self._changed = asyncio.Event()
         self._backoff = Backoff(surroundings.jitter)
         self._runner: asyncio.Task[None] | None = None
 
     async def __aenter__(self) -> Self:
-        """Returns the stream itself; it is opened with the first message."""
+        """Starts the stream, which connects when the first message is sent."""
         self._runner = asyncio.get_running_loop().create_task(self._run())
         return self
 
@@ -124,7 +125,7 @@ class SubmitStream(Delivery[MessageOutcome]):
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        """Waits for all answers, unless the block failed; then ends the stream."""
+        """Waits for all responses, unless the block raised, and closes the stream."""
         if kind is None:
             await self.drain()
         for sent in self._open():
@@ -137,17 +138,17 @@ class SubmitStream(Delivery[MessageOutcome]):
             await asyncio.gather(self._runner, return_exceptions=True)
 
     async def send(self, message: bytes) -> "asyncio.Future[MessageOutcome]":
-        """Sends one message, as soon as the window has room.
+        """Sends a message once the window has room, and returns a future for its outcome.
 
         Args:
-            message: Signed envelopes, at most 1 MiB; see `envelopes.pack`.
+            message: Concatenated signed envelopes, at most 1 MiB. See `envelopes.pack`.
 
         Returns:
-            A future with the message's outcome. Like `submit`, it can raise `OutcomeUnknown` (with
-            the whole message as `envelope`), `ConnectionFailed`, `AccessDenied` or `ProtocolError`.
+            A future for the message's outcome. Like `submit`, it can raise `OutcomeUnknown` (whose
+            `envelope` is the whole message), `ConnectionFailed`, `AccessDenied` or `ProtocolError`.
 
         Raises:
-            InvalidArgument: The message is empty, too long, or does not start with an envelope; or
+            InvalidArgument: The message is empty, too large, or does not start with an envelope, or
                 the stream is not open.
         """
         if len(message) > limits.MAX_MESSAGE_BYTES:
@@ -167,7 +168,7 @@ class SubmitStream(Delivery[MessageOutcome]):
         return future
 
     async def drain(self) -> None:
-        """Waits until every message that was sent has an outcome."""
+        """Waits until every message sent so far has an outcome."""
         await asyncio.gather(
             *(asyncio.shield(sent.future) for sent in self._open()), return_exceptions=True
         )
@@ -176,7 +177,7 @@ class SubmitStream(Delivery[MessageOutcome]):
         return [*self._unanswered, *self._judged.values()]
 
     async def _run(self) -> None:
-        """Keeps a stream open while there are messages to send."""
+        """Delivers pending messages until the task is cancelled."""
         while True:
             await self._until_unanswered()
             await self._deliver(self._unanswered, self._backoff)
@@ -187,7 +188,7 @@ class SubmitStream(Delivery[MessageOutcome]):
             await self._changed.wait()
 
     async def _attempt(self, node: Node, batch: list[Waiting[MessageOutcome]]) -> Step:
-        """Opens a stream, sends unanswered and new messages, and reads answers until it ends."""
+        """Streams pending messages to one node until a failure requires a retry."""
         call: _Call = node.submit_stream()
         writer = asyncio.get_running_loop().create_task(self._write(call))
         try:
@@ -211,7 +212,7 @@ class SubmitStream(Delivery[MessageOutcome]):
             await asyncio.gather(writer, return_exceptions=True)
 
     async def _write(self, call: _Call) -> None:
-        """Writes each unanswered message once. If the stream breaks, the reader sees the reason."""
+        """Writes each pending message to the call, in order."""
         while True:
             sent = next((each for each in self._unanswered if not each.under_way), None)
             if sent is None:
@@ -222,7 +223,7 @@ class SubmitStream(Delivery[MessageOutcome]):
                 await call.write(sent.stored.envelope)
 
     def _take_answer(self, response: wire.SubmitResponse, source: str) -> Step | None:
-        """Answers the oldest message; if it must be sent again, returns where and when."""
+        """Applies a response to the oldest message. Returns a `Step` if it must be resent."""
         sent = self._unanswered[0]
         codes = codes_of(response)
         if not codes:
@@ -240,7 +241,7 @@ class SubmitStream(Delivery[MessageOutcome]):
                 self._judged[task] = sent
                 task.add_done_callback(self._judged.pop)
             return None
-        # The attempt was answered, so it leaves no doubt, unless the node itself is not sure.
+        # The node responded, so this attempt leaves no doubt unless the code is UNAVAILABLE.
         sent.under_way = Code.UNAVAILABLE in again
         names = ", ".join(Code(code).name for code in sorted(again))
         why = names or "a refusal that decides nothing about an earlier attempt"
@@ -259,7 +260,7 @@ class SubmitStream(Delivery[MessageOutcome]):
         source: str,
         lookup: Lookup,
     ) -> None:
-        """Answers a message with refusals after a second node has confirmed them."""
+        """Confirms a message's rejections with a second node before resolving it."""
         try:
             for envelope, verdict in zip(split(outcome.message), outcome, strict=False):
                 if is_done(verdict) or (isinstance(verdict, Refused) and is_broken(envelope)):
@@ -274,7 +275,7 @@ class SubmitStream(Delivery[MessageOutcome]):
 
 
 def codes_of(response: wire.SubmitResponse) -> set[int]:
-    """Returns the codes of all envelopes of a message; none if the answer is garbled."""
+    """Returns the distinct envelope codes in a response, or none if it is malformed."""
     if len(response.outcomes) % OUTCOME.size:
         return set()
     if response.results:

@@ -1,16 +1,13 @@
-"""Packs envelopes into messages, sends these to the leader, and finds the outcome of each.
+"""Batches concurrent submissions into messages and delivers them.
 
-Theory of operation
--------------------
-Envelopes wait in one queue. While fewer than `MESSAGES_IN_FLIGHT` messages are unanswered, as many
-envelopes as fit into 1 MiB are signed and sent together. There is no timer: a single envelope is
-sent in the event loop's next iteration, and those that arrive while all messages are unanswered are
-sent together when one is answered. So the transfers of 64 concurrent callers need only a few
-messages, and messages grow with the load. Signing begins while the queue fills (`EarlySigning`).
+Envelopes wait in one queue. While fewer than `MESSAGES_IN_FLIGHT` messages are in flight, up to 1
+MiB of envelopes is signed and sent together. There is no batching timer: a single envelope is sent
+in the next event loop iteration, and those that arrive while the window is full go together when it
+opens. Batches therefore grow with load. Signing starts while the queue fills (`EarlySigning`).
 
-A message that a link takes is sent at once, and mostly the answer says that all of it was executed.
-Any other message, or answer, gets a task that delivers it, see `delivery.py`. Before a caller gets
-a final refusal, other nodes must confirm it (`reading/witnesses.py`).
+On the fast path, a message goes over a direct connection and every record succeeds. Anything else
+is handled by a delivery task (`delivery.py`). Other nodes must confirm a rejection before it is
+final (`reading/confirmation.py`).
 """
 
 import asyncio
@@ -39,7 +36,10 @@ from tallystick_ledger.codes import Code
 
 
 class Submitter(Delivery[Receipt]):
-    """The write side of one client. All methods belong to its event loop's thread."""
+    """A queue that batches envelopes and retries each until it has an outcome.
+
+    Use it only from the client's event loop.
+    """
 
     def __init__(
         self,
@@ -48,13 +48,13 @@ class Submitter(Delivery[Receipt]):
         surroundings: Environment,
         attempt_timeout_s: float,
     ) -> None:
-        """Starts nothing yet.
+        """Creates an empty queue.
 
         Args:
-            pool: The nodes to ask.
-            lookup: Asks other nodes about envelopes that one node refused.
-            surroundings: Clock and jitter.
-            attempt_timeout_s: After this time without an answer, another node is asked.
+            pool: The nodes to send to.
+            lookup: Confirms one node's rejection with other nodes.
+            surroundings: The clock and source of jitter.
+            attempt_timeout_s: How long to wait for a response before trying another node.
         """
         super().__init__(pool, surroundings, attempt_timeout_s)
         self._lookup = lookup
@@ -70,37 +70,37 @@ class Submitter(Delivery[Receipt]):
 
     @property
     def is_closed(self) -> bool:
-        """Whether it accepts no more envelopes."""
+        """Whether `close` has been called."""
         return self._closed
 
     async def submit(self, stored: Sendable, deadline_s: float | None = None) -> Receipt:
-        """Returns once the envelope is ordered, with its results.
+        """Submits an envelope and returns its receipt.
 
         Args:
-            stored: The envelope; it is packed together with others of this client.
-            deadline_s: Seconds from now until this gives up; None for `valid_until` and a margin.
+            stored: The envelope, which is batched with this client's other envelopes.
+            deadline_s: Timeout in seconds. Defaults to `valid_until` plus a margin.
 
         Raises:
-            Refused: It was not executed, and will not be.
-            OutcomeUnknown: The deadline passed, and it may have been ordered.
-            ConnectionFailed: The deadline passed, and no node was reached.
-            AccessDenied, ProtocolError: A node refused the call itself.
+            Refused: The envelope was not executed and never will be.
+            OutcomeUnknown: The deadline passed, and the envelope may have been committed.
+            ConnectionFailed: No node was reachable before the deadline.
+            AccessDenied, ProtocolError: A node rejected the request itself.
         """
         return await self.begin(stored, deadline_s)
 
     def begin(self, stored: Sendable, deadline_s: float | None) -> Awaitable[Receipt]:
-        """Like `submit` without a coroutine, for a caller that awaits it at once."""
+        """Like `submit`, but avoids a coroutine. Await the result immediately."""
         give_up_at = self.give_up_at(stored, deadline_s)
         if self._queued_bytes >= limits.MAX_QUEUED_BYTES:
             return self._enqueue_later(stored, give_up_at)
         return self.enqueue(stored, give_up_at)
 
     def enqueue(self, stored: Sendable, give_up_at: float) -> asyncio.Future[Receipt]:
-        """Queues the envelope; returns a future with the result or error of `submit`.
+        """Queues an envelope regardless of the size limit, and returns its future.
 
         Args:
             stored: The envelope.
-            give_up_at: When to give up, by the event loop's clock.
+            give_up_at: The deadline, in event loop time.
         """
         future: asyncio.Future[Receipt] = asyncio.Future()
         waiting = Waiting(stored, future, give_up_at, is_lone=self._pool.is_lone)
@@ -121,16 +121,16 @@ class Submitter(Delivery[Receipt]):
         await self._room.wait()
 
     async def close(self) -> None:
-        """Ends all deliveries; envelopes without an answer raise `OutcomeUnknown`."""
+        """Stops delivery. Envelopes that are in flight raise `OutcomeUnknown`."""
         self._closed = True
-        self._signing = EarlySigning()  # ends the thread of the last one
-        while self._queue:  # first, or a pump that is due would still send them
+        self._signing = EarlySigning()  # stops the previous signing thread
+        while self._queue:  # first, or a scheduled pump would still send them
             self._queue.popleft().fail(connection_error("the client was closed"))
         unanswered = list(self._open())
         for task in list(self._deliveries):
             task.cancel()
         await asyncio.gather(*self._deliveries, return_exceptions=True)
-        for waiting in unanswered:  # a task that is cancelled before it begins tells nobody
+        for waiting in unanswered:  # a task cancelled before it starts cannot notify its callers
             if not waiting.future.done():
                 waiting.give_up("the client was closed")
         self._alarm.cancel()
@@ -151,9 +151,9 @@ class Submitter(Delivery[Receipt]):
         return len(self._deliveries) - len(self._parked) >= limits.MESSAGES_IN_FLIGHT
 
     def _park_if_overloaded(self, batch: list[Waiting[Receipt]]) -> None:
-        """Frees the window of a few envelopes that are being retried after OVERLOADED.
+        """Frees the window slot of a small batch that is backing off after OVERLOADED.
 
-        The cause may be their own signer's quota, which must not delay other signers' envelopes.
+        The cause may be one signer's quota, which must not delay other signers' envelopes.
         """
         left = [each for each in batch if not each.future.done()]
         task = asyncio.current_task()
@@ -172,8 +172,8 @@ class Submitter(Delivery[Receipt]):
             return
         if self._is_window_full:
             return
-        # After all callbacks of this turn, so that callers woken together share a message.
-        self._queue[0].future.get_loop().call_soon(self._pump)  # it may not be running
+        # Runs after this iteration's callbacks, so that callers woken together share a message.
+        self._queue[0].future.get_loop().call_soon(self._pump)  # the loop may not be running
         self._pump_is_due = True
 
     def _pump(self) -> None:
@@ -186,14 +186,15 @@ class Submitter(Delivery[Receipt]):
                 if batch:
                     self._start(batch)
             except BaseException as error:
-                # Nobody awaits this callback: after a defect, callers would wait for ever.
+                # Nothing awaits this callback, so after a bug the callers would hang forever.
                 for waiting in batch:
                     waiting.give_up(f"{type(error).__name__} in the SDK: {error}")
                 self._schedule_pump()
                 raise
 
     def _start(self, batch: list[Waiting[Receipt]]) -> None:
-        loop = batch[0].future.get_loop()  # a link may be ended where no loop runs
+        # a direct connection can be closed outside a running loop
+        loop = batch[0].future.get_loop()
         task = loop.create_task(self._deliver(batch, Backoff(self._environment.jitter)))
         self._deliveries[task] = batch
         task.add_done_callback(self._delivered)
@@ -237,7 +238,7 @@ class Submitter(Delivery[Receipt]):
     async def _confirm(
         self, waiting: Waiting[Receipt], verdict: Verdict | None, source: str, step: Step
     ) -> None:
-        """Asks other nodes for the outcome, and answers the caller or tries the next node."""
+        """Resolves an envelope whose outcome is in doubt by querying other nodes."""
         if waiting.future.done():
             return
         found = await self._lookup(waiting.stored, verdict, source)
@@ -252,14 +253,14 @@ class Submitter(Delivery[Receipt]):
 
 
 def _send(batch: list[Waiting[Receipt]]) -> bytes:
-    """Returns the message of a batch, which counts as sent from here on."""
+    """Marks a batch's envelopes as in flight and returns them as one message."""
     for waiting in batch:
         waiting.under_way = True
     return b"".join([waiting.stored.envelope for waiting in batch])
 
 
 def _signed(batch: list[Waiting[Receipt]]) -> list[Waiting[Receipt]]:
-    """Returns the batch, signed. If one cannot be signed, its caller gets the error instead."""
+    """Signs a batch and returns it, failing and dropping any invalid envelopes."""
     try:
         sign([waiting.stored for waiting in batch])
     except InvalidArgument:

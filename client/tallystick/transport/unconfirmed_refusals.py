@@ -1,8 +1,8 @@
-"""Refusals that only one node has confirmed.
+"""Errors for rejections that no second node has confirmed.
 
-A node that answers "nothing was ordered" may lie and order the envelope later: until `valid_until`,
-anybody who has the bytes can. So a refusal by one node has the type and code of the refusal, and is
-also an `OutcomeUnknown`: call `client.resolve(error)` before you pay again.
+A malicious node could report a rejection and commit the envelope later, since anyone with the bytes
+can submit it until `valid_until`. An unconfirmed rejection therefore keeps its own type and code,
+but is also an `OutcomeUnknown`. Call `client.resolve(error)` before paying again.
 """
 
 import types
@@ -15,7 +15,7 @@ _ADVICE = "Before you pay again, call resolve() with this error."
 
 
 def unsettled(error: TallystickError, stored: Sendable) -> TallystickError:
-    """Returns the same error that is also an `OutcomeUnknown`."""
+    """Returns a copy of `error` that is also an `OutcomeUnknown`."""
     if isinstance(error, OutcomeUnknown):
         return error
     both = _blank(type(error), *error.args)
@@ -34,7 +34,8 @@ def _blank(refusal: type[TallystickError], *args: object) -> TallystickError:
 
 @cache
 def _kind(refusal: type[TallystickError]) -> type[TallystickError]:
-    def reduce(error: TallystickError) -> tuple[object, ...]:  # no module has this class
+    # the class is dynamic, so pickle cannot import it
+    def reduce(error: TallystickError) -> tuple[object, ...]:
         return _blank, (refusal, *error.args), vars(error)
 
     codes = {"codes": " ".join(code.name for code in refusal.codes)}

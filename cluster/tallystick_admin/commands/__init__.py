@@ -1,4 +1,4 @@
-"""The subcommands of `tallystick` that set up and operate production nodes."""
+"""The administration commands of the `tallystick` CLI."""
 
 from typing import Final
 

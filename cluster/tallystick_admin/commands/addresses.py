@@ -1,4 +1,4 @@
-"""Where nodes listen, as people write it for `tallystick node`, and the node.toml that follows."""
+"""Parses `--host` options and writes node addresses as `node.toml` settings."""
 
 import re
 from collections.abc import Mapping, Sequence
@@ -18,14 +18,14 @@ _CLIENT_PORT, _PEER_PORT = "7401", "7501"
 
 @dataclass(frozen=True, slots=True)
 class NodeAddresses:
-    """Where a node is reached: two addresses, `host:port` each."""
+    """A node's client and peer addresses, each as `host:port`."""
 
     client: str
     peer: str
 
 
 def read_place(text: str) -> NodeAddresses | None:
-    """Returns what HOST or HOST:CLIENT_PORT:PEER_PORT means; None if it is neither."""
+    """Parses `HOST` or `HOST:CLIENT_PORT:PEER_PORT`. Returns None if it is invalid."""
     found = _PLACE.fullmatch(text)
     if found is None:
         return None
@@ -34,14 +34,12 @@ def read_place(text: str) -> NodeAddresses | None:
 
 
 def read_places(hosts: Sequence[str], nodes: Sequence[int]) -> dict[int, NodeAddresses]:
-    """Returns the places of all nodes of a genesis.
+    """Parses `RAFT_ID=HOST` options, which must cover exactly the given nodes.
 
-    Args:
-        hosts: `RAFT_ID=HOST` each, as `read_place` takes the host.
-        nodes: The Raft ids of the genesis; none if nobody knows them.
+    If `nodes` is empty, any Raft IDs are accepted.
 
     Raises:
-        InvalidArgument: A host cannot be read, or a node of the genesis has none.
+        InvalidArgument: A value is invalid, or the IDs do not match `nodes`.
     """
     places: dict[int, NodeAddresses] = {}
     for text in hosts:
@@ -63,7 +61,7 @@ def read_places(hosts: Sequence[str], nodes: Sequence[int]) -> dict[int, NodeAdd
 
 
 def settings(raft_id: int, places: Mapping[int, NodeAddresses]) -> str:
-    """Returns the text of a node's node.toml."""
+    """Returns the contents of `node.toml` for one node."""
     client, peer = (
         address.rpartition(":")[2] for address in (places[raft_id].client, places[raft_id].peer)
     )
@@ -78,7 +76,7 @@ def settings(raft_id: int, places: Mapping[int, NodeAddresses]) -> str:
 
 
 def host_of(address: str) -> str:
-    """Returns the host of `host:port`, written as TLS compares it, without the brackets of IPv6."""
+    """Returns the host of `host:port`, normalised for TLS and without IPv6 brackets."""
     host = address.rpartition(":")[0].strip("[]").lower().removesuffix(".")
     try:
         return str(ip_address(host))
@@ -87,7 +85,7 @@ def host_of(address: str) -> str:
 
 
 def is_loopback(host: str) -> bool:
-    """Whether only this machine reaches a host."""
+    """Returns whether a host is `localhost` or a loopback IP address."""
     try:
         return ip_address(host).is_loopback
     except ValueError:

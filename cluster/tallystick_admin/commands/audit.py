@@ -1,4 +1,4 @@
-"""`tallystick audit`: a whole ledger, or two, checked offline from the log."""
+"""`tallystick audit`: verifies a ledger by replaying its log."""
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
@@ -88,13 +88,13 @@ def audit_ledger(
     ] = False,
     as_json: Annotated[bool, typer.Option("--json", help="Print one JSON object.")] = False,
 ) -> None:
-    """Check every signature, root and rule of a ledger, from its log alone.
+    """Verify every signature, root hash and rule of a ledger by replaying its log.
 
-    With two ledgers, also check that all that left one through an agent arrived on the other or
-    came back. Each file of an option counts for the ledger that it is about.
+    With two ledgers, also verify that every cross-ledger payment was either delivered or returned.
+    Files passed as options are matched to their ledger automatically.
 
-    Exit code 1 if anything is wrong; the message names the first block that is, and a table lists
-    the payments.
+    Exits with code 1 if a check fails. The error names the first invalid block, and a table lists
+    any faulty payments.
     """
     given = Given(genesis or (), signed or (), members or (), restored or (), by_specification)
     if other is None:
@@ -110,7 +110,7 @@ def audit_ledger(
 
 @dataclass(frozen=True, slots=True)
 class Given:
-    """The options of `tallystick audit`; each file counts for the ledger that it is about."""
+    """The files and options passed to `tallystick audit`."""
 
     genesis: Sequence[Path] = ()
     signed: Sequence[Path] = ()
@@ -121,14 +121,14 @@ class Given:
 
 @dataclass(frozen=True, slots=True)
 class AuditedSource:
-    """A log in which every record is as the rules say.
+    """The result of auditing one ledger.
 
     Attributes:
-        source: Where it lies.
-        genesis: Of its ledger.
-        found: What the audit has seen.
-        restorations: What operators have decided.
-        given_up: Signed files that cover more than these left.
+        source: The path of the log.
+        genesis: The ledger's genesis.
+        found: The audit's statistics and final hashes.
+        restorations: The operators' restore decisions.
+        given_up: Signed files that cover records discarded by a restore.
     """
 
     source: Path
@@ -140,11 +140,9 @@ class AuditedSource:
 
 @dataclass(frozen=True, slots=True)
 class AuditedPair:
-    """Two valid logs, and the payments between them.
+    """The result of auditing two ledgers and the payments between them.
 
-    Attributes:
-        ledgers: The first and the second.
-        directions: From the first to the second, and back.
+    `directions` holds the payments from the first ledger to the second, then the reverse.
     """
 
     ledgers: tuple[AuditedSource, AuditedSource]
@@ -152,21 +150,23 @@ class AuditedPair:
 
     @property
     def faults(self) -> list[Payment]:
-        """The payments that went wrong, in either direction."""
+        """The faulty cross-ledger payments in both directions."""
         return [payment for each in self.directions for payment in each.faults]
 
 
 def audit_both(first: Path, second: Path, given: Given | None = None) -> AuditedPair:
-    """Audits two ledgers and the payments between them. Faulty payments are part of the result.
+    """Audits two ledgers and reconciles the payments between them.
+
+    Faulty payments are returned in the result and do not raise.
 
     Args:
-        first: A back-up, a stopped node's directory, or a file of `node export`.
-        second: The same of the other ledger.
-        given: Further files; an exported log needs its genesis.
+        first: A backup, a stopped node's directory, or a file from `node export`.
+        second: The same for the other ledger.
+        given: Additional files. An exported log requires its genesis.
 
     Raises:
-        CommandFailed: A log breaks the rules, or is not the one that nodes have signed.
-        InvalidArgument, ConfigurationError: A file cannot be used, or both are of one ledger.
+        CommandFailed: A log violates the rules or does not match what the nodes signed.
+        InvalidArgument, ConfigurationError: A file is invalid, or both logs are of one ledger.
     """
     given = given or Given()
     ledgers = _geneses([first, second], given.genesis)
@@ -184,9 +184,9 @@ def audit_both(first: Path, second: Path, given: Given | None = None) -> Audited
 
 
 def _geneses(sources: Sequence[Path], paths: Sequence[Path]) -> list[Genesis]:
-    """The genesis for each source: the one given for its ledger, else its own.
+    """Returns the genesis for each source, from `--genesis` or the source's directory.
 
-    A given genesis is never left unused: a source that it does not fit fails its audit.
+    Every given genesis is used, so a source that does not match it fails the audit.
     """
     for source in sources:
         if not source.exists():
@@ -211,7 +211,7 @@ def _geneses(sources: Sequence[Path], paths: Sequence[Path]) -> list[Genesis]:
 
 
 def _claimed_ledger(source: Path) -> LedgerId | None:
-    """Which ledger a source says that it is of; None if it does not say."""
+    """Returns the ledger ID that a source claims, unverified, or None if unreadable."""
     try:
         if source.is_dir():
             return Genesis.decode((source / GENESIS_FILE).read_bytes()).ledger_id
@@ -263,7 +263,7 @@ def _origin_in_signed(path: Path) -> str:
 
 @contextmanager
 def _blocks(source: Path) -> Iterator[tuple[Blocks, int | None]]:
-    """The blocks of a source, and how many at most, where that is known."""
+    """Opens the blocks of a backup, log file or node, with their count if known."""
     if is_backup(source):
         with Backup(source).log() as joined:
             yield FileBlocks(joined), None
@@ -281,10 +281,10 @@ def _blocks(source: Path) -> Iterator[tuple[Blocks, int | None]]:
 
 @contextmanager
 def open_store(directory: Path) -> Iterator[Store]:
-    """The store of a node that does not run.
+    """Opens the database of a stopped node.
 
     Raises:
-        NodeError: It cannot be opened.
+        NodeError: The database cannot be opened.
     """
     identity = NodeIdentity.load(directory, NodeConfig.load(directory).raft_id)
     store = Store.open(directory / DATABASE_DIRECTORY, identity)
@@ -295,11 +295,7 @@ def open_store(directory: Path) -> Iterator[Store]:
 
 
 def roots_of(signed: Iterable[Signed]) -> dict[int, bytes]:
-    """Roots that nodes have signed, by size.
-
-    Raises:
-        CommandFailed: Two of the files contradict each other: no log can fit both.
-    """
+    """Maps each signed log size to its root hash, raising if two roots conflict."""
     found: dict[int, Signed] = {}
     for each in signed:
         other = found.setdefault(each.size, each)
@@ -313,10 +309,10 @@ def roots_of(signed: Iterable[Signed]) -> dict[int, bytes]:
 
 
 def read_signed(paths: Iterable[Path], history: History) -> list[Signed]:
-    """Reads receipts and checkpoints that people kept.
+    """Reads and verifies signed receipts and checkpoints from files.
 
     Raises:
-        ConfigurationError: One cannot be read, or no node of this ledger has signed it.
+        ConfigurationError: A file is unreadable or not signed by this ledger's nodes.
     """
     found = []
     for path in paths:
@@ -338,10 +334,10 @@ def _parse(text: str) -> SignedReceipt | Note:
 
 
 def _restorations(path: Path, genesis: Genesis) -> tuple[Restoration, ...]:
-    """What the operators have decided, if the file is there.
+    """Reads and verifies restore decisions. Returns () if the file does not exist.
 
     Raises:
-        CommandFailed: They have not.
+        CommandFailed: The file is not a valid decision of the operators.
     """
     if not path.is_file():
         return ()

@@ -1,7 +1,7 @@
-"""What `tallystick audit A B` prints about the payments between two ledgers.
+"""Prints the result of auditing the payments between two ledgers.
 
-For each direction: a table for each agent's account, then the payments that are not finished or
-went wrong. People get the first lines of each list, programs all of them.
+Each direction has one table per relayer account, followed by the unfinished and faulty payments.
+Text output truncates each list; JSON output is complete.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -25,19 +25,19 @@ from tallystick_admin.cross_ledger_audit.reconcile import (
 from tallystick_ledger.ids import UnitId
 
 _T = TypeVar("_T", Payment, Paid)
-_MOST_LINES: Final = 20  # of one list: a busy agent has thousands under way
+_MOST_LINES: Final = 20  # per list; a busy relayer has thousands of payments in progress
 _ALWAYS_SHOWN: Final = (Verdict.ARRIVED, Verdict.CAME_BACK, Verdict.UNDER_WAY)
 
 
 def print_crossings(
     reports: Sequence[tuple[str, Report]], directions: Sequence[Direction], *, as_json: bool
 ) -> None:
-    """Prints the audits of both ledgers, and then both directions.
+    """Prints both ledgers' audit reports and the payments in each direction.
 
     Args:
-        reports: What the user calls each ledger, and its own audit.
-        directions: From the first ledger to the second, and back.
-        as_json: Whether to print one object for programs instead.
+        reports: Each ledger's display name and audit report.
+        directions: From the first ledger to the second, then the reverse.
+        as_json: Whether to print one JSON object instead.
     """
     if as_json:
         print_json(
@@ -91,7 +91,10 @@ def _summary(directions: Sequence[Direction]) -> str:
 
 
 class _Words:
-    """One direction for people; `here` and `there` are the letters of its ledgers."""
+    """Formats the cross-ledger payments of one direction as text.
+
+    `here` and `there` are the letters that label the source and destination ledgers.
+    """
 
     def __init__(self, direction: Direction, here: str, there: str) -> None:
         self._direction, self._here, self._there = direction, here, there

@@ -1,8 +1,8 @@
-"""`tallystick authority renew|add|end`: the certificates of all nodes, and who signs them.
+"""`tallystick authority`: renews TLS certificates and rotates their CA.
 
-A TLS authority is replaced in three steps, with months between them if you like: `add` has nodes
-and clients trust a second one; `renew` has that one sign the nodes' certificates; `end` has nobody
-trust the first one any more. Each step can be repeated, for nodes that did not answer.
+Rotating the CA takes three steps, which can be months apart: `add` makes nodes and clients trust a
+second CA, `renew` reissues the nodes' certificates with it, and `end` removes the first CA. Each
+step can be repeated for nodes that were unreachable.
 """
 
 import time
@@ -44,11 +44,11 @@ def renew(
         typer.Argument(help="The TLS authority that signs. Default: `authority` by the profile."),
     ] = None,
 ) -> None:
-    """Renew the certificates of all nodes, wherever they run. They go on running."""
+    """Renew the TLS certificates of all nodes remotely, without restarting them."""
     with command_errors(), options.session() as opened:
         authority = pki.read_ca(directory or opened.directory / AUTHORITY_DIRECTORY)
         nodes = _nodes(options, opened)
-        # All of them first: a node refuses a certificate of an authority that it does not know.
+        # Send the CA to all nodes first: a node rejects certificates from an unknown CA.
         _require_all(_each(nodes, lambda member: nodes.offer(member, [authority.certificate_pem])))
 
         def sign(member: Member) -> None:
@@ -68,9 +68,10 @@ def add(
         Path, typer.Argument(help="Of the new TLS authority; created if it is empty.")
     ],
 ) -> None:
-    """Have nodes and clients trust a second TLS authority, by an order of the operators.
+    """Add a certificate authority for nodes and clients to trust.
 
-    It needs version 3 of the rules. Run it again for nodes that did not answer.
+    Requires the operators' approval and rules version 3. Run it again for nodes that were
+    unreachable.
     """
     with command_errors(), options.session(sends=True) as opened:
         if not (directory / pki.CA_KEY_FILE).exists():
@@ -94,7 +95,7 @@ def end(
     options: Options,
     certificate: Annotated[Path, typer.Argument(help="The certificate of the authority: ca.pem")],
 ) -> None:
-    """Have nodes and clients no longer trust a TLS authority, by an order of the operators."""
+    """Stop trusting a certificate authority. Requires the operators' approval."""
     with command_errors(), options.session(sends=True) as opened:
         (ended,) = authorities_in(certificate.read_bytes())
         path = _ca_file(options)
@@ -118,7 +119,10 @@ def end(
 
 
 def _order(opened: Session, operation: AuthorityOperation, about: x509.Certificate) -> int:
-    """Signs an order; returns how many more operators have to. What is in force already is fine."""
+    """Proposes adding or removing a CA and returns the number of missing signatures.
+
+    Returns 0 if the change is already in effect.
+    """
     try:
         receipt = opened.client.send(Authority(operation, about.fingerprint(SHA256())))
     except RecordRefused as error:
@@ -129,7 +133,7 @@ def _order(opened: Session, operation: AuthorityOperation, about: x509.Certifica
 
 
 def _each(nodes: Nodes, work: Callable[[Member], None]) -> dict[int, str]:
-    """Does something with each node; returns what went wrong, or nothing, by Raft id."""
+    """Runs `work` on each node and returns its error message, or "", by Raft ID."""
     done = {}
     for member in nodes.members:
         try:

@@ -1,6 +1,6 @@
-"""`tallystick backup`: copies what is new in a running ledger's log, and checks it.
+"""`tallystick backup`: creates or updates a backup of the ledger's log.
 
-For cron: it exits with 0 if the back-up is whole, else with 1 and one line on standard error.
+Suitable for cron: it exits with 0 on success, or with 1 and one line on standard error.
 """
 
 from pathlib import Path
@@ -52,10 +52,10 @@ def backup(
         typer.Option(min=1, help="How many nodes must have signed the log. Default: a majority."),
     ] = None,
 ) -> None:
-    """Copy what is new in the log of a running ledger into DIRECTORY, and check it.
+    """Copy a running ledger's new log entries into DIRECTORY and verify them.
 
-    It needs an AUDIT key, and no access to the nodes' machines. The exit code is 0 if the back-up
-    is whole, up to the record that the command names; else it is 1.
+    Requires an AUDIT key, but no access to the nodes' machines. Exits with code 0 if the backup is
+    complete up to the reported record, and 1 otherwise.
     """
     if node is not None:
         options.print(_add_from(node, directory))
@@ -82,7 +82,7 @@ def backup(
 
 
 def _add_from(node: Path, directory: Path) -> Report:
-    """Adds the log of a stopped node."""
+    """Appends the log of a stopped node to the backup."""
     try:
         identity = NodeIdentity.load(node, NodeConfig.load(node).raft_id)
         found = _open(directory, identity.genesis)
@@ -109,7 +109,7 @@ def _add_from(node: Path, directory: Path) -> Report:
 
 
 def _open(directory: Path, genesis: Genesis) -> Backup:
-    """The back-up in a directory, which is begun if there is none."""
+    """Opens or creates a backup directory, and checks that it is for this ledger."""
     try:
         if (directory / CONTENTS_FILE).exists():
             found = Backup(directory)
@@ -141,7 +141,7 @@ def _whole(found: Backup) -> str:
 
 
 def facts_of(found: Backup) -> tuple[dict[str, object], list[tuple[str, str]]]:
-    """What a back-up has, for programs and for people."""
+    """Describes a backup, as JSON data and as report lines."""
     contents, keys = found.contents, found.private_keys()
     data: dict[str, object] = {
         "ledger_id": found.genesis.ledger_id.hex(),

@@ -1,4 +1,4 @@
-"""`tallystick genesis`: makes and shows genesis files."""
+"""`tallystick genesis`: creates and inspects a ledger's genesis file."""
 
 import os
 from collections.abc import Sequence
@@ -34,7 +34,7 @@ _ORIGIN = "tallystick.local/ledger"
 
 
 class Template(StrEnum):
-    """The purpose of a new ledger."""
+    """The templates accepted by `genesis new --template`."""
 
     MARKETPLACE = "marketplace"
 
@@ -83,7 +83,7 @@ def new(
     rules: RulesOption = None,
     as_json: _Json = False,
 ) -> None:
-    """Make a genesis file. Its hash is the new ledger's id."""
+    """Create the genesis file of a new ledger. Its hash becomes the ledger's ID."""
     terms = Terms(
         origin=origin,
         operators=tuple(_operator(each) for each in operator or ()),
@@ -112,7 +112,7 @@ def new(
 def show(
     path: Annotated[Path, typer.Argument(help="A genesis file.")], as_json: _Json = False
 ) -> None:
-    """Show what is in a genesis file."""
+    """Show the contents of a genesis file and its ledger ID."""
     _report(path, read_genesis(path)).print(as_json=as_json)
 
 
@@ -123,7 +123,7 @@ def policy(
         int | None, typer.Option(min=1, help="Number of nodes that must cosign. Default: all.")
     ] = None,
 ) -> None:
-    """Print the C2SP tlog-policy of a ledger's nodes, for other verifiers of receipts."""
+    """Print the ledger's C2SP tlog-policy, for third-party receipt verifiers."""
     genesis = read_genesis(path)
     count = len(Membership.from_genesis(genesis).members)
     if quorum is not None and quorum > count:
@@ -188,7 +188,7 @@ def _make(terms: Terms, nodes: Sequence[str]) -> Genesis:
 
 
 def _make_cluster(directory: Path, terms: Terms) -> Genesis:
-    """Three nodes on this machine, not started yet, with the profile for their operator."""
+    """Creates a local three-node cluster, without starting it, and returns its genesis."""
     try:
         from tallystick_cluster.commands.cluster import make_cluster  # noqa: PLC0415 - an extra
     except ModuleNotFoundError as error:
@@ -220,7 +220,7 @@ def _operator(text: str) -> PublicKey:
         try:
             return PublicKey(bytes.fromhex(text.strip()))
         except ValueError:
-            pass  # a file with a long name
+            pass  # not hex, so treat it as a file name
     return read_key_file(Path(text)).key.public_key
 
 

@@ -1,8 +1,8 @@
-"""`tallystick node invite`, `join`, `admit` and `remove`: nodes of other machines come and go.
+"""The `node invite`, `join`, `admit` and `remove` commands for membership changes.
 
-One file goes from an operator to whoever runs the new node, back, and back again
-(tallystick_node/admin/join.py). What others may have written into it is checked before an operator
-signs: the order, the fingerprint, and the names for which the node wants a certificate.
+One file travels from an operator to the new node's administrator, back to the operator, and back
+again (tallystick_node/admin/join.py). Because others could tamper with it, the membership record,
+the fingerprint and the requested certificate names are checked before an operator signs.
 """
 
 import os
@@ -69,9 +69,10 @@ def invite(
         ),
     ] = None,
 ) -> None:
-    """Write an invitation for a node on another machine, which joins with `node join`.
+    """Write an invitation for a new node, to be used with `node join`.
 
-    It promises nothing: the node joins once operators have signed its keys, with `node admit`.
+    The invitation grants nothing by itself: the node joins only after operators approve its keys
+    with `node admit`.
     """
     with command_errors(file), options.session() as opened:
         genesis, authorities, membership = ledger_of(options, opened)
@@ -100,10 +101,10 @@ def join(
     ],
     as_json: Annotated[bool, typer.Option("--json", help="Print one JSON object.")] = False,
 ) -> None:
-    """Make a node that joins a running ledger, with keys of its own.
+    """Create a new node, with its own keys, from an invitation to a running ledger.
 
-    Send the file that it writes to an operator, put the one that comes back in its place, and start
-    the node.
+    Send the resulting join file to an operator, replace it with the approved file that you get
+    back, and start the node.
     """
     with command_errors(invitation):
         found, place = _read(invitation), read_place(host)
@@ -145,11 +146,12 @@ def admit(
         typer.Option(help="The node that gets new keys, if it belongs to the ledger already."),
     ] = None,
 ) -> None:
-    """Sign, as an operator, that a node joins or gets new keys. Then send the file back.
+    """Approve a new node, or a node's new keys, as an operator.
 
-    The file has the node's certificate by then.
+    The command adds the node's certificate to the file, which you then send back.
 
-    Where several operators decide, the others run this too, or `tallystick proposal sign`.
+    If several operators must approve, the others also run this command, or `tallystick proposal
+    sign`.
     """
     found, missing = sign(options, file, fingerprint, authority, rekey=rekey)
     addresses = found.details.addresses
@@ -164,7 +166,7 @@ def admit(
 def remove(
     options: Options, raft_id: Annotated[int, typer.Argument(min=1, max=MAX_RAFT_ID)]
 ) -> None:
-    """Order that a node leaves the ledger for good. It ends by itself."""
+    """Permanently remove a node from the cluster. The node then shuts itself down."""
     with options.session(sends=True) as opened:
         receipt = opened.client.send(Node(NodeOperation.REMOVE, raft_id))
     options.signed(receipt, f"Node {raft_id} leaves the ledger, and then ends.", raft_id=raft_id)
@@ -178,20 +180,20 @@ def sign(
     *,
     rekey: int | None = None,
 ) -> tuple[JoinFile, int]:
-    """Signs the order in a file, and writes the certificate into it.
+    """Signs the membership change in a join file and adds the node's certificate.
 
     Args:
-        options: Of the command.
-        file: Which.
-        fingerprint: Of the order, as the node's provider told it.
-        authority: Directory of the TLS authority; None for that beside the profile.
-        rekey: The node that is to get new keys; None for a new node.
+        options: The command's options.
+        file: The join file.
+        fingerprint: The fingerprint received from the node's administrator.
+        authority: The CA directory. Defaults to the one next to the profile.
+        rekey: The Raft ID of the node that gets new keys, or None for a new node.
 
     Returns:
-        What the file says, and how many more operators have to sign.
+        The parsed file, and the number of operator signatures still missing.
 
     Raises:
-        CommandFailed, TallystickError: Nothing was signed; says why.
+        CommandFailed, TallystickError: Nothing was signed.
     """
     with command_errors(file), options.session(sends=True) as opened:
         found = _read(file)
@@ -211,13 +213,9 @@ def sign(
 def make_keys(
     file: JoinFile, directory: Path, place: NodeAddresses, operation: NodeOperation
 ) -> JoinFile:
-    """Makes the keys of a node; returns what operators have to sign.
+    """Creates a node's keys and returns the join file with its membership record.
 
-    Args:
-        file: Says which ledger and node.
-        directory: Gets `identity/`.
-        place: Where the node is reached.
-        operation: INVITE for a new node, else CHANGE.
+    The keys go to `identity/` in `directory`. `operation` is INVITE for a new node, or else CHANGE.
     """
     credentials = pki.ask_for_certificate(
         file.raft_id, authorities=file.authorities, now_ns=time.time_ns()
@@ -245,7 +243,7 @@ def make_keys(
 
 
 def _make(invitation: JoinFile, directory: Path, place: NodeAddresses) -> JoinFile:
-    """Makes the directory of a new node; returns what operators have to sign."""
+    """Initialises a new node's directory and returns its completed join file."""
     genesis, raft_id = invitation.genesis, invitation.raft_id
     places = {raft_id: place}
     for each in Membership.from_rows(genesis, invitation.nodes).peers(raft_id).values():
@@ -261,10 +259,10 @@ def _make(invitation: JoinFile, directory: Path, place: NodeAddresses) -> JoinFi
 def _check(
     joining: JoinFile, fingerprint: str, membership: Membership, rekey: int | None = None
 ) -> None:
-    """Finds out whether an operator can sign this without a look at the bytes.
+    """Validates a join file's fingerprint, keys, Raft ID and addresses.
 
     Raises:
-        JoiningError: It is not what the provider made, or wants what belongs to other nodes.
+        JoiningError: The file was altered, or claims another node's ID or address.
     """
     details, typed = joining.details, fingerprint.strip().lower()
     if len(typed) < FEWEST_DIGITS or not joining.fingerprint.startswith(typed):
@@ -304,7 +302,7 @@ def _check(
 
 
 def _certify(joining: JoinFile, directory: Path, authorities: bytes) -> bytes:
-    """Returns the node's certificate, signed by the authority if it is not yet."""
+    """Returns a CA-signed certificate for the joining node, issuing one if needed."""
     if is_good_certificate(
         joining.certificate, joining.details.keys.transport_identity, authorities
     ):
@@ -328,7 +326,7 @@ def _certify(joining: JoinFile, directory: Path, authorities: bytes) -> bytes:
 
 
 def _order(opened: Session, joining: JoinFile, membership: Membership) -> Receipt | None:
-    """Signs the order; None if it has taken effect already."""
+    """Submits the membership change, or returns None if it has already taken effect."""
     known, keys = membership.known.get(joining.raft_id), joining.details.keys
     if known is not None and keys.transport_identity in {
         known.transport_identity,
@@ -343,7 +341,7 @@ def _order(opened: Session, joining: JoinFile, membership: Membership) -> Receip
 
 
 def ledger_of(options: Options, opened: Session) -> tuple[Genesis, bytes, Membership]:
-    """Returns genesis, TLS authorities and present nodes of the profile's ledger."""
+    """Returns the ledger's genesis, CA certificates and verified membership."""
     genesis, authorities = opened.client.genesis, load_profile(options.profile).trusted()
     if genesis is None or authorities is None:
         raise ConfigurationError(

@@ -1,8 +1,8 @@
-"""`tallystick node meet`: a node was away while all others that it knows were replaced.
+"""`tallystick node meet`: gives a stopped node the cluster's current membership.
 
-It finds nobody then, and the new ones do not look for it in vain: they know it. So it only has to
-hear who they are. Nobody can change by that what the node's own log says of a node
-(tallystick_node/peers/connections.py).
+This is needed if all peers that a node knew were replaced while it was offline. The new nodes
+already know it, so it only needs to learn their identities. This cannot override what the node's
+own log says about a member (tallystick_node/peers/connections.py).
 """
 
 from pathlib import Path
@@ -23,7 +23,7 @@ def meet(
     options: Options,
     directory: Annotated[Path, typer.Argument(help="The directory of a stopped node.")],
 ) -> None:
-    """Tell a node that was away who the nodes of the ledger are, if it finds none of them."""
+    """Give a stopped node the current membership, if all its known peers are gone."""
     with command_errors(directory), options.session() as opened:
         genesis, _, membership = ledger_of(options, opened)
         identity = NodeIdentity.load(directory, NodeConfig.load(directory).raft_id)

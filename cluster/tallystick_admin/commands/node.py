@@ -1,10 +1,9 @@
-"""`tallystick node`: a node's keys, its directory, its process.
+"""`tallystick node`: commands that set up, run and repair a node.
 
-A genesis names the keys of all its nodes, so a node is made in three steps: `node keys` makes its
-keys and prints its line for `genesis new`; `node init` takes the finished genesis; `node run` runs.
-`node invite`, `join` and `admit` add one to a ledger that runs (join.py). `node renew` renews its
-certificate; `node repair` puts back what a disk has damaged; `node export` writes the log into a
-file.
+The genesis lists the keys of all initial nodes, so setup takes three steps: `node keys` generates
+the keys and prints the entry for `genesis new`, `node init` installs the finished genesis, and
+`node run` starts the node. `node invite`, `join` and `admit` add a node to a running ledger
+(join.py).
 """
 
 import asyncio
@@ -52,7 +51,7 @@ _Json = Annotated[bool, typer.Option("--json", help="Print one JSON object.")]
 _Directory = Annotated[Path, typer.Argument(help="The node's directory.")]
 _RaftId = Annotated[int, typer.Option("--raft-id", min=1, max=65_535, help="The node's Raft id.")]
 _NO_NEW_NODES = "Others join later, with an invitation: `tallystick node join`."
-# Most entries that are listed one by one.
+# Maximum number of repaired entries to list individually.
 _SHOWN = 10
 
 
@@ -69,7 +68,7 @@ def keys(
     ] = None,
     as_json: _Json = False,
 ) -> None:
-    """Make a node's keys and certificate, and print the line that `genesis new` needs."""
+    """Generate a node's keys and TLS certificate, and print its genesis entry."""
     try:
         if (authority / pki.CA_KEY_FILE).exists():
             ca = pki.read_ca(authority)
@@ -108,9 +107,9 @@ def renew(
     ] = None,
     as_json: _Json = False,
 ) -> None:
-    """Renew the TLS certificates of nodes, for the keys that they have.
+    """Renew the TLS certificate files of nodes, keeping their keys.
 
-    A running node uses the new file by itself.
+    A running node reloads the new file automatically.
     """
     if host and len(nodes) > 1:
         raise InvalidArgument("--host is for one node.", advice="Renew each node by itself.")
@@ -154,7 +153,7 @@ def init(
     ] = None,
     as_json: _Json = False,
 ) -> None:
-    """Turn a directory with a node's keys into that node."""
+    """Initialise a node from the genesis file, in the directory that holds its keys."""
     try:
         content = genesis.read_bytes()
         places = read_places(host, _nodes_of(content)) if host else {}
@@ -180,7 +179,10 @@ def init(
 
 
 def _nodes_of(content: bytes) -> list[int]:
-    """The Raft ids of a genesis; none for other files, which `initialise` rejects with a reason."""
+    """Returns the Raft IDs in a genesis file, or [] if it is invalid.
+
+    `initialise` reports the reason for an invalid file.
+    """
     try:
         return list(Membership.from_genesis(Genesis.decode(content)).members)
     except LedgerError:
@@ -192,7 +194,7 @@ app.command()(unit)
 
 @app.command()
 def run(directory: _Directory) -> None:
-    """Run a node until SIGTERM or SIGINT."""
+    """Run a node in the foreground until SIGTERM or SIGINT."""
     restart_with_environment()
     try:
         run_node(directory)
@@ -208,7 +210,7 @@ app.command()(approve)
 
 @app.command("repair")
 def repair_log(directory: _Directory, as_json: _Json = False) -> None:
-    """Check a stopped node's log, and replace damaged entries with those of other nodes."""
+    """Repair corrupt entries in a stopped node's log by copying them from other nodes."""
     try:
         config = NodeConfig.load(directory)
         identity = NodeIdentity.load(directory, config.raft_id)
@@ -237,7 +239,7 @@ def export(
     ],
     as_json: _Json = False,
 ) -> None:
-    """Write a stopped node's log into one file, for `tallystick audit` elsewhere."""
+    """Export a stopped node's log to one file, for use with `tallystick audit`."""
     try:
         with open_store(directory) as store:
             blocks = write_log(NodeBlocks(store), file)

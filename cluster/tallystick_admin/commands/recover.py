@@ -1,7 +1,7 @@
-"""`tallystick node recover` and `approve`: a node comes back whose disk is lost.
+"""The `node recover` and `node approve` commands for a node that lost its data.
 
-With a cluster on this machine, `recover` does everything. Else it writes what the operators have to
-sign, and goes on when it is called again with the signed file.
+For a local cluster, `recover` does everything. Otherwise it writes a file for the operators to
+sign, and continues when it is run again with the signed file.
 """
 
 import asyncio
@@ -60,9 +60,10 @@ def recover(
     key: _Key = None,
     as_json: _Json = False,
 ) -> None:
-    """Bring a node back whose disk is lost, under its own id, with the keys that were kept.
+    """Recover a node that lost its disk, using its key backup and the same Raft ID.
 
-    All other nodes have to run. An operator has to sign.
+    Requires an operator's signature. All other nodes must be running, except those given with
+    --lost.
     """
     began_s = time.monotonic()
     copy = kept or keep_of(directory)
@@ -114,7 +115,7 @@ def approve(
     key: Annotated[Path, typer.Option("--key", help="The operator's key file.")],
     as_json: _Json = False,
 ) -> None:
-    """Sign, as an operator, that a node may come back with an empty directory."""
+    """Approve the recovery of a node that lost its data, as an operator."""
     signed = _read(file).signed_by(read_key_file(key).key)
     try:
         write_text(file, signed.text)
@@ -139,7 +140,7 @@ async def _come_back(
     lost: frozenset[int],
     operator: SigningKey | None,
 ) -> int:
-    """Makes the node's directory; returns how many operators have to sign before that."""
+    """Runs node recovery and returns the number of operator signatures still missing."""
     identity = await asyncio.to_thread(begin, directory, copy, config.raft_id)
     ask_among, read = partial(ask_by_tls, identity), partial(config.membership, identity.genesis)
     membership = await find_nodes(read(identity.nodes), config.raft_id, ask_among, read)
@@ -188,7 +189,7 @@ def _read(path: Path) -> SignedRecovery:
 
 
 def _catch_up(layout: ClusterLayout, raft_id: int) -> "CaughtUp":
-    """Starts a node, and shows how it catches up; returns when it votes."""
+    """Starts a local cluster's recovered node and shows its catch-up progress."""
     try:
         from tallystick_admin.catch_up import catch_up  # noqa: PLC0415 - of another extra
     except ModuleNotFoundError as error:

@@ -1,7 +1,7 @@
-"""`tallystick node rekey`: new keys for a node that runs, signed by the operators.
+"""`tallystick node rekey`: rotates a node's keys.
 
-With a cluster on this machine, the command does everything. Else an operator gets the file that it
-writes, as when a node joins (join.py).
+For a local cluster, the command does everything. Otherwise it writes a file for an operator to
+approve, as when a node joins (join.py).
 """
 
 import shutil
@@ -35,9 +35,9 @@ def rekey(
     directory: Annotated[Path, typer.Argument(help="The node's directory.")],
     as_json: Annotated[bool, typer.Option("--json", help="Print one JSON object.")] = False,
 ) -> None:
-    """Give a node new keys, because the old ones were stolen or are too old. It may run.
+    """Replace a node's keys, for example after a compromise. The node can stay running.
 
-    Send the file that it writes to an operator, and put the one that comes back in its place.
+    Send the resulting file to an operator, and replace it with the approved file that you get back.
     """
     layout = ClusterLayout.around(directory)
     path = directory / NEXT_DIRECTORY / JOINING_FILE
@@ -61,14 +61,14 @@ def rekey(
 
 
 def _make(directory: Path) -> JoinFile:
-    """Makes the keys, unless some wait already; returns what operators have to sign."""
+    """Creates the node's next keys and join file, or reuses the pending ones."""
     config = NodeConfig.load(directory)
     identity = NodeIdentity.load(directory, config.raft_id)
     path = directory / NEXT_DIRECTORY / JOINING_FILE
     if path.exists():
         return JoinFile.parse(path.read_text(encoding="utf-8", errors="replace"))
     if path.parent.exists():
-        shutil.rmtree(path.parent)  # the command was interrupted
+        shutil.rmtree(path.parent)  # left over from an interrupted run
     own = config.nodes[config.raft_id]
     until_ns = time.time_ns() + VALID_NS
     file = JoinFile(identity.genesis, config.raft_id, until_ns, b"", identity.ca_pem)
@@ -78,7 +78,7 @@ def _make(directory: Path) -> JoinFile:
 
 
 def _await(layout: ClusterLayout, raft_id: int, path: Path) -> bool:
-    """Returns once the node has taken its keys and answers; False if it does not run."""
+    """Waits for a node to switch to its new keys. Returns False if it is not running."""
     try:
         from tallystick_cluster.manage import (  # noqa: PLC0415 - of another extra
             process_of,

@@ -1,7 +1,8 @@
-"""`tallystick restore`: checks a back-up, says what it lacks, and makes nodes from it.
+"""`tallystick restore`: verifies a backup and rebuilds nodes from it.
 
-Three steps, each with the whole check before it: look; decide, as operators; make the nodes. The
-decision lies in the back-up (`RESTORED`), so that every machine begins with the same one.
+A restore has three steps, and each one verifies the whole backup first: inspect it, have the
+operators sign a restore decision, and rebuild the nodes. The decision is stored in the backup
+(`RESTORED`), so that every machine starts from the same one.
 """
 
 import sys
@@ -95,9 +96,10 @@ def restore(
         bool, typer.Option("--yes", "-y", help="Do not ask before the rest is given up.")
     ] = False,
 ) -> None:
-    """Check a back-up completely, and say what it lacks. Without NODES and --decide that is all.
+    """Verify a backup and report missing records, or restore the ledger from it.
 
-    The exit code is 1 if anything in the back-up is wrong.
+    Without NODE and --decide, the command only verifies. Exits with code 1 if the backup is
+    invalid.
     """
     try:
         found = Backup(directory)
@@ -133,10 +135,10 @@ def _texts(notes: Sequence[Note]) -> list[Restoration]:
 
 
 def _check(found: Backup, genesis: Genesis, shown: Sequence[Signed]) -> Audited:
-    """Reads everything back, and applies all of it; returns what that has shown.
+    """Audits the backup against its own checkpoint and the given signed files.
 
     Raises:
-        NodeError: Something is wrong.
+        NodeError: The backup is corrupt or violates the rules.
     """
     size = found.contents.tree.size
     endorsed = found.signed(genesis)
@@ -159,7 +161,7 @@ def _check(found: Backup, genesis: Genesis, shown: Sequence[Signed]) -> Audited:
 def _survey(
     found: Backup, lost: Sequence[Signed]
 ) -> tuple[dict[str, object], list[tuple[str, str]]]:
-    """What the back-up has and lacks."""
+    """Describes the backup and the signed records that it lacks."""
     data, facts = facts_of(found)
     size, last = found.contents.tree.size, found.contents.next_sequence - 1
     data["missing"] = [
@@ -178,7 +180,7 @@ def _survey(
 
 
 def _state(found: Backup, notes: Sequence[Note], audited: Audited) -> str:
-    """Says how far a decision is."""
+    """Describes the state of the restore decision and the next step."""
     last = found.contents.next_sequence - 1
     if not notes or not _is_here(found, notes[-1]):
         return f"The back-up is whole up to record {last:,}. Nothing was restored."
@@ -188,7 +190,7 @@ def _state(found: Backup, notes: Sequence[Note], audited: Audited) -> str:
 
 
 def _awaited(found: Backup, note: Note, audited: Audited) -> str:
-    """Says who has to sign a restoration yet; nothing if it is decided."""
+    """Describes the signatures that a restore decision still needs, or returns ""."""
     decision, membership = (
         restoration.check(note, found.genesis),
         found.contents.membership(found.genesis),
@@ -198,19 +200,19 @@ def _awaited(found: Backup, note: Note, audited: Audited) -> str:
 
 
 def _is_here(found: Backup, note: Note) -> bool:
-    """Whether a restoration is about the very end of this back-up."""
+    """Returns whether a restore decision refers to the current end of the backup."""
     decided, tree = Restoration.parse(note.text), found.contents.tree
     return (decided.size, decided.root) == (tree.size, tree.root())
 
 
 def _is_open(found: Backup, note: Note) -> bool:
-    """Whether nodes may still begin at the end of this back-up by a restoration."""
+    """Returns whether a restore decision matches the backup and has not expired."""
     decided_ns = Restoration.parse(note.text).time_ns
     return _is_here(found, note) and time.time_ns() - decided_ns <= VALID_NS
 
 
 def _standing(found: Backup) -> tuple[Note, ...]:
-    """Returns the ledger's restorations, without one that will never be decided."""
+    """Returns the restore decisions, without a stale and incompletely signed last one."""
     notes = found.restorations
     is_dead = (
         notes
@@ -228,11 +230,11 @@ def _confirm(
     is_sure: bool,
     as_json: bool,
 ) -> None:
-    """Asks whether the rest of the ledger is to be given up.
+    """Asks the operator to confirm the data loss, unless `--yes` was given.
 
     Raises:
-        InvalidArgument: Nobody can be asked, and nobody has said yes before.
-        typer.Abort: The answer is no.
+        InvalidArgument: There is no terminal to ask on, and `--yes` was not given.
+        typer.Abort: The operator declined.
     """
     if is_sure:
         return
@@ -251,7 +253,7 @@ def _confirm(
 
 
 def _decide(found: Backup, sign: Callable[[str], Note], at_ns: int) -> tuple[Note, ...]:
-    """Has it signed that the ledger goes on from here; returns all restorations."""
+    """Signs the pending restore decision, or a new one, and saves it in the backup."""
     notes = _standing(found)
     if notes and _is_open(found, notes[-1]):
         *before, pending = notes
@@ -274,11 +276,11 @@ def _decide(found: Backup, sign: Callable[[str], Note], at_ns: int) -> tuple[Not
 def _operator(
     found: Backup, operators: frozenset[PublicKey], options: Options
 ) -> Callable[[str], Note]:
-    """Signs as an operator.
+    """Checks the operator's key and returns a function that signs restore decisions.
 
     Raises:
-        ConfigurationError: There is no key.
-        InvalidArgument: A majority of the nodes answers, or the key is none of an operator.
+        ConfigurationError: No key was given.
+        InvalidArgument: The key is not an operator's, or a majority of the nodes is running.
     """
     path = None if options.key is None else find_key(options.key, options.profile)
     if path is None:
@@ -293,13 +295,13 @@ def _operator(
 
 
 def _require_dead(found: Backup, key: SigningKey, profile: Path | None) -> None:
-    """Requires that the ledger does not live, as far as the profile shows."""
+    """Raises `InvalidArgument` if a majority of the ledger's nodes is still running."""
     try:
         with Client.from_profile(profile, key=Signer(key, PrincipalId(NO_ID))) as client:
             answering = client.rules(deadline_s=_ANSWER_WITHIN_S).nodes
             is_it = client.ledger_id == found.genesis.ledger_id
     except TallystickError:
-        return  # no profile, or nobody answers
+        return  # no profile, or no node is reachable
     if is_it and len(answering) >= Membership.from_genesis(found.genesis).majority:
         raise InvalidArgument(
             f"{counted(len(answering), 'node')} of this ledger answer: it lives.",
@@ -309,7 +311,10 @@ def _require_dead(found: Backup, key: SigningKey, profile: Path | None) -> None:
 
 
 def _require_decided(found: Backup, notes: Sequence[Note], audited: Audited) -> None:
-    """Requires that those who decide today want the ledger to go on from here."""
+    """Raises `InvalidArgument` unless a current, fully signed restore decision exists.
+
+    Only the signatures of current operators count.
+    """
     if not notes or not _is_here(found, notes[-1]):
         raise InvalidArgument(
             "Nobody has decided that the ledger goes on from this back-up.",
@@ -330,7 +335,10 @@ def _require_decided(found: Backup, notes: Sequence[Note], audited: Audited) -> 
 
 
 def _make(found: Backup, notes: Sequence[Note], directories: Sequence[Path]) -> None:
-    """Makes nodes, or none if one of them cannot be made."""
+    """Rebuilds each node directory from the backup.
+
+    All directories are checked first, so that none is written if one is unusable.
+    """
     for directory in directories:
         if (copy := keep_of(directory)).is_dir():
             put_back(copy, directory)

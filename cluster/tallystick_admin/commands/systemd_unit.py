@@ -1,4 +1,4 @@
-"""`tallystick node unit`: a node as a service of systemd."""
+"""`tallystick node unit`: generates a systemd unit for a node."""
 
 import sys
 from pathlib import Path
@@ -12,7 +12,7 @@ from tallystick_node.errors import NodeError
 from tallystick_node.fatal_errors import ExitCode
 from tallystick_node.limits import MAX_CONNECTIONS, OWN_FILES
 
-# A clean stop may write a checkpoint of millions of accounts.
+# A clean shutdown may write a snapshot of millions of accounts.
 STOP_S: Final = 90
 
 _UNIT: Final = """\
@@ -47,7 +47,7 @@ def unit(
         str | None, typer.Option(help="Who runs the node. Default: the directory's owner.")
     ] = None,
 ) -> None:
-    """Print a unit file with which systemd runs a node."""
+    """Print a systemd unit file that runs a node."""
     try:
         config = NodeConfig.load(directory)
         owner = user or directory.owner()
@@ -69,6 +69,6 @@ def unit(
 
 
 def _quoted(path: Path) -> str:
-    """A path as systemd reads it: see systemd.syntax(7) and systemd.unit(5)."""
+    """Quotes a path for a unit file. See systemd.syntax(7) and systemd.unit(5)."""
     text = str(path).replace("\\", "\\\\").replace('"', '\\"').replace("%", "%%")
     return f'"{text}"'

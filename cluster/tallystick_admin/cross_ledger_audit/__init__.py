@@ -1,1 +1,1 @@
-"""The audit of payments between two ledgers: `extract` reads each log, `judge` compares them."""
+"""Reconciles the cross-ledger payments between two ledgers."""

@@ -1,10 +1,9 @@
-"""What one log says about payments between ledgers, collected while an audit applies it.
+"""Extracts the data for a cross-ledger audit while a log is replayed.
 
-Theory of operation. `Extract.add` gets each block with the results and effects that the audit has
-computed itself. It keeps the holds that have a destination and how they ended, who owns which
-account in which unit, and what was refunded. Any transfer with a reference may turn out to pay a
-hold of the other ledger, and a log may have many millions. So those go to a file, and only the
-other log decides which of them are read.
+`Extract.add` receives each block with the results and effects that the audit computed. It keeps the
+holds that have a destination and their outcomes, each account's owner and unit, and refunds. Any
+transfer with a reference could pay a hold on the other ledger, and there can be millions, so
+transfers are spooled to a file and filtered once the other log is known.
 """
 
 import struct
@@ -42,34 +41,34 @@ from tallystick_ledger.records import (
 from tallystick_ledger.results import OK_RESULT, Cause
 from tallystick_ledger.state_rows import HoldStatus
 
-_HEAD: Final = struct.Struct("<H2xH2x16s")  # kind, CONTs; the hold of a CAPTURE or RELEASE
+_HEAD: Final = struct.Struct("<H2xH2x16s")  # kind, CONT count; hold ID of a CAPTURE or RELEASE
 _CITED: Final = struct.Struct("<8xQ")
 _EFFECT: Final = struct.Struct("<H2xI32x16s16s56x")  # cause, record index; amount; origin
-_ENVELOPE: Final = struct.Struct("<32x16s")  # of `Applied.envelopes`: the signer's principal
-_FILED: Final = struct.Struct("<QQI")  # sequence number, time, bytes of the transfer behind
+_ENVELOPE: Final = struct.Struct("<32x16s")  # the signer's principal in `Applied.envelopes`
+_FILED: Final = struct.Struct("<QQI")  # sequence number, time, size of the transfer that follows
 _REFERENCE: Final = Transfer.LAYOUT.slice_of("reference")
-_DESTINATION: Final = slice(80, 112)  # of a FLAT RESERVE
+_DESTINATION: Final = slice(80, 112)  # in a FLAT RESERVE record
 _GIVING_BACK: Final = frozenset({Cause.REFUND, Cause.DISPUTE, Cause.REPRICE})
 
 
 @dataclass(slots=True)
 class Held:
-    """A hold with a destination.
+    """A hold that funds a cross-ledger payment, and its final state.
 
     Attributes:
-        hold: Its id.
-        sequence: Of its RESERVE.
-        timestamp_ns: Likewise.
-        payer_account: Who pays.
-        agent_account: Whom the hold is for.
-        maximum: What it holds, in the smallest steps of the payer's unit.
-        expires_at_ns: When it returns by itself.
-        destination: Whom the payer wants to pay, and how much.
-        status: At the end of the log.
-        ended_at: Sequence number of its CAPTURE or RELEASE; 0 without one.
-        charged: What the capture took.
+        hold: The hold ID.
+        sequence: The sequence number of the RESERVE record.
+        timestamp_ns: The time of the RESERVE record.
+        payer_account: The payer's account.
+        agent_account: The relayer's account.
+        maximum: The amount held, in the payer's minor units.
+        expires_at_ns: When the hold expires.
+        destination: The remote payee and the amount to deliver.
+        status: The hold's status at the end of the log.
+        ended_at: The sequence number of the CAPTURE or RELEASE, or 0.
+        charged: The amount captured.
         delivered: The sequence number on the other ledger that the capture cites.
-        reason: That of its RELEASE.
+        reason: The reason code of the RELEASE.
     """
 
     hold: HoldId
@@ -88,14 +87,14 @@ class Held:
 
 
 class Opened(NamedTuple):
-    """Whose an account is, and what it counts."""
+    """An account's owner and unit."""
 
     owner: PrincipalId
     unit: UnitId
 
 
 class Filed(NamedTuple):
-    """A transfer that succeeded and has a reference."""
+    """An encoded transfer with a reference, as spooled to the temporary file."""
 
     sequence: int
     timestamp_ns: int
@@ -103,29 +102,24 @@ class Filed(NamedTuple):
 
     @property
     def hold(self) -> HoldId:
-        """Its reference, read as the id of a hold."""
+        """The transfer's reference, interpreted as a hold ID."""
         return HoldId(self.record[_REFERENCE])
 
 
 class Extract:
-    """One ledger's side of all payments between it and others.
+    """The holds, accounts, units and transfers of one ledger that the audit needs.
 
     Attributes:
-        ledger_id: Which ledger.
-        last_sequence: Where its log ends.
-        holds: Those with a destination, in the order of the log.
-        accounts: All but those of grants, which no transfer or hold can name.
-        units: Symbol and decimal places of each.
-        refunded: What went back, by the sequence number of the record that had paid it.
+        ledger_id: The ledger's ID.
+        last_sequence: The sequence number of the last record in the log.
+        holds: The holds that have a destination, in log order.
+        accounts: All accounts except grant accounts, which transfers and holds cannot use.
+        units: Each unit's symbol and decimal places.
+        refunded: The amounts refunded, by the sequence number of the original payment.
     """
 
     def __init__(self, ledger_id: LedgerId, file: IO[bytes]) -> None:
-        """Begins before the first block.
-
-        Args:
-            ledger_id: Which ledger.
-            file: An empty temporary one, for the transfers.
-        """
+        """Creates an empty extract that spools transfers to an empty temporary `file`."""
         self.ledger_id = ledger_id
         self.last_sequence = 0
         self.holds: dict[HoldId, Held] = {}
@@ -135,7 +129,7 @@ class Extract:
         self._file = file
 
     def add(self, block: bytes, applied: Applied) -> None:
-        """Reads the next block."""
+        """Adds the successful records and effects of one executed block."""
         results, effects = applied.results, memoryview(applied.effects)
         first, place = applied.first_sequence, 0
         for envelope, (principal,), (effect_count,) in zip(
@@ -155,7 +149,10 @@ class Extract:
         self.last_sequence = first + place - 1
 
     def transfers(self) -> Iterator[Filed]:
-        """Yields the transfers with a reference, in order. Call it after the last block."""
+        """Yields the transfers that have a reference, in log order.
+
+        Call this only after the last block was added.
+        """
         self._file.seek(0)
         while head := self._file.read(_FILED.size):
             sequence, timestamp_ns, size = _FILED.unpack(head)
@@ -164,7 +161,7 @@ class Extract:
     def _record(
         self, envelope: Envelope, signer: PrincipalId, index: int, sequence: int, at_ns: int
     ) -> None:
-        """Notes a record that succeeded."""
+        """Processes one successfully executed record."""
         records, start = envelope.records, index * RECORD_BYTES
         kind, cont_count, hold = _HEAD.unpack_from(records, start)
         data = bytes(records[start : start + RECORD_BYTES * (1 + cont_count)])
@@ -207,9 +204,13 @@ class Extract:
 
 
 def _end(held: Held, record: Capture | Release, sequence: int) -> None:
-    """The first record decides: a hold that paid a part without a delivery never gets one."""
+    """Updates a hold's state for a capture or release.
+
+    The first such record determines the outcome: a hold that was partly captured without a delivery
+    never gets one.
+    """
     if isinstance(record, Capture):
-        held.charged = record.amount  # cumulative; a repeated capture has the same
+        held.charged = record.amount  # cumulative, so a repeated capture has the same amount
     if held.status is not HoldStatus.OPEN:
         return
     held.ended_at = sequence

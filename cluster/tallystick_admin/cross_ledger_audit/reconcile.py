@@ -1,21 +1,21 @@
-"""Compares two logs: all that left one ledger through an agent arrived on the other, or came back.
+"""Matches the holds on one ledger with the transfers on another.
 
-Theory of operation. A hold *here* has a destination *there*. The transfers there that have the
-hold's id as their reference are its candidates.
+A hold *here* has a destination *there*. Its candidates are the transfers there whose reference is
+the hold's ID.
 
-Who the agent is. Anybody can put any reference on a transfer, so a candidate alone says nothing
-about the agent. The agent there is the owner of an account whose fitting transfer one of the
-agent's own captures cites. Only that owner's transfers count as payments. A transfer between two
-accounts of one owner is a mark, which pays nobody, unless the capture cites it.
+Identifying the relayer: anyone can put any reference on a transfer, so a candidate alone proves
+nothing. The relayer's identity there is the owner of an account whose matching transfer is cited by
+one of the relayer's captures. Only that owner's transfers count as payments. A transfer between two
+accounts of one owner is a *mark* and pays nobody, unless the capture cites it.
 
-Where the logs end. The clocks of two ledgers differ, so no verdict depends on a time. The agent's
-own payments order the two logs instead: a hold comes before its transfer, and the transfer before
-its capture.
+Handling the ends of the logs: the ledgers' clocks differ, so no verdict depends on time. The
+relayer's own payments order the logs instead: a hold precedes its transfer, which precedes its
+capture.
 
 - A capture that cites a record beyond the end of the other log cannot be judged. It is a fault if
-  that log has the agent's transfer for a hold that was made after this capture.
-- An agent's transfer whose reference is no hold here cannot be judged. It is other business if
-  this log has the capture of a later transfer of that agent.
+  that log contains the relayer's transfer for a hold created after the capture.
+- A relayer's transfer whose reference matches no hold here cannot be judged. It is unrelated if
+  this log contains the capture of a later transfer by that relayer.
 
 Source: docs/guides/proofs.md.
 """
@@ -32,12 +32,12 @@ from tallystick_ledger.proofs.cross_ledger import misfit
 from tallystick_ledger.records import Transfer
 from tallystick_ledger.state_rows import HoldStatus
 
-# The id of a hold is a hash. A reference below this is somebody's own count.
+# Hold IDs are hashes. A reference below this value is just a user's counter.
 _LEAST_HOLD_REFERENCE: Final = 1 << 64
 
 
 class Verdict(Enum):
-    """What became of a payment."""
+    """The audit's classification of a cross-ledger payment."""
 
     ARRIVED = "arrived"
     CAME_BACK = "came back"
@@ -47,7 +47,7 @@ class Verdict(Enum):
 
 
 class Fault(Enum):
-    """What an agent did wrong. The payer bears the first; the agent bears the others."""
+    """A relayer's error. The payer bears NOT_DELIVERED; the relayer bears the others."""
 
     NOT_DELIVERED = "captured without a fitting transfer"
     PAID_TWICE = "paid twice"
@@ -58,17 +58,18 @@ class Fault(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Paid:
-    """A transfer on the payee's ledger whose reference may be a hold.
+    """A transfer on the destination ledger whose reference may be a hold ID.
 
     Attributes:
-        hold: Its reference.
-        sequence: Its sequence number.
-        timestamp_ns: By that ledger's clock.
-        owner: Of the account that paid.
-        unit: Of that account.
-        amount: In the smallest steps of that unit.
-        is_mark: Whether both accounts have one owner.
-        misfit: Why it is not what the hold asks for; empty if it is, or if there is no such hold.
+        hold: The transfer's reference.
+        sequence: The transfer's sequence number.
+        timestamp_ns: The transfer's time on the destination ledger.
+        owner: The owner of the debited account.
+        unit: The unit of the debited account.
+        amount: The amount, in minor units.
+        is_mark: Whether both accounts have the same owner.
+        misfit: How the transfer differs from the hold's destination. Empty if it matches, or if
+            there is no such hold.
     """
 
     hold: HoldId
@@ -83,16 +84,16 @@ class Paid:
 
 @dataclass(frozen=True, slots=True)
 class Payment:
-    """A hold with a destination, and the verdict.
+    """A cross-ledger payment: its hold, matching transfers and verdict.
 
     Attributes:
-        held: What the payer's ledger says.
-        verdict: What became of it.
-        fault: Which, with the verdict FAULT.
-        paid: The agent's transfers for it.
-        unit: Of the payee's account; None if the other log has no such account.
-        refunded_there: What the payee gave back to the agent, in the payee's steps.
-        refunded_here: What the agent gave back to the payer, in the payer's steps.
+        held: The hold on the payer's ledger.
+        verdict: The payment's outcome.
+        fault: The kind of fault, if the verdict is FAULT.
+        paid: The relayer's transfers for the hold.
+        unit: The payee account's unit, or None if the other log has no such account.
+        refunded_there: The payee's refunds to the relayer, in the payee's minor units.
+        refunded_here: The relayer's refunds to the payer, in the payer's minor units.
     """
 
     held: Held
@@ -105,20 +106,20 @@ class Payment:
 
     @property
     def refund_due(self) -> int:
-        """What the agent has yet to pass on to the payer, in the payer's steps."""
+        """The refund that the relayer still owes the payer, in the payer's minor units."""
         share = self.held.charged * self.refunded_there // self.held.destination.amount
         return max(0, share - self.refunded_here)
 
 
 @dataclass(slots=True)
 class Total:
-    """Payments added up.
+    """The count and summed amounts of a group of payments.
 
     Attributes:
-        count: How many.
-        held: What their holds held, in the payer's steps.
-        charged: What the agent took of that.
-        amounts: What the payees were to get, by unit; None for accounts that do not exist.
+        count: The number of payments.
+        held: The total held, in the payer's minor units.
+        charged: The total that the relayer captured.
+        amounts: The totals due to payees, by unit. None is the key for unknown accounts.
     """
 
     count: int = 0
@@ -127,7 +128,6 @@ class Total:
     amounts: Counter[UnitId | None] = field(default_factory=Counter)
 
     def add(self, payment: Payment) -> None:
-        """Counts one more."""
         self.count += 1
         self.held += payment.held.maximum
         self.charged += payment.held.charged
@@ -136,14 +136,9 @@ class Total:
 
 @dataclass(slots=True)
 class RelayerAccount:
-    """All that went through one account of an agent.
+    """A relayer's account on the source ledger, with its payment totals by verdict.
 
-    Attributes:
-        account: On the payers' ledger.
-        owner: Of that account.
-        unit: Of that account.
-        sent: All payments.
-        totals: The same payments, by verdict.
+    `sent` totals all payments, and `totals` breaks them down by verdict.
     """
 
     account: AccountId
@@ -157,16 +152,16 @@ class RelayerAccount:
 
 @dataclass(frozen=True, slots=True)
 class Direction:
-    """The payments from one ledger to the other.
+    """The reconciled payments from one ledger to another.
 
     Attributes:
-        from_ledger: The payers'.
-        to_ledger: The payees'.
-        payments: In the order of their holds.
-        agents: The sums, by the agent's account on the payers' ledger.
-        without_hold: Agents' transfers that may be for holds beyond the end of the payers' log.
-        by_others: Fitting transfers from accounts that no capture ties to the hold's agent.
-        units: Symbol and decimal places of the units of both ledgers.
+        from_ledger: The payers' ledger.
+        to_ledger: The payees' ledger.
+        payments: The payments, in the order of their holds.
+        agents: The totals, by the relayer's account on the payers' ledger.
+        without_hold: Relayer transfers whose holds may lie beyond the end of the payers' log.
+        by_others: Matching transfers from accounts that no capture links to the hold's relayer.
+        units: The symbol and decimal places of each unit on both ledgers.
     """
 
     from_ledger: LedgerId
@@ -178,27 +173,27 @@ class Direction:
     units: Mapping[UnitId, tuple[str, int]]
 
     def having(self, verdict: Verdict) -> list[Payment]:
-        """Returns the payments with a verdict."""
+        """Returns the payments with the given verdict."""
         return [each for each in self.payments if each.verdict is verdict]
 
     @property
     def faults(self) -> list[Payment]:
-        """The payments that went wrong."""
+        """The payments with the verdict FAULT."""
         return self.having(Verdict.FAULT)
 
     @property
     def refunds_due(self) -> list[Payment]:
-        """The payments that the payee has refunded, and the agent not yet."""
+        """The payments for which the relayer still owes the payer a refund."""
         return [each for each in self.payments if each.refund_due]
 
     @property
     def not_judged_count(self) -> int:
-        """How many captures and transfers need a longer log of the other ledger."""
+        """The number of payments and transfers that the logs are too short to judge."""
         return len(self.having(Verdict.NOT_JUDGED)) + len(self.without_hold)
 
 
 def judge(here: Extract, there: Extract) -> Direction:
-    """Returns what became of each payment from the first ledger to the second."""
+    """Reconciles the payments from the ledger `here` to the ledger `there`."""
     comparison = _Comparison(here, there)
     payments = [comparison.payment(held) for held in comparison.holds.values()]
     agents: dict[AccountId, RelayerAccount] = {}
@@ -220,7 +215,7 @@ def judge(here: Extract, there: Extract) -> Direction:
 
 
 class _Comparison:
-    """The holds of one log beside the transfers of the other."""
+    """Indexes the holds and transfers of one direction for matching."""
 
     def __init__(self, here: Extract, there: Extract) -> None:
         self._here, self._there = here, there
@@ -235,10 +230,11 @@ class _Comparison:
                 self._candidates[filed.hold].append(
                     self._paid(filed, Transfer.decode(filed.record))
                 )
-        # Of each agent here: who it is there, and its newest hold that both logs show as paid.
+        # For each relayer here: its principals there, and its newest hold that both logs show as
+        # paid.
         self._owners: defaultdict[PrincipalId, set[PrincipalId]] = defaultdict(set)
         self._newest_hold: dict[PrincipalId, int] = {}
-        # Of each agent there: its newest transfer that a capture here cites.
+        # For each relayer there: its newest transfer that a capture here cites.
         self._newest_cited: Counter[PrincipalId] = Counter()
         for held in self.holds.values():
             cited = self._cited(held)
@@ -249,7 +245,7 @@ class _Comparison:
                 self._newest_cited[cited.owner] = newest
 
     def payment(self, held: Held) -> Payment:
-        """Judges a hold."""
+        """Matches a hold with its transfers and returns the classified payment."""
         cited, owners = self._cited(held), self._owners[self._agent(held)]
         paid = tuple(
             each
@@ -269,7 +265,7 @@ class _Comparison:
         )
 
     def without_hold(self) -> Iterator[Paid]:
-        """Yields the agents' transfers that this log is too short to explain."""
+        """Yields relayer transfers whose hold is missing from the source ledger's log."""
         newest = self._newest_cited
         oldest = min(newest.values(), default=0)
         for filed in self._there.transfers() if newest else ():
@@ -282,7 +278,7 @@ class _Comparison:
                     yield paid
 
     def by_others(self) -> Iterator[Paid]:
-        """Yields the transfers that paid a payee and cannot be held against the agent."""
+        """Yields transfers that match a hold but whose sender is not a known relayer."""
         for hold, candidates in self._candidates.items():
             owners = self._owners[self._agent(self.holds[hold])]
             for each in candidates:

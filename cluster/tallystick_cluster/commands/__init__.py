@@ -1,4 +1,4 @@
-"""The subcommands of `tallystick` that run a ledger on this machine."""
+"""The `dev` and `cluster` commands of the `tallystick` CLI."""
 
 from typing import Final
 

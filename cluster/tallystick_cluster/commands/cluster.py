@@ -1,7 +1,7 @@
-"""`tallystick cluster`: a whole cluster on this machine.
+"""`tallystick cluster`: starts, stops and changes a local cluster.
 
-All state is in the directory: `up` makes and starts, or starts what does not run; every other
-command works on what is there, from any terminal.
+All state is in the cluster's directory, so the commands work from any terminal. `up` creates the
+cluster if needed and starts any stopped nodes.
 """
 
 import shlex
@@ -36,7 +36,7 @@ from tallystick_node.admin.key_backup import KEEP_DIRECTORY, advice, keep, keep_
 
 app = typer.Typer(no_args_is_help=True, help="Start and stop a ledger on this machine.")
 
-# From an empty ledger to a payment that anybody can check; the payment is record 7.
+# Commands that lead from an empty ledger to a verifiable payment, which is record 7.
 FIRST_PAYMENT = (
     "principal new alice bob",
     "unit new USD --issuer alice",
@@ -71,9 +71,10 @@ def up(
     timeout_s: Annotated[float, typer.Option(help="How long to wait for a leader.")] = 60.0,
     as_json: _Json = False,
 ) -> None:
-    """Start a cluster. The first time, create it with its own keys, certificates and genesis.
+    """Start a local cluster, creating it first if it does not exist.
 
-    --nodes, --reference-days and --rules are for a new cluster.
+    A new cluster gets its own keys, certificates and genesis. --nodes, --reference-days and --rules
+    apply only to a new cluster.
     """
     where = manage.cluster_directory(directory)
     moved: dict[str, str] = {}
@@ -112,7 +113,7 @@ def up(
 
 
 def _require_same(where: Path, option: str, wanted: int | None, there: float) -> None:
-    """Rejects an option that contradicts the existing cluster."""
+    """Raises `InvalidArgument` if an option conflicts with the existing cluster."""
     if wanted not in {None, there}:
         raise InvalidArgument(
             f"The cluster in {where} was made with {option} {there:g}, which cannot change.",
@@ -121,7 +122,10 @@ def _require_same(where: Path, option: str, wanted: int | None, there: float) ->
 
 
 def _next_steps(where: Path, *, is_new: bool) -> str:
-    """Commands to try next; they work as printed, in the current directory."""
+    """Returns the suggested commands to print after the cluster has started.
+
+    They work exactly as printed, from the current directory.
+    """
     title, steps = "To see what the nodes say:", ["status"]
     if (where / PLAN_FILE).exists():
         title, steps = "To register what the plan says:", ["marketplace set-up"]
@@ -136,11 +140,11 @@ def _next_steps(where: Path, *, is_new: bool) -> str:
 
 
 def make_cluster(directory: Path, nodes: int, terms: Terms) -> ClusterLayout:
-    """Makes a cluster that does not run yet, and the profile of its operator.
+    """Creates a local cluster and an operator profile, without starting any node.
 
     Raises:
-        CommandFailed: It cannot be made there.
-        InvalidArgument: No ledger has such terms.
+        CommandFailed: The cluster cannot be created in the directory.
+        InvalidArgument: The genesis parameters are invalid.
     """
     try:
         with command_errors(directory):
@@ -158,13 +162,16 @@ def status(
     digest: Annotated[bool, typer.Option("--digest", help="Compare the state digests.")] = False,
     as_json: _Json = False,
 ) -> None:
-    """Show each node's process and status. The exit code is 0 even if no node runs."""
+    """Show the process and Raft state of each node in the local cluster.
+
+    Exits with code 0 even if no node is running.
+    """
     _status(_layout(directory), with_digest=digest).print(as_json=as_json)
 
 
 @app.command()
 def down(directory: _Directory = None, as_json: _Json = False) -> None:
-    """Stop all nodes cleanly. Their directories stay."""
+    """Stop all nodes of the local cluster. Their data is kept."""
     layout = _layout(directory)
     with command_errors():
         stopped = manage.stop_nodes(layout)
@@ -186,7 +193,10 @@ def restart(
     ] = CATCH_UP_TIMEOUT_S,
     as_json: _Json = False,
 ) -> None:
-    """Restart all nodes, the leader last. If one does not come back, leave the others alone."""
+    """Restart all nodes of the local cluster, one at a time by default.
+
+    The leader restarts last. If a node fails to come back, the remaining nodes are not restarted.
+    """
     layout = _layout(directory)
     with command_errors():
         if rolling:
@@ -203,7 +213,7 @@ def restart(
 
 @app.command()
 def kill(node: _Node, directory: _Directory = None, as_json: _Json = False) -> None:
-    """Kill a node with SIGKILL, as a crash would."""
+    """Kill a node of the local cluster with SIGKILL, to simulate a crash."""
     with command_errors():
         pid = manage.kill_node(_layout(directory), node)
     Report({"killed": node, "pid": pid}, f"Killed node {node} (process {pid}).").print(
@@ -213,7 +223,7 @@ def kill(node: _Node, directory: _Directory = None, as_json: _Json = False) -> N
 
 @app.command()
 def start(node: _Node, directory: _Directory = None, as_json: _Json = False) -> None:
-    """Start a stopped node."""
+    """Start a stopped node of the local cluster."""
     with command_errors():
         layout = _layout(directory)
         process = manage.start_node(layout, node)
@@ -224,7 +234,7 @@ def start(node: _Node, directory: _Directory = None, as_json: _Json = False) -> 
 
 @app.command()
 def add(directory: _Directory = None, as_json: _Json = False) -> None:
-    """Add a node to the running ledger. It copies the log, and then votes."""
+    """Add a node to the running local cluster and wait until it can vote."""
     layout = _layout(directory)
     with command_errors(), progress("copying the log") as on_copied:
         larger = add_node(layout, on_copied)
@@ -237,7 +247,10 @@ def add(directory: _Directory = None, as_json: _Json = False) -> None:
 
 @app.command()
 def remove(node: _Node, directory: _Directory = None, as_json: _Json = False) -> None:
-    """Remove a node from the running ledger for good. Its directory stays."""
+    """Permanently remove a node from the running local cluster.
+
+    The node's directory is not deleted.
+    """
     layout = _layout(directory)
     with command_errors():
         smaller = remove_node(layout, node)
@@ -250,7 +263,10 @@ def remove(node: _Node, directory: _Directory = None, as_json: _Json = False) ->
 
 @app.command()
 def replace(node: _Node, directory: _Directory = None, as_json: _Json = False) -> None:
-    """Replace a node, dead or alive, by a new one. The old one leaves once the new one votes."""
+    """Replace a node of the local cluster: add a new node, then remove the old one.
+
+    The old node need not be running. It is removed once the new node can vote.
+    """
     layout, began_s = _layout(directory), time.monotonic()
     with command_errors():
         if node not in [each.raft_id for each in layout.nodes]:

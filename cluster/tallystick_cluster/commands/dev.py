@@ -1,4 +1,4 @@
-"""`tallystick dev`: a paid model on this machine, with one command."""
+"""`tallystick dev`: runs a one-node ledger and a gateway for development."""
 
 import asyncio
 import json
@@ -76,14 +76,15 @@ def dev(
         bool, typer.Option("--json", help="Print one line: base_url, api_key, model and dir.")
     ] = False,
 ) -> None:
-    """Start a ledger with a paid model on it, until Ctrl-C.
+    """Run a local development ledger with a paid model, until Ctrl-C.
 
-    Makes one node, a seller, a customer with 100 USD, and an OpenAI-compatible gateway.
+    Creates one node, a seller, a customer with 100 USD, and an OpenAI-compatible gateway.
     """
     if upstream and not (model or prices):
         raise InvalidArgument("The model has no name.", advice="Add --model, or --prices.")
     sold = read_prices(prices, place.UNIT) if prices else {model or serving.MODEL: serving.PRICES}
-    first = model or max(sold, key=lambda each: "output" in sold[each])  # the first that writes
+    # the first model with an output price
+    first = model or max(sold, key=lambda each: "output" in sold[each])
     if first not in sold:
         raise InvalidArgument(f"{prices} has no price for {first}.")
     where = manage.cluster_directory(directory)
@@ -112,7 +113,7 @@ def dev(
 
 
 def _words(facts: dict[str, str], prices: dict[str, str], directory: Path | None) -> str:
-    """Says what runs, and what to try."""
+    """Formats the startup message with the gateway's URL, API key and prices."""
     return _WORDS.format(
         **facts,
         customer=place.CUSTOMER,

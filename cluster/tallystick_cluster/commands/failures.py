@@ -1,4 +1,4 @@
-"""What can fail in nodes and files, as errors of the command line."""
+"""Converts node, cluster and OS errors to CLI errors."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -11,13 +11,9 @@ from tallystick_node.errors import JoiningError, NodeError
 
 @contextmanager
 def command_errors(path: Path | None = None) -> Iterator[None]:
-    """Turns errors of a cluster, a node or the system into one line for people.
+    """Converts node, cluster and OS errors in the block to `CommandFailed`.
 
-    Args:
-        path: The file or directory that the command is about, for errors that name none.
-
-    Raises:
-        CommandFailed: Instead of these errors.
+    `path` is named in the message if the error does not name a file itself.
     """
     try:
         yield
@@ -29,11 +25,9 @@ def command_errors(path: Path | None = None) -> Iterator[None]:
 
 
 def reason_of(error: Exception, path: Path | None = None) -> str:
-    """Returns why something failed; what the system says would begin with a number.
+    """Returns an error's message, showing an `OSError` as "file: reason".
 
-    Args:
-        error: Why.
-        path: What it is about if the error names no file.
+    `path` is used if the error names no file.
     """
     if not isinstance(error, OSError) or error.strerror is None:
         return str(error)

@@ -1,4 +1,4 @@
-"""Options of all commands that make a ledger."""
+"""Genesis options shared by `cluster up` and `genesis new`."""
 
 from typing import Annotated, TypeAlias
 

@@ -1,4 +1,4 @@
-"""How far something is that takes a while, for people at a terminal."""
+"""Progress bars for long-running commands."""
 
 import sys
 from collections.abc import Callable, Iterator
@@ -10,13 +10,10 @@ from rich.progress import Progress
 
 @contextmanager
 def progress(what: str) -> Iterator[Callable[[int, int | None], None]]:
-    """Shows a bar, and takes it away at the end.
+    """Shows a progress bar on a terminal and yields an `update(done, total)` callback.
 
-    Args:
-        what: The work, such as "copying the log".
-
-    Yields:
-        A function to call with what is done, and all there is, or None if nobody knows that.
+    `what` labels the bar, such as "copying the log". `total` may be None if unknown. The bar is
+    removed on exit.
     """
     shown = Progress(console=Console(stderr=True), transient=True, disable=not sys.stderr.isatty())
     with shown:

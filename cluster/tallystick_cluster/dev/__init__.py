@@ -1,9 +1,7 @@
-"""`tallystick dev`: a ledger to develop with, and a gateway that sells a model's answers on it.
+"""The implementation of `tallystick dev`.
 
-| module | what it is |
-|---|---|
-| place | the directory: a ledger of one node, a provider, and a customer with money |
-| serving | the gateway, and the small model behind it |
+`directory` manages a one-node ledger with a seller and a funded customer. `serving` runs the
+gateway and the demo model.
 
-`tallystick_cluster.testing` runs the command for the tests of programs that use it.
+`tallystick_cluster.testing` runs the command for use in other programs' tests.
 """

@@ -1,7 +1,7 @@
-"""The directory of `tallystick dev`: an ordinary cluster with one node, and a small market on it.
+"""The directory and one-node ledger of `tallystick dev`.
 
-It can be stopped and started again, and `tallystick cluster` works on it like on any other. A file
-of its own tells it from clusters that somebody else has made, which are left alone:
+The directory is an ordinary cluster, so it can be restarted and managed with `tallystick cluster`.
+`dev.json` marks it as created by `tallystick dev`; other clusters are never modified.
 
     DIR/dev.json        the API key, which the gateway stores only as a hash; mode 0600
     DIR/gateway/        the gateway's directory
@@ -38,7 +38,7 @@ _PLAN: Final = Plan({}, {UNIT: _DECIMALS}, (SHOP,), (CUSTOMER,), {UNIT: _FUNDS})
 
 @dataclass(frozen=True, slots=True)
 class DevMarket:
-    """A ledger whose node runs, with its provider and customer."""
+    """The files of a `tallystick dev` directory, which has one seller and one customer."""
 
     directory: Path
 
@@ -48,31 +48,31 @@ class DevMarket:
         return self.directory / "gateway"
 
     def owner(self, name: str) -> Signer:
-        """Returns the OWNER key of `SHOP` or `CUSTOMER`."""
+        """Returns the signer for a principal's OWNER key."""
         return read_key_file(self.directory / KEYS_DIRECTORY / f"{name}.key").signer()
 
     def client(self) -> Client:
-        """Returns a client that signs as the operator."""
+        """Creates a client that signs as the operator."""
         return Client.from_profile(self.directory)
 
     @property
     def api_key(self) -> str:
-        """The customer's API key; empty before there is one."""
+        """The customer's API key for the gateway, or "" if none has been issued yet."""
         return str(read_json(self.directory / _NOTES)["api_key"])
 
     def note(self, api_key: str) -> None:
-        """Keeps the API key, so that programs go on working after a restart."""
+        """Saves the customer's API key, so that it stays valid across restarts."""
         text = json.dumps({"api_key": api_key}) + "\n"
         write_text(self.directory / _NOTES, text, mode=0o600)
 
 
 @contextmanager
 def running(directory: Path) -> Iterator[DevMarket]:
-    """Starts the ledger in a directory, makes it if it is not there, and stops it afterwards.
+    """Starts the development ledger, creating it if needed, and stops it on exit.
 
     Raises:
-        ConfigurationError: Another ledger is there, or only a part of one, or it runs already.
-        ClusterError: The node does not start.
+        ConfigurationError: The directory holds a foreign or incomplete ledger, or is in use.
+        ClusterError: The node failed to start.
     """
     place = DevMarket(directory)
     if (directory / CLUSTER_FILE).exists() and not (directory / _NOTES).exists():
@@ -89,7 +89,8 @@ def running(directory: Path) -> Iterator[DevMarket]:
                 carry_out(opened, _PLAN, directory / PLAN_FILE)
             yield place
         finally:
-            manage.stop_nodes(ClusterLayout.open(directory))  # others may have joined
+            # reopen the layout: nodes may have been added
+            manage.stop_nodes(ClusterLayout.open(directory))
 
 
 def _layout(place: DevMarket) -> ClusterLayout:
@@ -109,7 +110,10 @@ def _layout(place: DevMarket) -> ClusterLayout:
 
 @contextmanager
 def _alone(directory: Path) -> Iterator[None]:
-    """Keeps a second `tallystick dev` away, which would stop the nodes of the first."""
+    """Locks the directory, failing if another `tallystick dev` is using it.
+
+    A second instance would otherwise stop the first one's nodes on exit.
+    """
     with (directory / f".{_NOTES}.lock").open("a") as file:
         try:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)

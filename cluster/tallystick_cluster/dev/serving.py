@@ -1,7 +1,7 @@
-"""The gateway of `tallystick dev`, and the small model behind it if there is no other.
+"""The gateway and demo model of `tallystick dev`.
 
-The prices are those of the gateway's routes, so that it signs a quote for the customer. A rate card
-would take a minute to come into force.
+Prices are set on the gateway's routes, so the gateway signs a quote for the customer. A rate card
+would take a minute to take effect.
 """
 
 import asyncio
@@ -26,11 +26,11 @@ _MAX_OUTPUT: Final = 4_096
 
 @dataclass(frozen=True, slots=True)
 class Upstream:
-    """A model server.
+    """A model server's URL and API key variable. An empty URL selects the demo model.
 
     Attributes:
-        url: Its API, up to `/v1`; empty for the small one.
-        secret_variable: Environment variable with its API key; empty for none.
+        url: The base URL, ending in `/v1`, or "" for the demo model.
+        secret_variable: The environment variable that holds the API key, or "".
     """
 
     url: str = ""
@@ -40,19 +40,20 @@ class Upstream:
 def settings_of(
     place: DevMarket, upstream: Upstream, prices: Mapping[str, Mapping[str, str]], listen: str
 ) -> tuple[Settings, str]:
-    """Makes or changes the place's gateway; returns its settings, and where the small model is.
+    """Sets up the gateway and returns its settings and the demo model's address.
 
     Args:
-        place: Where it is.
-        upstream: Who makes the answers.
-        prices: Of each model, by meter.
-        listen: HOST:PORT for clients.
+        place: The development directory.
+        upstream: The model server.
+        prices: Each model's prices, by meter.
+        listen: The gateway's address, as HOST:PORT.
     """
     demo = "" if upstream.url else free_addresses(1)[0]
     routes = {
         model: Route(
             upstream=upstream.url or f"http://{demo}/v1",
-            max_output=_MAX_OUTPUT if "output" in priced else 0,  # it makes embeddings
+            # no output price means an embedding model
+            max_output=_MAX_OUTPUT if "output" in priced else 0,
             prices=dict(priced),
             secret_variable=upstream.secret_variable,
             running_usage=bool(demo),
@@ -78,19 +79,17 @@ def settings_of(
         note_account(load_book(place.directory), settings)
         if not place.api_key:
             account, owner = f"{CUSTOMER}.{UNIT}", place.owner(CUSTOMER)
-            before = len(ApiKeys(place.gateway).all())  # made by a start that was interrupted
+            before = len(ApiKeys(place.gateway).all())  # keys left by an interrupted start
             name = f"{CUSTOMER}-{before + 1}" if before else CUSTOMER
             place.note(issue_api_key(client, place.gateway, name, account, owner=owner))
     return settings.model_copy(update={"x402": True}), demo
 
 
 async def serve(settings: Settings, demo: str, ready: Callable[[str], None]) -> None:
-    """Serves until a signal ends it.
+    """Runs the gateway, and the demo model if needed, until a signal stops them.
 
-    Args:
-        settings: The gateway's.
-        demo: Where the small model listens; empty for none.
-        ready: Receives the gateway's URL once clients can come.
+    `demo` is the demo model's address, or "". `ready` is called with the gateway's URL once it
+    accepts requests.
     """
     stop = asyncio.Event()
     for number in (signal.SIGINT, *ENDING):

@@ -1,13 +1,13 @@
-r"""Public usage data that the demos settle: what each file is, and how to make it again.
+r"""Loads the bundled request traces and client weights that the demos replay.
 
-| file | what | from, licence |
+| file | contents | source, licence |
 |---|---|---|
 | azure-llm-2023-conv.csv.gz | first 12,000 of 19,366 requests | Azure/AzurePublicDataset, CC-BY |
 | mooncake-fast25-conversation.csv.gz | 12,031 requests, derived | kvcache-ai/Mooncake, Apache-2.0 |
 | servegen-m-small-clients.json | weights of 43 clients, derived | alibaba/ServeGen, Apache-2.0 |
 
-NOTICE.md beside the files names commits, authors and changes. `arrivals` has the script that made
-the second; the other two come out of this one:
+NOTICE.md lists the commits, authors and modifications. The script that generates the Mooncake file
+is in `arrivals`. This script generates the other two:
 
     import csv, gzip, io, json, tarfile
     from decimal import Decimal
@@ -27,8 +27,8 @@ the second; the other two come out of this one:
     clients.sort(key=lambda each: -each["requests"])
     print(json.dumps({"clients": clients}))
 
-The trace's lines end in CRLF; its timestamps have seven fractional digits and no zone, and nothing
-here reads them.
+The Azure trace has CRLF line endings. Its timestamps have seven fractional digits and no time zone,
+and this module ignores them.
 """
 
 import csv
@@ -49,12 +49,9 @@ _COLUMNS: Final = ["TIMESTAMP", "ContextTokens", "GeneratedTokens"]
 
 @dataclass(frozen=True, slots=True)
 class Usage:
-    """One request of the trace.
+    """The token counts of one request in the Azure trace.
 
-    Attributes:
-        number: Its row in the trace, from 1.
-        context_tokens: Tokens that went in.
-        generated_tokens: Tokens that came out.
+    `number` is the request's row in the trace, starting at 1.
     """
 
     number: int
@@ -63,31 +60,23 @@ class Usage:
 
     @property
     def tokens(self) -> int:
-        """Tokens in and out."""
+        """The sum of context and generated tokens."""
         return self.context_tokens + self.generated_tokens
 
 
 @dataclass(frozen=True, slots=True)
 class ClientWeight:
-    """One client of ServeGen's population.
-
-    Attributes:
-        client: Its number there.
-        requests: What it sent in 14 days.
-    """
+    """The number of requests that one client of the ServeGen data set sent in 14 days."""
 
     client: int
     requests: int
 
 
 def load_usage(count: int) -> tuple[Usage, ...]:
-    """Reads the first requests of the trace, in order.
-
-    Args:
-        count: How many, 1 to `TRACE_ROWS`.
+    """Loads the first `count` requests of the Azure trace.
 
     Raises:
-        DataError: There are not so many, or the file is not what it should be.
+        DataError: `count` is not between 1 and `TRACE_ROWS`, or the file is malformed.
     """
     if not 1 <= count <= TRACE_ROWS:
         raise DataError(
@@ -107,6 +96,6 @@ def load_usage(count: int) -> tuple[Usage, ...]:
 
 
 def load_weights() -> tuple[ClientWeight, ...]:
-    """Reads the weights, the largest client first."""
+    """Loads each ServeGen client's request count, largest first."""
     content = json.loads(files(__package__).joinpath(WEIGHTS_FILE).read_text("utf-8"))
     return tuple(ClientWeight(each["client"], each["requests"]) for each in content["clients"])

@@ -1,7 +1,8 @@
-r"""Requests with the times at which they came: both traces of this package, in one shape.
+r"""Loads requests with their arrival times from the Azure and Mooncake traces.
 
-Of Mooncake's trace only the sizes are kept. How much of a prompt was cached follows from its blocks
-of 512 tokens: those at its beginning that an earlier request had, too, in a cache without limit.
+The bundled Mooncake file keeps only times and sizes. The cached length of a prompt is derived from
+its 512-token blocks: leading blocks that appeared in an earlier request count as cached, assuming
+an unbounded cache.
 
     import gzip, json
     from pathlib import Path
@@ -21,7 +22,7 @@ of 512 tokens: those at its beginning that an earlier request had, too, in a cac
     path = Path("mooncake-fast25-conversation.csv.gz")
     path.write_bytes(gzip.compress(text.encode(), 9, mtime=0))
 
-Azure's trace tells no cached tokens: all that went in counts as uncached.
+The Azure trace has no cache information, so all of its input tokens count as uncached.
 """
 
 import csv
@@ -43,7 +44,7 @@ _TICKS_PER_MS: Final = 10_000  # Azure's seven fractional digits
 
 
 class Trace(Enum):
-    """Which trace a request is from; the value is its file."""
+    """A bundled request trace. The value is its file name."""
 
     AZURE = TRACE_FILE
     MOONCAKE = MOONCAKE_FILE
@@ -51,15 +52,15 @@ class Trace(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Arrival:
-    """One request of a trace.
+    """One request of a trace, with its arrival time and token counts.
 
     Attributes:
-        trace: Which.
-        number: Its row there, from 1.
-        at_ms: When it came, since the trace's first request.
-        input_tokens: Tokens that went in and were not cached.
-        cached_tokens: Tokens that went in and were.
-        output_tokens: Tokens that came out.
+        trace: The source trace.
+        number: Row in the trace, starting at 1.
+        at_ms: Arrival time, relative to the trace's first request.
+        input_tokens: Uncached input tokens.
+        cached_tokens: Cached input tokens.
+        output_tokens: Generated tokens.
     """
 
     trace: Trace
@@ -71,19 +72,15 @@ class Arrival:
 
     @property
     def tokens(self) -> int:
-        """All of them."""
+        """The sum of input, cached and output tokens."""
         return self.input_tokens + self.cached_tokens + self.output_tokens
 
 
 def load_arrivals(trace: Trace, count: int) -> tuple[Arrival, ...]:
-    """Reads the first requests of a trace, in order of arrival.
-
-    Args:
-        trace: Which.
-        count: How many at most.
+    """Loads up to `count` requests from the start of a trace, in arrival order.
 
     Raises:
-        DataError: A row is not what it should be.
+        DataError: A row is malformed or out of order.
     """
     packed = files(__package__).joinpath(trace.value).read_bytes()
     rows = csv.reader(io.StringIO(gzip.decompress(packed).decode("ascii"), newline=""))

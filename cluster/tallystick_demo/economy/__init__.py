@@ -1,25 +1,25 @@
-"""A day of a token economy on three nodes: `tallystick demo economy`.
+"""The economy demo: one simulated day of LLM billing at real prices.
 
-| module | what |
+| module | purpose |
 |---|---|
-| plan.py | plans the requests: consumer, model, time, way to pay; a pure function |
-| offers.py | which models of the public price books are sold, and what changes at noon |
-| participants.py | registers everybody: providers, consumers, a bank, an auditor |
-| day.py | a day compressed into seconds |
-| rate_cards.py | publishes the price books as cards; what applies when |
-| acts.py | what all acts share, and what an act is |
-| pacing.py | runs requests at their times of the day |
-| requests.py | act: requests on priced holds, sized by what past ones came to |
-| subsidies.py | act: a city's grants pay shares of what companies of one person ask for |
-| metered.py | act: requests that are priced and paid in one step, also under a mandate |
-| agents.py | act: agents' keys under one key with a limit a day; the kill switch |
-| vouchers.py | act: requests on channels, paid by vouchers that are signed off the ledger |
-| corrections.py | act: a refund, a dispute that is half accepted, one that is rejected |
-| netting.py | act: providers set off what they owe each other, one cannot pay, only the net moves |
-| statements.py | the auditor reads every account's history and makes statements |
-| audit.py, sums.py | what each charge should have been, computed anew; what has to add up |
-| figures.py, report.py | the outcome, for programs and for people |
-| run.py, app.py | from an empty directory to the exit code |
+| plan.py | assigns each request a consumer, model, time and payment method; a pure function |
+| offers.py | the models on sale, their catalog prices, and the price change at noon |
+| participants.py | registers providers, consumers, a bank and an auditor |
+| day.py | compresses a day into seconds |
+| rate_cards.py | publishes catalog prices as rate cards and finds the card in effect |
+| acts.py | the base class and shared context of the scenarios |
+| pacing.py | starts requests at their scheduled times |
+| requests.py | scenario: priced holds, sized from past captures |
+| subsidies.py | scenario: a city's grants subsidize one-person companies |
+| metered.py | scenario: requests priced and paid in one step, some under a mandate |
+| agents.py | scenario: delegated agent keys with a daily limit and a kill switch |
+| vouchers.py | scenario: payment channels with vouchers signed off the ledger |
+| corrections.py | scenario: a refund, a half-accepted dispute and a rejected dispute |
+| netting.py | scenario: providers net their mutual debts, and one member defaults |
+| statements.py | the auditor builds statements from every account's history |
+| audit.py, sums.py | recomputes every charge and checks that the totals add up |
+| figures.py, report.py | the results, as JSON and as text |
+| run.py, app.py | the run from start to finish, and the command |
 
-README.md beside this file says what is real and what each check compares.
+README.md in this package explains which data is real and what each check compares.
 """

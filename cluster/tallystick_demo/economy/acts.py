@@ -1,4 +1,4 @@
-"""The base class of acts, and what they share."""
+"""The base class and shared context for the economy demo's scenarios."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
@@ -18,19 +18,19 @@ from tallystick_ledger.ids import AccountId, UnitId
 
 @dataclass(frozen=True, slots=True)
 class Stage:
-    """What all acts share.
+    """The context that all scenarios of the economy demo share.
 
     Attributes:
-        client: Signs as the operator, unless an act passes another signer.
+        client: Signs as the operator, unless a scenario passes another signer.
         plan: The planned requests.
-        cast: The registered parties.
-        books: The public price books.
-        tariffs: The published cards.
-        screen: Prints the progress.
-        in_flight: How many requests may be under way at a time.
-        entropy: Returns so many random bytes.
-        units: Symbols of all units; acts add theirs.
-        accounts: The owner of each account; acts add theirs.
+        cast: The registered participants.
+        books: The public price catalogs.
+        tariffs: The published rate cards.
+        screen: Prints progress.
+        in_flight: Maximum number of concurrent requests.
+        entropy: Returns the given number of random bytes.
+        units: The symbol of each unit. Scenarios add their own.
+        accounts: The owner's name for each account. Scenarios add their own.
     """
 
     client: AsyncClient
@@ -46,13 +46,13 @@ class Stage:
 
     @property
     def day(self) -> Day:
-        """When it is."""
+        """The clock of the simulated day."""
         return self.tariffs.times.day
 
     def price(self, job: Job) -> int:
-        """What a request costs by the card in force at its time, in nano-USD.
+        """Returns a job's price in nano-USD at its scheduled time.
 
-        For acts: checks compute it anew.
+        Only scenarios use this method. Checks recompute prices independently.
         """
         at_ns = self.day.at_ns(job.day_ms)
         version = self.tariffs.in_force(job.offer.provider, at_ns)
@@ -61,12 +61,12 @@ class Stage:
 
 @dataclass(frozen=True, slots=True)
 class Shown:
-    """A table of an act's own.
+    """A table that a scenario adds to the final report.
 
     Attributes:
-        columns: Their titles: names first, then numbers.
-        rows: As many texts each.
-        note: A sentence below it.
+        columns: Column titles. The first column holds names, the others numbers.
+        rows: One string per column in each row.
+        note: A sentence printed below the table.
     """
 
     columns: tuple[str, ...]
@@ -76,29 +76,31 @@ class Shown:
 
 @dataclass(slots=True)
 class Act:
-    """Something that is shown. Its parts run in this order; all acts share the day.
+    """Base class for one scenario of the economy demo, with a hook for each phase.
+
+    The hooks run in the order in which they are defined.
 
     Attributes:
-        told: Lines for the end of the report: labels and values.
+        told: Labels and values to print at the end of the report.
     """
 
     told: dict[str, str] = field(default_factory=dict)
 
     async def prepare(self, stage: Stage) -> None:
-        """Before midnight, while the cards' notice runs."""
+        """Sets up the scenario during the rate cards' notice period, before the day starts."""
 
     async def day(self, stage: Stage) -> None:
-        """From midnight on."""
+        """Runs during the simulated day, concurrently with the other scenarios."""
 
     async def evening(self, stage: Stage) -> None:
-        """When the day is over; one act after the other."""
+        """Finishes the scenario after the day ends. Scenarios do this one at a time."""
 
     def checks(self, stage: Stage, closing: Closing) -> Iterator[Check]:
-        """Checks the act against what the auditor read."""
+        """Yields the scenario's checks against the closing account statements."""
         del stage, closing
         yield from ()
 
     def shown(self, stage: Stage, closing: Closing) -> Iterator[Shown]:
-        """Tables to print after the checks."""
+        """Yields the tables that the scenario adds to the final report."""
         del stage, closing
         yield from ()

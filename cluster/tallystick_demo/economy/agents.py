@@ -1,9 +1,9 @@
-"""Act: a company lets agents spend, and bounds them.
+"""Scenario: AI agents spend under a shared daily limit until their keys are killed.
 
-The agents' keys stand under one key of the company, which has a limit a day, by the day of a place
-on earth. What an agent meters counts for its own key and for the one above. Once there is no room
-for a request, the ledger refuses it and says which limit it was and when it resets. In the
-evening the company kills the key above, which ends its agents' keys, too.
+The agents' keys are delegated from one lead key, which has a daily limit in a named time zone. An
+agent's payments count against both its own key and the lead key. The ledger rejects a request that
+would exceed the limit, and reports which limit applies and when it resets. In the evening the
+company kills the lead key, which also revokes the agents' keys.
 """
 
 import time
@@ -26,12 +26,12 @@ from tallystick_demo.economy.rate_cards import dearest_nano
 from tallystick_demo.economy.statements import Closing
 from tallystick_ledger.records import LimitTarget, LimitWindow, Scope
 
-# The agents' company: its place among the consumers.
+# Index of the agents' company in the list of consumers.
 COMPANY: Final = 2
 AGENTS: Final = 2
-# Of what they would need.
+# The daily limit, as a percentage of the agents' total demand.
 LIMIT_PERCENT: Final = 80
-# The day has to end far enough from now: a limit that resets during the run shows less.
+# Two zones, so that one is always far from midnight and the limit does not reset mid-run.
 ZONES: Final = ("Asia/Shanghai", "Europe/Berlin")
 _FAR: Final = timedelta(minutes=20)
 _TABLE: Final = timedelta(days=400)
@@ -39,14 +39,14 @@ _TABLE: Final = timedelta(days=400)
 
 @dataclass(slots=True)
 class Agents(Act):
-    """The act.
+    """Runs a company's agents on delegated keys under one daily spending limit.
 
     Attributes:
-        metered: Where the agents' requests are paid.
-        limit: What they may spend in a day, nano-USD.
-        zone: The time zone of that day.
-        day_ends_ns: When it ends.
-        refused_after: Codes with which their requests were refused once the key above was killed.
+        metered: The scenario that pays for the agents' requests.
+        limit: The daily limit, in nano-USD.
+        zone: The time zone that defines the limit's day.
+        day_ends_ns: The time at which the limit resets.
+        refused_after: Result codes of the requests sent after the lead key was killed.
     """
 
     metered: Metered = field(default_factory=Metered)
@@ -58,7 +58,7 @@ class Agents(Act):
     _agents: tuple[Signer, ...] = ()
 
     async def prepare(self, stage: Stage) -> None:
-        """See `Act.prepare`."""
+        """Creates the lead key and the agents' delegated keys, and sets the daily limit."""
         owner = stage.cast.consumers[COMPANY].owner
         registrar = Registrar(stage.client, stage.entropy)
         self._lead = await registrar.worker(owner, f"{owner.name}-lead", Scope.SPEND)
@@ -82,7 +82,7 @@ class Agents(Act):
         )
 
     async def _publish_zone(self, stage: Stage) -> None:
-        """Has the operator publish the table of a zone whose day does not end soon."""
+        """Publishes a time zone in which midnight does not fall during the demo."""
         now = datetime.fromtimestamp(time.time_ns() // NS_PER_S, UTC)
         ends = {name: _midnight_after(now, name) for name in ZONES}
         self.zone = next(name for name, end in ends.items() if end - now > _FAR)
@@ -91,7 +91,7 @@ class Agents(Act):
         await stage.client.zones.publish(self.zone, 1, make(self.zone, since, since + _TABLE))
 
     async def evening(self, stage: Stage) -> None:
-        """See `Act.evening`."""
+        """Kills the lead key, then attempts one more payment with each agent's key."""
         if self._lead is None:
             return
         owner = stage.cast.consumers[COMPANY].owner
@@ -103,7 +103,7 @@ class Agents(Act):
                 self.refused_after.append(refused.code)
 
     def checks(self, stage: Stage, closing: Closing) -> Iterator[Check]:
-        """See `Act.checks`."""
+        """Checks that the limit was enforced and that the kill revoked the agents' keys."""
         del closing
         refused = self.metered.refused
         spent = sum(

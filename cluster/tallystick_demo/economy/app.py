@@ -1,4 +1,4 @@
-"""`tallystick demo economy`."""
+"""The `tallystick demo economy` command."""
 
 from typing import Annotated, Final
 
@@ -25,7 +25,7 @@ def economy(
     keep: place.Keep = None,
     as_json: place.AsJson = False,
 ) -> None:
-    """Run a day of a token economy on three nodes, and check every charge to the nano-unit."""
+    """Simulate a day of LLM billing on three nodes and audit every charge to the nano-USD."""
     screen = Screen(to_stderr=as_json)
     with place.playing("tallystick demo economy", keep, screen) as directory:
         options = Options(directory, requests, in_flight, seed, keep is not None, seconds)

@@ -1,10 +1,12 @@
-"""Computes each charge again, and compares it with what the ledger did.
+"""Audits the ledger's charges against the request traces and price catalogs.
 
-The ledger's side comes from the auditor's postings: a RESERVE has the request (its reference) and
-the instant at which prices were pinned, the effects of its CAPTUREs have amount and card, and a
-METER has all of that. The other side comes from the trace and from the price book itself, with its
-own hours, in exact fractions rounded half up once. It uses neither the ledger's pricing nor figures
-of the acts.
+Actual charges come from the auditor's postings. A RESERVE gives the request number (its reference)
+and the time at which prices were locked, and the effects of its CAPTUREs give the amount and rate
+card. A METER gives all four.
+
+Expected charges come from the trace and the price catalog with its original time windows, computed
+in exact fractions and rounded half up once. They use neither the ledger's pricing code nor the
+scenarios' own totals.
 """
 
 from collections import defaultdict
@@ -26,21 +28,21 @@ from tallystick_ledger.records import Kind
 from tallystick_ledger.results import Cause
 
 _MINUTE_NS: Final = 60_000_000_000
-# A card's time was computed a moment before it was signed.
+# A card's start time is computed slightly before the card is signed.
 CARD_TOLERANCE_NS: Final = 20 * NS_PER_MS
 _HALF: Final = Fraction(1, 2)
 
 
 @dataclass(frozen=True, slots=True)
 class Charged:
-    """A request as the ledger billed it.
+    """A job's charge in the ledger, together with its expected exact price.
 
     Attributes:
-        job: Which.
-        amount: What its payee got, nano-USD.
-        should_be: What it costs by the book, nano-USD, before rounding.
-        at_ns: When its prices were pinned.
-        version: The card that priced it.
+        job: The request.
+        amount: The amount that the payee received, in nano-USD.
+        should_be: The catalog price in nano-USD, before rounding.
+        at_ns: The time at which prices were locked.
+        version: The rate card that priced the request.
     """
 
     job: Job
@@ -51,19 +53,19 @@ class Charged:
 
     @property
     def is_right(self) -> bool:
-        """To the nano-USD."""
+        """Whether the charged amount equals the expected price after rounding."""
         return self.amount == rounded(self.should_be)
 
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """A request as the postings show it.
+    """A charge as read from the ledger's postings, before it is matched to a job.
 
     Attributes:
         payee: The account that was paid.
-        card: The card that priced it.
-        amount: What was paid, nano-USD.
-        at_ns: When its prices were pinned.
+        card: The rate card that priced the request.
+        amount: The amount paid, in nano-USD.
+        at_ns: The time at which prices were locked.
     """
 
     payee: AccountId
@@ -74,36 +76,28 @@ class Found:
 
 @dataclass(frozen=True, slots=True)
 class Ledgered:
-    """Requests of one way of paying.
-
-    Attributes:
-        charged: One for each request that was billed.
-        problems: What does not fit the plan.
-    """
+    """The charges that were matched to jobs, and any mismatches found."""
 
     charged: tuple[Charged, ...]
     problems: tuple[str, ...]
 
 
-# What makes a hold; the second where grants pay a part of it.
+# Causes of the postings that create a hold. PIN is used when grants fund part of it.
 PINNING: Final = frozenset({Kind.RESERVE.name, Cause.PIN.name})
 NOBODY: Final = AccountId(bytes(16))
 NOTHING_READ: Final = Ledgered((), ())
 
 
 def rounded(amount: Fraction) -> int:
-    """Half up, for what is not below zero."""
+    """Rounds a non-negative amount to the nearest integer, with halves rounded up."""
     return (amount + _HALF).__floor__()
 
 
 def book_price(stage: Stage, job: Job, version: Version, at_ns: int) -> Fraction:
-    """What a request costs straight out of the books, with the books' own hours, in nano-USD.
+    """Returns a job's unrounded price in nano-USD according to the price catalog.
 
-    Args:
-        stage: The day.
-        job: Which request.
-        version: Which of its provider's cards.
-        at_ns: When its prices were pinned, real time.
+    Uses the catalog's original time windows. `at_ns` is the wall-clock time at which prices were
+    locked.
     """
     minutes = stage.tariffs.times.moved_minutes if version.prices.has_moved_windows else 0
     served = Served(job.offer.model, at_ns - minutes * _MINUTE_NS)
@@ -111,7 +105,7 @@ def book_price(stage: Stage, job: Job, version: Version, at_ns: int) -> Fraction
 
 
 def read_holds(stage: Stage, closing: Closing) -> Ledgered:
-    """Finds each request that was to be on a hold among the postings."""
+    """Matches the holds and captures in the ledger to the jobs paid by hold."""
     found: dict[int, Found] = {}
     problems: list[str] = []
     captures = _captures(stage, closing)
@@ -128,13 +122,7 @@ def read_holds(stage: Stage, closing: Closing) -> Ledgered:
 
 
 def read_metered(stage: Stage, closing: Closing, without: Collection[int]) -> Ledgered:
-    """Finds each request that was to be metered among the postings.
-
-    Args:
-        stage: The day.
-        closing: What the auditor read.
-        without: Numbers of the requests that the ledger refused.
-    """
+    """Matches METER postings to the metered jobs, except the numbers in `without`."""
     found: dict[int, Found] = {}
     problems: list[str] = []
     for party in stage.cast.providers.values():
@@ -153,7 +141,7 @@ def read_metered(stage: Stage, closing: Closing, without: Collection[int]) -> Le
 def _ledgered(
     stage: Stage, jobs: Sequence[Job], found: dict[int, Found], problems: list[str]
 ) -> Ledgered:
-    """Compares what was found with what was planned, by number, and prices it anew."""
+    """Matches charges to jobs by reference and reports missing or extra charges."""
     versions = stage.tariffs.by_id
     charged = []
     for job in jobs:
@@ -172,7 +160,7 @@ def _ledgered(
 
 
 def _captures(stage: Stage, closing: Closing) -> dict[bytes, tuple[AccountId, bytes, int]]:
-    """What was captured of each hold: by whom, by which card, how much."""
+    """Returns the payee, rate card and total captured amount of each hold."""
     amounts: dict[bytes, int] = defaultdict(int)
     whose: dict[bytes, tuple[AccountId, bytes]] = {}
     for party in stage.cast.providers.values():
@@ -184,7 +172,7 @@ def _captures(stage: Stage, closing: Closing) -> dict[bytes, tuple[AccountId, by
 
 
 def check_prices(stage: Stage, charged: Sequence[Charged]) -> Iterator[Check]:
-    """Each charge right, each card in force when it was applied."""
+    """Checks each charge's amount, rate card version and peak or off-peak pricing."""
     wrong = [each for each in charged if not each.is_right]
     total = sum(each.amount for each in charged)
     off = sum((abs(each.amount - each.should_be) for each in charged), Fraction())
@@ -251,7 +239,7 @@ def _check_hours(stage: Stage, charged: Sequence[Charged]) -> Check:
 def charges_by_offer(
     charged: Sequence[Charged],
 ) -> Mapping[tuple[str, str], list[Charged]]:
-    """Charges by provider and model."""
+    """Groups charges by provider and model."""
     found: dict[tuple[str, str], list[Charged]] = defaultdict(list)
     for each in charged:
         found[each.job.offer.provider, each.job.offer.model].append(each)

@@ -1,11 +1,13 @@
-"""Act: what was paid is corrected, by citing the record that paid. Nothing is rewritten.
+"""Scenario: one refund and two disputes correct charges of the simulated day.
 
-| what | by whom | why |
+A correction cites the original payment record and never modifies it.
+
+| correction | signed by | reason |
 |---|---|---|
-| a refund of a whole charge | the provider | its answer was cut off |
-| a dispute, half accepted | the payer, then the provider | the other price book has a lower price |
-| a dispute, rejected | as before | as before |
-| a refund beyond the charge | the provider | refused: all corrections share one ceiling |
+| full refund | the provider | the response was cut off |
+| dispute, half accepted | the payer, then the provider | the second catalog has a lower price |
+| dispute, rejected | the payer, then the provider | the second catalog has a lower price |
+| excess refund | the provider | rejected: corrections cannot total more than the charge |
 """
 
 from collections.abc import Iterator
@@ -27,12 +29,12 @@ from tallystick_ledger.results import Cause
 
 @dataclass(frozen=True, slots=True)
 class Given:
-    """Money that was returned.
+    """An amount returned to a payer through a refund or a dispute.
 
     Attributes:
         cause: The kind of correction.
-        payer: The payer who got it back.
-        amount: How much, nano-USD.
+        payer: The payer that received the money.
+        amount: The amount returned, in nano-USD.
     """
 
     cause: Cause
@@ -42,13 +44,13 @@ class Given:
 
 @dataclass(slots=True)
 class Corrections(Act):
-    """The act.
+    """Refunds one charge and disputes two others after the simulated day.
 
     Attributes:
-        requests: What can be corrected.
-        given: What went back.
-        rejected: The amount of rejected disputes.
-        refused: Codes of corrections that the ledger refused.
+        requests: The scenario whose charges are corrected.
+        given: The amounts returned to payers.
+        rejected: The amounts of the rejected disputes.
+        refused: Result codes of the corrections that the ledger rejected.
     """
 
     requests: Requests = field(default_factory=Requests)
@@ -57,7 +59,7 @@ class Corrections(Act):
     refused: list[str] = field(default_factory=list)
 
     async def evening(self, stage: Stage) -> None:
-        """See `Act.evening`."""
+        """Refunds one charge, settles one dispute for half, and rejects another."""
         await self._refund(stage)
         await self._dispute(stage, "claude-sonnet-5", share=2)
         await self._dispute(stage, "deepseek-chat", share=0)
@@ -75,7 +77,10 @@ class Corrections(Act):
             self.refused.append(refused.code)
 
     async def _dispute(self, stage: Stage, model: str, *, share: int) -> None:
-        """Disputes what the other book would have saved; the provider gives a part of it."""
+        """Disputes the amount by which a charge exceeds the second catalog's price.
+
+        The provider returns 1/`share` of that amount, or nothing if `share` is 0.
+        """
         other = stage.books.other_card(self._of_model(model)[0].job.offer.provider)
 
         def saved(billed: Billed) -> int:
@@ -108,7 +113,7 @@ class Corrections(Act):
         return stage.cast.consumers[job.consumer], stage.cast.providers[job.offer.provider]
 
     def checks(self, stage: Stage, closing: Closing) -> Iterator[Check]:
-        """See `Act.checks`."""
+        """Checks that payers received the corrections and that an excess refund failed."""
         problems = []
         for cause in (Cause.REFUND, Cause.DISPUTE):
             for party in stage.cast.consumers:

@@ -1,8 +1,7 @@
-"""A day compressed into seconds.
+"""Maps a simulated 24-hour day onto a short period of wall-clock time.
 
-Two clocks: log time, which is the nodes' real one, and the time of the day in the traces. The day
-begins at a real instant and lasts so many real seconds. The time of each usage is given in the
-traces' time, as `occurred_at_ns`, on the day before the run.
+There are two clocks: log time, which is the nodes' real time, and the simulated time of day. Each
+usage reports its simulated time as `occurred_at_ns`, dated the day before the run.
 """
 
 import asyncio
@@ -19,42 +18,37 @@ DAY_NS: Final = DAY_MS * NS_PER_MS
 
 @dataclass(frozen=True, slots=True)
 class Day:
-    """When the day is.
-
-    Attributes:
-        begins_ns: Real instant of its midnight.
-        seconds: Real seconds that it lasts.
-    """
+    """A simulated day that starts at `begins_ns` and lasts `seconds` of real time."""
 
     begins_ns: int
     seconds: int
 
     def at_ns(self, day_ms: int) -> int:
-        """The real instant of a time of the day."""
+        """Converts a time of the simulated day to wall-clock nanoseconds."""
         return self.begins_ns + day_ms * self.seconds * NS_PER_S // DAY_MS
 
     @property
     def noon_ns(self) -> int:
-        """The real instant of its middle."""
+        """The wall-clock time of the simulated noon, in nanoseconds."""
         return self.at_ns(DAY_MS // 2)
 
     def occurred_at_ns(self, day_ms: int) -> int:
-        """The traces' time, on the calendar day before the run's."""
+        """Returns the usage timestamp for `day_ms`: that time of day yesterday, in UTC."""
         return (self.begins_ns // DAY_NS - 1) * DAY_NS + day_ms * NS_PER_MS
 
     async def wait_for(self, day_ms: int) -> None:
-        """Waits until a time of the day."""
+        """Sleeps until the simulated day reaches `day_ms`."""
         await wait_until(self.at_ns(day_ms))
 
 
 async def wait_until(at_ns: int) -> None:
-    """Waits until a real instant; returns at once if it has passed."""
+    """Sleeps until the wall-clock time `at_ns`."""
     left_ns = at_ns - time.time_ns()
     if left_ns > 0:
         await asyncio.sleep(left_ns / NS_PER_S)
 
 
 def clock(day_ms: int) -> str:
-    """A time of the day, as people read it."""
+    """Formats a time of the simulated day as HH:MM."""
     minutes = day_ms // 60_000
     return f"{minutes // 60:02}:{minutes % 60:02}"

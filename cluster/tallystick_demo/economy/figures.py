@@ -1,6 +1,7 @@
-"""The outcome: what `--json` prints and the report shows.
+"""The statistics that the economy demo reports.
 
-Money comes from what the auditor read. Tokens are the traces', for requests that were found billed.
+Amounts come from the auditor's statements. Token counts come from the traces, for billed requests
+only.
 """
 
 from collections.abc import Mapping, Sequence
@@ -19,16 +20,9 @@ from tallystick_ledger.results import Cause
 
 @dataclass(frozen=True, slots=True)
 class ModelFigures:
-    """What one model sold.
+    """The request, token and revenue totals of one model.
 
-    Attributes:
-        provider: Whose it is.
-        model: Which.
-        requests: How many.
-        input_tokens: Tokens in, not cached.
-        cached_tokens: Tokens in, cached.
-        output_tokens: Tokens out.
-        money_nano_usd: What they paid, nano-USD.
+    `input_tokens` excludes `cached_tokens`.
     """
 
     provider: str
@@ -41,25 +35,23 @@ class ModelFigures:
 
     @property
     def tokens(self) -> int:
-        """All of them."""
+        """The sum of input, cached and output tokens."""
         return self.input_tokens + self.cached_tokens + self.output_tokens
 
 
 @dataclass(frozen=True, slots=True)
 class PartyFigures:
-    """Some accounts' statements, summed up.
+    """The balances and money flows of one provider or consumer.
 
     Attributes:
-        name: Whose.
-        opening_nano_usd: Balance at midnight.
-        in_nano_usd: What came in.
-        out_nano_usd: What went out.
-        closing_nano_usd: Balance in the evening.
-        payee_claimed_nano_usd: Of what came in, what rests on the payee's word: captures within a
-            hold.
-        payer_signed_nano_usd: Of what came in, what its payer signed: vouchers, what was given
-            back.
-        back_nano_usd: Of what went out, what was given back.
+        name: The name of the participant or group.
+        opening_nano_usd: Balance at the start of the day.
+        in_nano_usd: Total credits.
+        out_nano_usd: Total debits.
+        closing_nano_usd: Balance at the end of the day.
+        payee_claimed_nano_usd: Credits that the payee claimed, such as captures of holds.
+        payer_signed_nano_usd: Credits that the payer signed, such as vouchers and refunds.
+        back_nano_usd: Debits for refunds and disputes.
     """
 
     name: str
@@ -72,7 +64,7 @@ class PartyFigures:
     back_nano_usd: int
 
     def as_json(self) -> dict[str, Any]:
-        """What `--json` has of it: all but what was given back."""
+        """Returns the fields that `--json` prints: all except `back_nano_usd`."""
         content = asdict(self)
         del content["back_nano_usd"]
         return content
@@ -80,18 +72,18 @@ class PartyFigures:
 
 @dataclass(frozen=True, slots=True)
 class Figures:
-    """The outcome.
+    """The statistics and check results of one run of the economy demo.
 
     Attributes:
-        requests: Requests of the day.
-        models: What each sold.
-        providers: Their statements.
-        consumers: Theirs, all companies of one person as one.
-        tables: The acts' own.
-        told: Lines of the acts: labels and values.
-        checks: What was checked.
-        day_s: Real seconds of the day.
-        wall_s: From the first node's start to the last check.
+        requests: Number of planned requests.
+        models: Sales per model.
+        providers: Totals per provider.
+        consumers: Totals per consumer, with one-person companies combined.
+        tables: Tables added by the scenarios.
+        told: Labels and values added by the scenarios.
+        checks: The check results.
+        day_s: Real duration of the simulated day.
+        wall_s: Time from starting the first node to the last check.
     """
 
     requests: int
@@ -106,26 +98,26 @@ class Figures:
 
     @property
     def ok(self) -> bool:
-        """Whether every check is."""
+        """Whether at least one check ran and all checks passed."""
         return bool(self.checks) and all(each.ok for each in self.checks)
 
     @property
     def settled(self) -> int:
-        """Requests that were paid."""
+        """The number of requests that were paid for."""
         return sum(each.requests for each in self.models)
 
     @property
     def tokens(self) -> int:
-        """All that was used."""
+        """The total number of tokens billed."""
         return sum(each.tokens for each in self.models)
 
     @property
     def money_nano(self) -> int:
-        """All that was charged, nano-USD."""
+        """The total amount charged, in nano-USD."""
         return sum(each.money_nano_usd for each in self.models)
 
     def as_json(self) -> dict[str, Any]:
-        """The object that `--json` prints; amounts are whole numbers of the smallest step."""
+        """Returns the object that `--json` prints, with amounts in minor units."""
         return {
             "ok": self.ok,
             "requests": self.requests,
@@ -143,7 +135,7 @@ class Figures:
 
 
 def models_of(charged: Sequence[Charged]) -> list[ModelFigures]:
-    """What each model sold, in order of provider and model."""
+    """Totals the charges by provider and model."""
     found = []
     for (provider, model), charges in sorted(charges_by_offer(charged).items()):
         arrivals = [each.job.arrival for each in charges]
@@ -162,13 +154,13 @@ def models_of(charged: Sequence[Charged]) -> list[ModelFigures]:
 
 
 def providers_of(stage: Stage, closing: Closing) -> list[PartyFigures]:
-    """The providers' statements."""
+    """Returns the balances and money flows of each provider."""
     parties = stage.cast.providers.values()
     return [_party(party.name, [party.money], closing) for party in parties]
 
 
 def consumers_of(stage: Stage, closing: Closing) -> list[PartyFigures]:
-    """Statements of the gateway, of each company, and of all that are one person."""
+    """Returns each consumer's totals, with all one-person companies in one row."""
     found, solos = [], []
     for party, consumer in zip(stage.cast.consumers, stage.plan.consumers, strict=True):
         if consumer.role is Role.SOLO:

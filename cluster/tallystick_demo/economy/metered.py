@@ -1,11 +1,11 @@
-"""Act: requests that are priced and paid in one step.
+"""Scenario: pay per request with METER records, signed by payers or by mandate.
 
-The agents of the companies know what a request came to when it is over. Each signs a METER with its
-own SPEND key: which card and model, how much of each meter, and the amount that this costs. Every
-node prices it again. So these charges rest on the payer's signature, not on the provider's word.
+The companies' agents know a request's usage once it completes. Each agent signs a METER record with
+its own SPEND key, stating the rate card, model, usage and amount. Every node recomputes the price,
+so these charges rest on the payer's signature and not on the provider's claim.
 
-The gateway signs once: a mandate, by which the provider meters what the gateway's requests come to,
-each and all of them up to a cap. In the evening nothing is left of it, and one more is refused.
+The gateway signs only a mandate, which lets the provider charge it up to a per-charge cap and a
+total cap. By the evening the mandate is exhausted, and one further charge is rejected.
 """
 
 import asyncio
@@ -28,7 +28,7 @@ from tallystick_demo.economy.requests import ATTEMPTS, WAIT_S
 from tallystick_demo.economy.statements import Closing
 from tallystick_ledger.ids import NO_ID, MandateId, TimestampNs
 
-# Its place among the consumers.
+# Index of the gateway in the list of consumers.
 GATEWAY: Final = 0
 MANDATE_S: Final = 3_600.0
 NO_MANDATE: Final = MandateId(NO_ID)
@@ -36,14 +36,14 @@ NO_MANDATE: Final = MandateId(NO_ID)
 
 @dataclass(slots=True)
 class Metered(Act):
-    """The act.
+    """Pays for each metered job with a single METER record and no hold.
 
     Attributes:
-        cap: What the mandate is good for, nano-USD.
-        refused_after: With which code one charge too many was refused.
-        signers: Keys that pay instead of a consumer's own, by its place among the consumers.
-        refused: Requests that a limit had no room for, by number.
-        metered: The requests as the auditor found them.
+        cap: The mandate's total cap, in nano-USD.
+        refused_after: Result code of the charge that exceeded the cap.
+        signers: Keys that pay in place of a consumer's own keys, by consumer index.
+        refused: Requests rejected by a spending limit, by request number.
+        metered: The charges that the auditor found.
     """
 
     cap: int = 0
@@ -54,7 +54,7 @@ class Metered(Act):
     _mandate: MandateId = NO_MANDATE
 
     async def prepare(self, stage: Stage) -> None:
-        """See `Act.prepare`."""
+        """Creates the gateway's mandate, capped at the total cost of its metered jobs."""
         jobs = _mandated(stage)
         if not jobs:
             raise DemoError("the gateway meters nothing: take more requests")
@@ -72,7 +72,7 @@ class Metered(Act):
         self._mandate = made.id
 
     async def day(self, stage: Stage) -> None:
-        """See `Act.day`."""
+        """Pays for each metered job at its scheduled time."""
 
         async def settle(job: Job) -> None:
             await self._settle(stage, job)
@@ -98,7 +98,7 @@ class Metered(Act):
         raise DemoError(f"request {job.number} was not metered in {ATTEMPTS} attempts")
 
     async def _claim(self, stage: Stage, job: Job, *, is_again: bool = False) -> None:
-        """The provider meters a request of the gateway's, under the mandate."""
+        """Charges the gateway for a job, signed by the provider under the mandate."""
         biller = stage.cast.providers[job.offer.provider].biller
         await self.pay(stage, job, biller, self._mandate, is_again=is_again)
 
@@ -111,7 +111,7 @@ class Metered(Act):
         *,
         is_again: bool = False,
     ) -> None:
-        """Meters one request, by the card that is in force now; raises what `meter` does."""
+        """Submits a METER record for a job at the rate card now in effect."""
         now_ns = time.time_ns()
         version = stage.tariffs.in_force(job.offer.provider, now_ns)
         terms = stage.tariffs.terms(version, job.offer)
@@ -131,7 +131,7 @@ class Metered(Act):
         )
 
     async def evening(self, stage: Stage) -> None:
-        """See `Act.evening`."""
+        """Attempts one charge over the mandate's cap, then ends the mandate."""
         try:
             await self._claim(stage, _mandated(stage)[0], is_again=True)
         except errors.MandateRefused as refused:
@@ -139,7 +139,7 @@ class Metered(Act):
         await stage.client.mandates.end(self._mandate, signer=stage.cast.consumers[GATEWAY].owner)
 
     def checks(self, stage: Stage, closing: Closing) -> Iterator[Check]:
-        """See `Act.checks`."""
+        """Checks that each job was charged once and that the mandate's cap was enforced."""
         self.metered = audit.read_metered(stage, closing, self.refused)
         charged = self.metered.charged
         claimed = [each for each in charged if each.job.consumer == GATEWAY]

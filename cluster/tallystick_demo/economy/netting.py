@@ -1,13 +1,13 @@
-"""Act: providers pass requests on to each other, and net what they owe for it.
+"""Scenario: providers forward requests to each other and settle only net amounts.
 
-Every fourth request of the first trace is passed on. The provider that was asked then owes the
-other one the price on that one's card. These debts are transfers in a deferred unit, made every six
-hours of the day. In the evening the operator of the netting closes a window and settles it: only
-the net positions move, in money.
+Every fourth request of the Azure trace is forwarded. The original provider then owes the serving
+provider the price on that provider's rate card. These debts are recorded every six simulated hours
+as transfers in a deferred unit. In the evening the netting operator closes and settles a window,
+and only the net positions are paid in money.
 
-A broker passes requests on, too, and cannot pay when it is due. The operator fails it, and the
-others settle without it. Its debts and the disputed amounts roll over to a second window, which
-settles once the bank has lent the broker money and the dispute is answered.
+A broker also forwards requests, and cannot pay when its debts are due. The operator marks it as
+failed, and the others settle without it. Its debts and the disputed amounts roll over to a second
+window, which settles after the bank lends to the broker and the dispute is resolved.
 """
 
 from collections import defaultdict
@@ -36,23 +36,23 @@ from tallystick_ledger.results import Cause
 
 SYMBOL: Final = "USD-NET"
 BROKER: Final = "broker"
-# Which requests are passed on, and which of these by the broker.
+# Every nth request is forwarded, and every mth is forwarded by the broker.
 PASSED_ON_EVERY: Final = 4
 BY_BROKER_EVERY: Final = 40
 BOOK_EVERY_MS: Final = DAY_MS // 4
 NO_UNIT: Final = UnitId(bytes(16))
-# What each may owe at most; more than the whole day costs.
+# Each member's debt limit. It exceeds the cost of the whole day.
 MAXIMUM_DEBIT_NANO: Final = 1_000 * NANO_PER_USD
 
 
 @dataclass(frozen=True, slots=True)
 class Debt:
-    """A request that was passed on.
+    """The obligation that arises when a debtor forwards a job to another provider.
 
     Attributes:
         job: The request, with the model that served it.
-        debtor: The provider that was asked.
-        creditor: The provider that served it.
+        debtor: The provider or broker that forwarded the request.
+        creditor: The provider that served the request.
     """
 
     job: Job
@@ -61,18 +61,12 @@ class Debt:
 
     @property
     def pair(self) -> tuple[str, str]:
-        """Debtor and creditor."""
         return self.debtor, self.creditor
 
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """A member of the netting.
-
-    Attributes:
-        party: The member.
-        account: Its account in the deferred unit.
-    """
+    """A member of the netting system, with its account in the deferred unit."""
 
     party: Party
     account: AccountId
@@ -80,16 +74,16 @@ class Member:
 
 @dataclass(slots=True)
 class Netting(Act):
-    """The act.
+    """Records debts between providers and nets them, with one member defaulting.
 
     Attributes:
-        debts: What was passed on, in order of the day.
-        members: By name.
-        gross: What the pairs of each settled window came to, nano-USD.
-        moved: What settling each paid.
-        failed: Members that could not pay at first.
-        lent: What the bank lent the broker, nano-USD.
-        disputed: What was in dispute at the cut-off.
+        debts: The forwarded requests, in chronological order.
+        members: The members, by name.
+        gross: Gross debts of each settled window, in nano-USD.
+        moved: Money paid to settle each window, in nano-USD.
+        failed: Members that defaulted in the first window.
+        lent: The bank's loan to the broker, in nano-USD.
+        disputed: The amount in dispute when the first window closed.
     """
 
     debts: list[Debt] = field(default_factory=list)
@@ -104,7 +98,7 @@ class Netting(Act):
     _sequences: dict[int, SequenceNumber] = field(default_factory=dict)
 
     async def prepare(self, stage: Stage) -> None:
-        """See `Act.prepare`."""
+        """Creates the deferred unit and admits the providers and the broker."""
         self.debts = passed_on(stage.plan.jobs)
         registrar = Registrar(stage.client, stage.entropy)
         self._operator = await registrar.principal("clearing")
@@ -134,7 +128,7 @@ class Netting(Act):
         stage.accounts[broker.money] = BROKER
 
     async def _capitalise(self, stage: Stage) -> None:
-        """Funds the providers: a cheap one earns less than it owes the expensive ones."""
+        """Funds the providers, since a cheap provider earns less than it owes the others."""
         for name in stage.cast.providers:
             owes = sum(stage.price(each.job) for each in self.debts if each.debtor == name)
             if owes:
@@ -146,7 +140,7 @@ class Netting(Act):
                 )
 
     async def day(self, stage: Stage) -> None:
-        """See `Act.day`."""
+        """Records the accumulated debts every six simulated hours."""
         for until_ms in range(BOOK_EVERY_MS, DAY_MS + 1, BOOK_EVERY_MS):
             await stage.day.wait_for(until_ms)
             of_debtor: dict[str, list[Debt]] = defaultdict(list)
@@ -157,7 +151,7 @@ class Netting(Act):
                 await self._book(stage, self.members[debtor], debts)
 
     async def _book(self, stage: Stage, member: Member, debts: list[Debt]) -> None:
-        """One envelope of transfers, all or nothing."""
+        """Records one member's debts as transfers in a single atomic envelope."""
         (receipt,) = await stage.client.payments.transfer_many(
             [member.account] * len(debts),
             [self.members[debt.creditor].account for debt in debts],
@@ -169,7 +163,7 @@ class Netting(Act):
             self._sequences[debt.job.number] = SequenceNumber(receipt.sequence + index)
 
     async def evening(self, stage: Stage) -> None:
-        """See `Act.evening`."""
+        """Settles two netting windows, with a dispute and a default in the first."""
         debt = max(
             (each for each in self.debts if each.debtor != BROKER),
             key=lambda each: stage.price(each.job),
@@ -188,7 +182,7 @@ class Netting(Act):
         await self._settle(stage)
 
     async def _settle(self, stage: Stage) -> None:
-        """Closes a window and settles it without members that cannot pay."""
+        """Closes and settles the netting window, excluding members that cannot pay."""
         await stage.client.netting.close_window(self._unit, signer=self._operator)
         names = {member.account: name for name, member in self.members.items()}
         for _ in self.members:
@@ -212,7 +206,7 @@ class Netting(Act):
         return state
 
     async def _lend(self, stage: Stage) -> None:
-        """The bank lends the broker what it owes."""
+        """Issues enough money to the broker to cover its debts."""
         self.lent = sum(stage.price(each.job) for each in self.debts if each.debtor == BROKER)
         broker = self.members[BROKER].party
         await stage.client.units.issue(
@@ -220,7 +214,7 @@ class Netting(Act):
         )
 
     def checks(self, stage: Stage, closing: Closing) -> Iterator[Check]:
-        """See `Act.checks`."""
+        """Checks the recorded debts, the net payments and the broker's default."""
         pairs = self._pairs(closing)
         should_be = self._should_be(stage)
         total = sum(should_be.values())
@@ -258,7 +252,7 @@ class Netting(Act):
         )
 
     def shown(self, stage: Stage, closing: Closing) -> Iterator[Shown]:
-        """See `Act.shown`."""
+        """Yields a table of each member's gross debts and net payments."""
         should_be = self._should_be(stage)
         rows = []
         for name, member in self.members.items():
@@ -274,7 +268,7 @@ class Netting(Act):
         )
 
     def _pairs(self, closing: Closing) -> dict[tuple[str, str], int]:
-        """What the ledger says was passed on, by debtor and creditor."""
+        """Returns the debt recorded in the ledger for each (debtor, creditor) pair."""
         names = {member.account: name for name, member in self.members.items()}
         found: dict[tuple[str, str], int] = defaultdict(int)
         for name, member in self.members.items():
@@ -284,7 +278,7 @@ class Netting(Act):
         return dict(found)
 
     def _should_be(self, stage: Stage) -> dict[tuple[str, str], int]:
-        """The same, by the trace and the price books."""
+        """Returns the expected debt of each (debtor, creditor) pair at catalog prices."""
         found: dict[tuple[str, str], int] = defaultdict(int)
         for debt in self.debts:
             at_ns = stage.day.at_ns(debt.job.day_ms)
@@ -293,14 +287,14 @@ class Netting(Act):
         return dict(found)
 
     def _settled(self, closing: Closing, member: Member) -> tuple[int, int]:
-        """What a member paid and received in money."""
+        """Returns the amounts that a member paid and received through netting."""
         postings = closing.postings[member.party.money]
         netted = [each for each in postings if each.cause == Cause.NETTING.name]
         return _sum(netted, Side.DEBIT), _sum(netted, Side.CREDIT)
 
 
 def passed_on(jobs: tuple[Job, ...]) -> list[Debt]:
-    """Which requests are passed on, by whom, to whom; the same jobs always give the same debts."""
+    """Deterministically selects the jobs to forward and returns the resulting debts."""
     offers: list[Offer] = []
     for offer in OFFERS:
         if offer.provider not in {each.provider for each in offers}:
@@ -318,7 +312,7 @@ def passed_on(jobs: tuple[Job, ...]) -> list[Debt]:
 
 
 def _of(name: str, pairs: dict[tuple[str, str], int]) -> tuple[int, int]:
-    """What somebody owes and is owed."""
+    """Returns the totals that member `name` owes and is owed."""
     owes = sum(amount for (debtor, _), amount in pairs.items() if debtor == name)
     return owes, sum(amount for (_, creditor), amount in pairs.items() if creditor == name)
 

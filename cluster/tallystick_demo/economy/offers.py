@@ -1,8 +1,8 @@
-"""The models on sale, with prices and price changes from the public price books.
+"""The models on sale in the economy demo and their prices from public catalogs.
 
-Two facts of the books are shown. OpenAI's card changes at noon as it changed on 2026-07-30.
-DeepSeek's hours of low prices begin at a minute of this run: the card's windows are moved by as
-many minutes, since those of the book (16:30 to 00:30 UTC) may be hours away. Prices never change.
+The demo reproduces two real price changes. OpenAI's rate card changes at noon as it did on
+2026-07-30. DeepSeek's off-peak window (16:30 to 00:30 UTC in the catalog) is shifted so that it
+starts during the run. The prices themselves are not modified.
 """
 
 from dataclasses import dataclass, replace
@@ -23,7 +23,7 @@ from tallystick_demo.data.arrivals import Trace
 
 MINUTES_PER_DAY: Final = 1_440
 _NS_PER_S: Final = 1_000_000_000
-# DeepSeek's window in the book, from which the low prices apply.
+# Start of DeepSeek's off-peak window in the catalog, in minutes after midnight UTC.
 OFF_PEAK_MINUTE: Final = 16 * 60 + 30
 
 
@@ -31,21 +31,21 @@ def _date_ns(year: int, month: int, day: int) -> int:
     return int(datetime(year, month, day, tzinfo=UTC).timestamp()) * _NS_PER_S
 
 
-# The instants for which prices are looked up in the books; fixed, so that every run is alike.
+# Catalog lookup dates. They are fixed so that runs are reproducible.
 PRICES_AT_NS: Final = _date_ns(2026, 9, 2)
 OPENAI_BEFORE_NS: Final = _date_ns(2026, 7, 29)
 
 
 @dataclass(frozen=True, slots=True)
 class Offer:
-    """A model that a provider sells.
+    """A model that a provider sells, and its share of a trace's requests.
 
     Attributes:
-        provider: As it is called here.
-        model: Its name in the book.
-        trace: Whose requests ask for it.
-        share: Its part of those requests, relative to the others'.
-        has_hours: Whether its price depends on the time of the day.
+        provider: The provider's name in the demo.
+        model: The model's name in the catalog.
+        trace: The trace whose requests use the model.
+        share: The model's relative weight among that trace's offers.
+        has_hours: Whether the price depends on the time of day.
     """
 
     provider: str
@@ -57,15 +57,14 @@ class Offer:
 
 @dataclass(frozen=True, slots=True)
 class PriceList:
-    """The source of a provider's prices.
+    """The price catalog and dates from which a provider's prices are taken.
 
     Attributes:
-        provider: As it is called here.
-        bundled: Which of the two books.
-        book_provider: What the book calls it.
-        dates_ns: For which instants the book is asked: one card each, the first from the morning
-            on, the second from noon on.
-        has_moved_windows: Whether its hours are moved into the run.
+        provider: The provider's name in the demo.
+        bundled: The catalog to use.
+        book_provider: The provider's name in the catalog.
+        dates_ns: One catalog lookup date per rate card. A second card takes effect at noon.
+        has_moved_windows: Whether the time-of-day windows are shifted into the run.
     """
 
     provider: str
@@ -80,7 +79,7 @@ OFFERS: Final = (
     Offer("openai", "gpt-5.6-terra", Trace.AZURE, share=20),
     Offer("anthropic", "claude-sonnet-5", Trace.AZURE, share=15),
     Offer("deepseek", "deepseek-chat", Trace.AZURE, share=20, has_hours=True),
-    # Its price is no whole number of nano-USD a token: charges have to be rounded.
+    # The per-token price is a fraction of a nano-USD, which exercises rounding.
     Offer("deepseek", "deepseek-v3.2", Trace.AZURE, share=5),
     Offer("mistral", "mistral/mistral-medium-latest", Trace.AZURE, share=10),
     Offer("moonshot", "kimi-k2-0711-preview", Trace.MOONCAKE, share=100),
@@ -92,15 +91,15 @@ PRICE_LISTS: Final = (
     PriceList("mistral", Bundled.LITELLM, "mistral"),
     PriceList("moonshot", Bundled.GENAI, "moonshotai"),
 )
-# Another book's opinion, on which disputes rest.
+# The second catalog, whose different prices are the basis of the disputes.
 OTHER_BOOK: Final = Bundled.LITELLM
 
 
 class Books:
-    """The bundled books, each read once."""
+    """Loads the bundled price catalogs and caches the rate cards built from them."""
 
     def __init__(self) -> None:
-        """Reads them as they were written, so that they disagree; takes half a second."""
+        """Loads the catalogs uncorrected, so that their prices differ. Takes about 0.5 s."""
         policy = ImportPolicy(as_written=True)
         self._books: dict[Bundled, PriceCatalog] = {
             each: bundled_book(each, policy) for each in Bundled
@@ -109,14 +108,14 @@ class Books:
         self._changes: dict[Offer, tuple[tuple[Card, int], ...]] = {}
 
     def card(self, of: PriceList, at_ns: int) -> Card:
-        """A provider's card as the book has it at an instant; looked for once."""
+        """Returns the catalog's rate card for a provider at the given time."""
         key = (of, at_ns)
         if key not in self._cards:
             self._cards[key] = self._books[of.bundled].card(of.book_provider, at_ns)
         return self._cards[key]
 
     def changes(self, offer: Offer) -> tuple[tuple[Card, int], ...]:
-        """A provider's cards, each with every minute of the day at which a line of this begins."""
+        """Returns each (rate card, minute of day) at which a price of the offer starts."""
         if offer not in self._changes:
             of = price_list(offer.provider)
             cards = [self.card(of, date_ns) for date_ns in of.dates_ns]
@@ -128,22 +127,21 @@ class Books:
         return self._changes[offer]
 
     def other_card(self, provider: str) -> Card:
-        """What the other book says of a provider."""
+        """Returns a provider's rate card from the second catalog, used for disputes."""
         return self._books[OTHER_BOOK].card(provider, PRICES_AT_NS)
 
 
 def price_list(provider: str) -> PriceList:
-    """The source of a provider's prices."""
     return next(each for each in PRICE_LISTS if each.provider == provider)
 
 
 def models_of(provider: str) -> list[str]:
-    """The models that a provider sells, in order."""
+    """Returns the names of the models that a provider sells."""
     return [offer.model for offer in OFFERS if offer.provider == provider]
 
 
 def moved(card: Card, minutes: int) -> Card:
-    """A card whose windows begin and end so many minutes later; its prices stay."""
+    """Returns a copy of the card with its time-of-day windows shifted by `minutes`."""
     return replace(card, lines=tuple(_moved(line, minutes) for line in card.lines))
 
 

@@ -1,4 +1,4 @@
-"""Runs requests at their times of the day, so many at a time."""
+"""Starts the economy demo's jobs at their scheduled times."""
 
 import asyncio
 import time
@@ -12,15 +12,9 @@ from tallystick_demo.economy.plan import Job
 async def run_paced(
     stage: Stage, jobs: Sequence[Job], settle: Callable[[Job], Awaitable[None]]
 ) -> float:
-    """Settles each job at its time, or as soon after it as there is room.
+    """Settles each job on schedule and returns the largest start delay in seconds.
 
-    Args:
-        stage: The day.
-        jobs: In order of the day.
-        settle: Settles one job.
-
-    Returns:
-        The longest delay of a job, in seconds.
+    `jobs` must be in chronological order. At most `stage.in_flight` jobs run concurrently.
     """
     room = asyncio.Semaphore(stage.in_flight)
     lag_ns = 0

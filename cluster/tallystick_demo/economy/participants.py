@@ -1,11 +1,13 @@
-"""Registers everybody that the day needs, through the SDK.
+"""Registers and funds the participants of the economy demo.
 
-    operator (of the genesis) ── registers ──▶ everybody; the unit USD; gives the auditor its key
-    providers                 ── add ────────▶ a METER key that bills, a PRICE key that publishes
+The steps, all performed through the SDK:
+
+    operator (of the genesis) ── registers ──▶ all principals, the unit USD, the auditor's key
+    providers                 ── add ────────▶ a METER key for billing, a PRICE key for rate cards
     consumers                 ── add ────────▶ SPEND keys: one, or one for each agent of a company
     bank                      ── issues ─────▶ each consumer's deposit
 
-The auditor reads everything and changes nothing: its key is an operator's AUDIT key.
+The auditor uses an operator's AUDIT key, which can read everything and change nothing.
 """
 
 import asyncio
@@ -23,13 +25,13 @@ from tallystick_ledger.records import PrincipalType, Scope
 
 @dataclass(frozen=True, slots=True)
 class Party:
-    """A provider or consumer.
+    """A principal with its keys and its USD account.
 
     Attributes:
-        name: As in the plan.
-        owner: Its OWNER key.
-        workers: Its SPEND keys; of a provider its METER and its PRICE key.
-        money: Its account of nano-USD.
+        name: The name in the plan.
+        owner: The OWNER key.
+        workers: A consumer's SPEND keys, or a provider's METER and PRICE keys.
+        money: The account, in nano-USD.
     """
 
     name: str
@@ -39,26 +41,26 @@ class Party:
 
     @property
     def biller(self) -> Signer:
-        """A provider's METER key."""
+        """The provider's METER key, which signs captures and charges."""
         return self.workers[0]
 
     @property
     def pricer(self) -> Signer:
-        """A provider's PRICE key."""
+        """The provider's PRICE key, which publishes rate cards."""
         return self.workers[1]
 
 
 @dataclass(frozen=True, slots=True)
 class Cast:
-    """The registered parties.
+    """All registered participants of the economy demo.
 
     Attributes:
         bank: Issues money.
-        auditor: Reads everything.
-        registry: Owns the names of meters and tiers, which all cards share.
-        money_unit: USD, in nano-USD; also its issuance account.
-        providers: By name.
-        consumers: In the plan's order.
+        auditor: Can read all accounts.
+        registry: Owns the meter and tier names that all rate cards share.
+        money_unit: The USD unit, in nano-USD. Its id is also that of its issuance account.
+        providers: The providers, by name.
+        consumers: The consumers, in the plan's order.
     """
 
     bank: Signer
@@ -70,18 +72,18 @@ class Cast:
 
     @property
     def accounts(self) -> dict[AccountId, str]:
-        """All accounts of money with their owners, the bank's first."""
+        """The participants' names by account id, including the bank's issuance account."""
         parties = (*self.providers.values(), *self.consumers)
         return {AccountId(self.money_unit): "bank"} | {each.money: each.name for each in parties}
 
 
 class Registrar(population.Registrar):
-    """Registers parties with accounts, too."""
+    """Registers principals, keys and accounts for the economy demo."""
 
     async def party(
         self, name: str, unit: UnitId, scopes: Sequence[Scope], kind: PrincipalType
     ) -> Party:
-        """Registers somebody with an account and keys that work every day."""
+        """Registers a principal with an account and one key for each scope in `scopes`."""
         owner = await self.principal(name, kind)
         account, workers = await asyncio.gather(
             self.client.accounts.open(unit, signer=owner),
@@ -96,15 +98,12 @@ class Registrar(population.Registrar):
 
 
 async def register(client: AsyncClient, plan: Plan, entropy: Entropy) -> Cast:
-    """Registers everybody.
+    """Registers the bank, registry, auditor, providers and consumers.
 
-    Args:
-        client: Signs as the operator.
-        plan: Who there is.
-        entropy: Returns so many random bytes, for seeds.
+    `client` must sign as the operator. `entropy` supplies the random bytes for key seeds.
 
     Raises:
-        TallystickError: The ledger refused something, or could not be reached.
+        TallystickError: The ledger rejected a request or was unreachable.
     """
     registrar = Registrar(client, entropy)
     bank = await registrar.principal("bank")
@@ -137,7 +136,7 @@ async def register(client: AsyncClient, plan: Plan, entropy: Entropy) -> Cast:
 
 
 async def pay_in(client: AsyncClient, cast: Cast, deposits_nano: Sequence[int]) -> None:
-    """Has the bank issue each consumer's deposit."""
+    """Issues each consumer's deposit to its account."""
     await asyncio.gather(
         *(
             client.units.issue(cast.money_unit, party.money, amount, signer=cast.bank)

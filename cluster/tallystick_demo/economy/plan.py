@@ -1,15 +1,15 @@
-"""Plans the day's requests: consumer, model, time of the day, way to pay.
+"""Assigns each traced request a time, consumer, model and payment method.
 
-A pure function of the arrivals, the weights and a seed. Each trace is about an hour; its times are
-stretched so that its first request is at midnight and its last at the day's end: arrivals keep
-their shape. Consumers ask as unevenly as measured clients do. The largest of them is a gateway, the
-next are companies, and the many small ones are companies of one person.
+The plan is a pure function of the arrivals, the weights and a seed. Each trace covers about an hour
+and is stretched over the whole day, which preserves its arrival pattern. Requests are distributed
+among consumers as unevenly as among the measured clients. The largest consumer is a gateway, the
+next ones are companies, and the many small ones are one-person companies.
 
-| who | asks for | pays |
+| consumer | model | payment method |
 |---|---|---|
-| a regular (the largest three) | the second trace's model | on a channel, by vouchers |
-| a company's agents, the gateway | the model that is metered | in one step, when it is over |
-| everybody | everything else | on holds |
+| the three largest | the Mooncake trace's model | vouchers on a channel |
+| company agents and the gateway | the metered model | one METER record after the request |
+| all | all other models | holds |
 """
 
 import random
@@ -26,17 +26,17 @@ from tallystick_demo.economy.offers import OFFERS, Offer
 from tallystick_ledger.records import PrincipalType
 
 DAY_MS: Final = 86_400_000
-# By their place in the order of the weights.
+# Consumers get their roles in descending order of weight.
 COMPANIES: Final = 9
 AGENTS: Final = 3
 REGULARS: Final = 3
 METERED_MODEL: Final = "gpt-5-mini"
-# A provider cuts an answer here; the traces' longest has 2,000 tokens.
+# Providers truncate responses at this length. The longest in the traces has 2,000 tokens.
 MAX_OUTPUT_TOKENS: Final = 2_048
 
 
 class Role(Enum):
-    """The kind of a consumer."""
+    """The type of a consumer: gateway, company or one-person company."""
 
     GATEWAY = "gateway"
     COMPANY = "company"
@@ -44,18 +44,18 @@ class Role(Enum):
 
     @property
     def spend_keys(self) -> int:
-        """How many keys may spend: one for each agent of a company."""
+        """The number of SPEND keys that a consumer of this type has."""
         return AGENTS if self is Role.COMPANY else 1
 
     @property
     def principal_type(self) -> PrincipalType:
-        """The type of its principal."""
+        """The principal type under which a consumer of this type is registered."""
         is_person = self is Role.SOLO
         return PrincipalType.INDIVIDUAL if is_person else PrincipalType.ORGANISATION
 
 
 class Way(Enum):
-    """How a request is paid for."""
+    """The payment method of a job."""
 
     HOLD = "hold"
     CHANNEL = "channel"
@@ -64,12 +64,7 @@ class Way(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Consumer:
-    """A consumer.
-
-    Attributes:
-        name: `gateway`, `company-1`, `solo-7`.
-        role: What it is.
-    """
+    """A consumer's name, such as `gateway`, `company-1` or `solo-7`, and its role."""
 
     name: str
     role: Role
@@ -77,15 +72,15 @@ class Consumer:
 
 @dataclass(frozen=True, slots=True)
 class Job:
-    """A request with what is made up about it.
+    """One request of the simulated day, with its consumer, model and payment method.
 
     Attributes:
-        number: Its place in the day, from 1; the reference of its hold.
-        arrival: The request.
-        day_ms: Time of the day.
-        consumer: Position in the plan's consumers.
-        offer: The model.
-        way: How it is paid for.
+        number: Position in the day, starting at 1. Also the reference of the job's hold.
+        arrival: The request from the trace.
+        day_ms: The simulated time of day.
+        consumer: Index into the plan's consumers.
+        offer: The provider and model.
+        way: The payment method.
     """
 
     number: int
@@ -97,7 +92,7 @@ class Job:
 
     @property
     def usage(self) -> Usage:
-        """What was used, each token on one meter."""
+        """The request's actual token usage."""
         arrival = self.arrival
         return Usage(
             {
@@ -109,38 +104,36 @@ class Job:
 
     @property
     def worst_usage(self) -> Usage:
-        """What it may come to when only the prompt's length is known."""
+        """The most expensive possible usage: no cache hits and the maximum output."""
         length = self.arrival.input_tokens + self.arrival.cached_tokens
         return Usage({Meter.INPUT: length, Meter.OUTPUT: MAX_OUTPUT_TOKENS})
 
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """Everything that is decided before the first node starts.
+    """The jobs and consumers of the simulated day.
 
-    Attributes:
-        jobs: In order of the day.
-        consumers: The largest weight first.
+    Jobs are in chronological order, and consumers in descending order of weight.
     """
 
     jobs: tuple[Job, ...]
     consumers: tuple[Consumer, ...]
 
     def paid_by(self, way: Way) -> list[Job]:
-        """The jobs that are paid in one way, in order of the day."""
+        """Returns the jobs that use the given payment method."""
         return [job for job in self.jobs if job.way is way]
 
 
 def make_plan(arrivals: Sequence[Arrival], weights: Sequence[ClientWeight], *, seed: int) -> Plan:
-    """Draws who asks for what.
+    """Spreads the requests over one day and randomly assigns consumers and models.
 
     Args:
-        arrivals: Of both traces, each in order.
-        weights: One consumer each, the largest first.
-        seed: Decides the draws; the same arguments always give the same plan.
+        arrivals: The requests of both traces, each in arrival order.
+        weights: One weight per consumer, largest first.
+        seed: Random seed. The same arguments always produce the same plan.
 
     Raises:
-        DemoError: A request is longer than a provider lets it be, or a trace has none.
+        DemoError: A request exceeds `MAX_OUTPUT_TOKENS`, or a trace has no requests.
     """
     draw = random.Random(seed)  # noqa: S311 - decides who asks whom; nothing secret
     drafts: list[tuple[int, Arrival, int, Offer]] = []

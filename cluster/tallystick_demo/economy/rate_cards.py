@@ -1,8 +1,8 @@
-"""Publishes the price books as rate cards, and finds the card in force at a time.
+"""Publishes the providers' rate cards and looks up the version in effect.
 
-A card needs a minute's notice. So all of them are published before the day: those of the morning
-come into force at its midnight, one provider's next card, which supersedes the first, at noon. The
-low prices of one provider begin at a whole minute of UTC inside the day, which `set_times` sees to.
+A rate card requires one minute's notice, so all cards are published before the day starts. The
+first cards take effect at midnight, and one provider's second card supersedes its first at noon.
+`set_times` ensures that one provider's off-peak prices start on a whole UTC minute within the day.
 """
 
 import asyncio
@@ -30,40 +30,35 @@ from tallystick_demo.population import MONEY_EXPONENT
 from tallystick_ledger.ids import CardId, NameId
 from tallystick_ledger.records import CardTerms, NameKind
 
-# From publishing to midnight: the ledger's minute of notice, and time to publish on a busy machine.
+# Delay from publishing to midnight: one minute's notice plus slack for a busy machine.
 LEAD_NS: Final = 64 * NS_PER_S
 _MINUTE_NS: Final = 60 * NS_PER_S
 
 
 @dataclass(frozen=True, slots=True)
 class Times:
-    """The day, and what happens in it.
-
-    Attributes:
-        day: When it is.
-        off_peak_ns: When the low prices of the provider with hours begin.
-    """
+    """The wall-clock schedule of the simulated day and of off-peak pricing."""
 
     day: Day
     off_peak_ns: int
 
     @property
     def moved_minutes(self) -> int:
-        """How much later than in the book that is."""
+        """The shift in minutes that makes the off-peak window start at `off_peak_ns`."""
         minute = self.off_peak_ns // _MINUTE_NS % MINUTES_PER_DAY
         return (minute - OFF_PEAK_MINUTE) % MINUTES_PER_DAY
 
 
 @dataclass(frozen=True, slots=True)
 class Version:
-    """A published card.
+    """One published version of a provider's rate card.
 
     Attributes:
-        prices: Where its prices are from.
-        date_ns: For which instant the book was asked.
-        effective_from_ns: From when it prices holds.
+        prices: The source of the card's prices.
+        date_ns: The catalog lookup date.
+        effective_from_ns: The time at which the card takes effect.
         id: The card's id.
-        lines: As the ledger has them.
+        lines: The price lines as stored in the ledger.
     """
 
     prices: PriceList
@@ -74,11 +69,9 @@ class Version:
 
 
 def set_times(now_ns: int, seconds: int) -> Times:
-    """Sets the day so that a whole minute lies well inside it.
+    """Schedules the simulated day so that off-peak pricing starts during it.
 
-    Args:
-        now_ns: The present.
-        seconds: How long the day is to last.
+    The day lasts `seconds` and has a whole UTC minute well inside it.
     """
     begins_ns = now_ns + LEAD_NS
     margin_ns = seconds * NS_PER_S // 10
@@ -89,20 +82,19 @@ def set_times(now_ns: int, seconds: int) -> Times:
 
 
 class Tariffs:
-    """All prices of the day."""
+    """The providers' published rate cards."""
 
     def __init__(self, books: Books, times: Times) -> None:
-        """Nothing is published yet."""
         self.times = times
         self._books = books
         self._versions: dict[str, list[Version]] = {each.provider: [] for each in PRICE_LISTS}
         self._names = Names({}, {}, {}, {})
 
     async def publish(self, client: AsyncClient, cast: Cast) -> None:
-        """Registers the names, and publishes every card.
+        """Registers the model, meter and tier names and publishes all rate cards.
 
         Raises:
-            TallystickError: The ledger refused something, or could not be reached.
+            TallystickError: The ledger rejected a request or was unreachable.
         """
         cards = {each.provider: self._cards(each) for each in PRICE_LISTS}
         self._names = await _register_names(client, cast, cards)
@@ -111,31 +103,31 @@ class Tariffs:
         )
 
     def versions(self, provider: str) -> list[Version]:
-        """A provider's cards, the first one first."""
+        """Returns a provider's rate card versions, oldest first."""
         return self._versions[provider]
 
     @property
     def by_id(self) -> Mapping[CardId, Version]:
-        """All cards."""
+        """All rate card versions by card id."""
         return {each.id: each for versions in self._versions.values() for each in versions}
 
     def in_force(self, provider: str, at_ns: int) -> Version:
-        """The card that prices holds at an instant, by this process's clock."""
+        """Returns the provider's rate card in effect at `at_ns`, or else its first card."""
         versions = self._versions[provider]
         begun = [each for each in versions if each.effective_from_ns <= at_ns]
         return begun[-1] if begun else versions[0]
 
     def terms(self, version: Version, offer: Offer) -> CardTerms:
-        """What a hold for a model is bound to."""
+        """Returns the rate card, model and tiers to which a hold for this offer is bound."""
         return CardTerms(version.id, self._names.models[offer.model], self._tiers)
 
     def price(self, version: Version, offer: Offer, usage: Usage, at_ns: int) -> int:
-        """What a usage costs, in nano-USD, as the ledger will compute it."""
+        """Returns the amount in nano-USD that the ledger will charge for this usage."""
         return version.lines.price(usage, Served(offer.model, at_ns), self._names)
 
     @property
     def names(self) -> Names:
-        """The registered names."""
+        """The registered ids of the models, meters and tiers."""
         return self._names
 
     @property
@@ -169,7 +161,7 @@ class Tariffs:
 
 
 def dearest_nano(books: Books, offer: Offer, usage: Usage) -> int:
-    """The most that a usage costs at any hour of the day under any card, in nano-USD."""
+    """Returns the highest price of this usage at any time of the day, in nano-USD."""
     return max(
         card.price(usage, Served(offer.model, minute * _MINUTE_NS)).amount_nano
         for card, minute in books.changes(offer)
@@ -179,7 +171,7 @@ def dearest_nano(books: Books, offer: Offer, usage: Usage) -> int:
 async def _register_names(
     client: AsyncClient, cast: Cast, cards: Mapping[str, Iterable[Card]]
 ) -> Names:
-    """Registers models by their providers, meters and tiers by the registry."""
+    """Registers the model, meter and tier names that the rate cards use."""
     lines = {
         provider: [
             line

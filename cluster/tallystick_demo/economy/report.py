@@ -1,4 +1,4 @@
-"""Prints the progress and the results of the day: tables, checks, and a last line."""
+"""Prints the economy demo's introduction, price table and final report."""
 
 from typing import Final
 
@@ -10,12 +10,12 @@ from tallystick_demo.economy.offers import PRICE_LISTS, Books, models_of
 from tallystick_demo.economy.plan import Plan, Role, Way
 from tallystick_demo.proofs import usd
 
-_PER_MILLION: Final = 1_000_000_000  # nano-units of a million tokens in a unit
+_PER_MILLION: Final = 1_000_000_000  # nano-USD per USD
 _TITLE: Final = "Tallystick: a day of a token economy on three nodes"
 
 
 def introduce(screen: Screen, plan: Plan, seconds: int) -> None:
-    """Prints what is real and what is made up."""
+    """Prints the demo's title and describes its data and participants."""
     screen.title(_TITLE)
     of = {trace: [job for job in plan.jobs if job.arrival.trace is trace] for trace in Trace}
     azure, mooncake = of[Trace.AZURE], of[Trace.MOONCAKE]
@@ -37,7 +37,7 @@ def introduce(screen: Screen, plan: Plan, seconds: int) -> None:
 
 
 def show_prices(screen: Screen, books: Books) -> None:
-    """Prints the prices of the day, USD per million tokens."""
+    """Prints each model's prices in USD per million tokens."""
     table = plain_table("USD per million", "in", "cached", "out", "book", "when")
     for of in PRICE_LISTS:
         for place, date_ns in enumerate(of.dates_ns):
@@ -72,7 +72,7 @@ def show_prices(screen: Screen, books: Books) -> None:
 
 
 def show_figures(screen: Screen, figures: Figures) -> None:
-    """Prints everything; the last line is a summary."""
+    """Prints the final report: tables, check results and a summary."""
     _show_models(screen, figures)
     _show_parties(screen, figures)
     _show_words(screen, figures)

@@ -1,10 +1,12 @@
-"""Act: requests on priced holds.
+"""Scenario: reserve a hold before each request and capture the actual cost.
 
-Each request comes at its time of the day. The consumer RESERVEs under the card in force, as much as
-95 of 100 such requests came to, and never more than this one can; the provider CAPTUREs what was
-used, which every node prices by the card. When that is more than what is pinned, the consumer
-EXTENDs first. A card that is superseded between asking and ordering refuses the RESERVE: it is sent
-again under the next one. References are unique, so no request can be billed twice.
+The consumer sends a RESERVE under the rate card in effect, for the 95th percentile of past charges
+but at most the request's worst-case cost. The provider sends a CAPTURE with the usage, which every
+node prices from the card. If the cost exceeds the reserved amount, the consumer first sends an
+EXTEND.
+
+A RESERVE whose card is superseded before it is sequenced is rejected and resent under the new card.
+Request numbers serve as idempotency keys, so no request can be billed twice.
 """
 
 import asyncio
@@ -29,22 +31,16 @@ from tallystick_demo.economy.rate_cards import Version
 from tallystick_demo.economy.statements import Closing
 from tallystick_ledger.ids import SequenceNumber, TimestampNs
 
-# No hold may expire while its request is under way.
+# Long enough that no hold expires while its request is in flight.
 HOLD_S: Final = 600.0
-# Attempts of a RESERVE that came when money was pinned or a card changed, and the time between.
+# Attempts and retry delay for a RESERVE rejected because of held funds or a card change.
 ATTEMPTS: Final = 50
 WAIT_S: Final = 0.1
 
 
 @dataclass(frozen=True, slots=True)
 class Billed:
-    """A request that was billed.
-
-    Attributes:
-        job: Which.
-        amount: What it cost, nano-USD.
-        sequence: Sequence number of its CAPTURE.
-    """
+    """A job's captured amount in nano-USD and the sequence number of the capture."""
 
     job: Job
     amount: int
@@ -53,15 +49,15 @@ class Billed:
 
 @dataclass(slots=True)
 class Requests(Act):
-    """The act.
+    """Pays for jobs with holds that are sized from recent captures.
 
     Attributes:
-        billed: What was billed, in order of the answers.
-        extended: How many holds had to grow.
-        tried_again: How often a RESERVE was refused at first, by code.
-        lag_s: How long after its time a request began at most.
-        elapsed_s: From the first request to the last.
-        held: The requests as the auditor found them.
+        billed: The captured jobs, in order of completion.
+        extended: Number of holds that had to be extended.
+        tried_again: Number of retried RESERVE records, by result code.
+        lag_s: The longest delay between a request's scheduled and actual start.
+        elapsed_s: Time from the first request to the last.
+        held: The charges that the auditor found.
     """
 
     billed: list[Billed] = field(default_factory=list)
@@ -73,7 +69,7 @@ class Requests(Act):
     _past: PastCaptures = field(default_factory=PastCaptures)
 
     async def day(self, stage: Stage) -> None:
-        """See `Act.day`."""
+        """Reserves and captures a hold for each job at its scheduled time."""
         jobs = stage.plan.paid_by(Way.HOLD)
         started_s = time.monotonic()
         with stage.screen.progress(len(jobs)) as advance:
@@ -105,7 +101,7 @@ class Requests(Act):
         self.billed.append(Billed(job, amount, receipt.sequence))
 
     async def _reserve(self, stage: Stage, job: Job, payee: Party) -> tuple[Hold, Version]:
-        """Pins money for a request; returns the hold and the card that prices it."""
+        """Reserves a hold, retrying while funds are on hold or the rate card is changing."""
         payer = stage.cast.consumers[job.consumer]
         spender = payer.workers[job.number % len(payer.workers)]
         for _ in range(ATTEMPTS):
@@ -131,7 +127,7 @@ class Requests(Act):
         raise DemoError(f"request {job.number} found no room in {ATTEMPTS} attempts")
 
     def checks(self, stage: Stage, closing: Closing) -> Iterator[Check]:
-        """See `Act.checks`."""
+        """Checks that each job was charged exactly once."""
         self.held = audit.read_holds(stage, closing)
         yield check(
             "once",

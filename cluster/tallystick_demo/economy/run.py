@@ -1,8 +1,8 @@
-"""From an empty directory to the figures.
+"""Runs the economy demo from cluster startup to the final checks.
 
-make the cluster → start three nodes → register everybody → publish the cards, and let the acts
-prepare while their notice runs → the day → the evening → the nodes agree → the auditor reads
-everything → checks. Whatever happens, the nodes are stopped.
+Steps: create the cluster → start three nodes → register the participants → publish the rate cards
+and prepare the scenarios → run the day → run the evening → wait for the nodes to converge → read
+all statements → run the checks. The nodes are always stopped, even after an error.
 """
 
 import asyncio
@@ -50,20 +50,18 @@ NODES: Final = 3
 
 @dataclass(frozen=True, slots=True)
 class Options(place.Options):
-    """What to do; of each trace at most so many requests.
+    """The options of the economy demo, including the day's length in `seconds`.
 
-    Attributes:
-        seconds: How long the day lasts.
+    `requests` is the maximum number of requests from each trace.
     """
 
     seconds: int
 
 
 class Acts:
-    """All that is shown, in order."""
+    """The scenarios of the economy demo."""
 
     def __init__(self) -> None:
-        """Nothing has happened yet."""
         self.requests = Requests()
         self.subsidies = Subsidies()
         self.metered = Metered()
@@ -74,20 +72,20 @@ class Acts:
 
     @property
     def all(self) -> Sequence[Act]:
-        """In the order of their evenings and checks, which is that above."""
+        """All scenarios, in the order in which they are prepared and checked."""
         return tuple(vars(self).values())
 
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """All that the checks look at.
+    """The raw results of a run, from which the report is computed.
 
     Attributes:
-        stage: The day.
-        acts: What was shown.
-        closing: What the auditor read.
-        told: The state that each node reports.
-        wall_s: Duration in seconds.
+        stage: The context shared by the scenarios.
+        acts: The scenarios that ran.
+        closing: The auditor's statements and postings.
+        told: The state that each node reported.
+        wall_s: Duration of the run, in seconds.
     """
 
     stage: Stage
@@ -98,17 +96,17 @@ class Outcome:
 
 
 def run_economy(options: Options, screen: Screen) -> Figures:
-    """Runs everything.
+    """Runs the economy demo and returns its statistics and check results.
 
     Raises:
-        ClusterError: The cluster could not be made, or did not do what it should.
-        TallystickError: The ledger refused what it should not.
+        ClusterError: The cluster could not be created, or failed during the run.
+        TallystickError: The ledger rejected a request unexpectedly.
     """
     return figures_of(play(options, screen))
 
 
 def play(options: Options, screen: Screen) -> Outcome:
-    """Runs everything but the checks; raises what `run_economy` does."""
+    """Starts a cluster, simulates the day, reads the statements and stops the nodes."""
     arrivals = [each for trace in Trace for each in load_arrivals(trace, options.requests)]
     plan = make_plan(arrivals, load_weights(), seed=options.seed)
     books = Books()
@@ -120,7 +118,7 @@ def play(options: Options, screen: Screen) -> Outcome:
 
 
 def figures_of(outcome: Outcome) -> Figures:
-    """Runs all checks and computes the figures."""
+    """Runs all checks on a finished run and computes its statistics."""
     stage, closing, acts = outcome.stage, outcome.closing, outcome.acts
     checks = [each for act in acts.all for each in act.checks(stage, closing)]
     priced = (*acts.requests.held.charged, *acts.metered.metered.charged)
@@ -202,14 +200,14 @@ async def _day(stage: Stage, acts: Acts) -> None:
 
 
 def deposits_nano(stage: Stage) -> list[int]:
-    """What each consumer needs: its requests at the dearest price, and room for those under way."""
+    """Returns each consumer's deposit: its maximum costs plus headroom for holds."""
     needs = [0] * len(stage.plan.consumers)
     room = 0
     for job in stage.plan.jobs:
         needs[job.consumer] += dearest_nano(stage.books, job.offer, job.usage)
         room = max(room, dearest_nano(stage.books, job.offer, job.worst_usage))
     room *= stage.in_flight
-    # Vouchers pay from a deposit that is not there for holds, so nothing is needed twice.
+    # Channel deposits are separate from the funds for holds, so nothing is needed twice.
     return [-(-(need + room) // NANO_PER_USD) * NANO_PER_USD for need in needs]
 
 
@@ -225,7 +223,7 @@ def _check_nodes(told: Sequence[ReportedState]) -> Check:
 
 
 def write_names(layout: ClusterLayout, cast: Cast) -> None:
-    """Writes all keys, and an address book, so that the command line can look around later."""
+    """Writes the participants' key files and an address book for use with the CLI."""
     parties = (*cast.providers.values(), *cast.consumers)
     signers = [cast.bank, cast.auditor, cast.registry]
     signers += [key for party in parties for key in (party.owner, *party.workers)]

@@ -1,7 +1,7 @@
-"""The auditor reads every account's history and makes statements of the day.
+"""Reads all account statements and postings at the end of the economy demo.
 
-It uses what every user has: histories, a projection, statements. Nothing of what the acts kept for
-themselves goes in. The projection lives in memory.
+The auditor uses only the public API (histories, an in-memory projection and statements), and none
+of the scenarios' own bookkeeping.
 """
 
 from collections.abc import Mapping
@@ -23,14 +23,14 @@ _FOR_EVER_NS: Final = 2**63 - 1
 
 @dataclass(frozen=True, slots=True)
 class Closing:
-    """All that the auditor read.
+    """The statements and postings of all accounts at the end of the demo.
 
     Attributes:
-        names: The owner of each account.
-        statements: Of the day, by account.
-        postings: All of each account, those before the day included.
-        differing: Accounts whose balance in the ledger is another.
-        account_count: How many accounts the ledger has.
+        names: The owner's name for each account.
+        statements: The day's statement for each account.
+        postings: All postings of each account, including those before the day.
+        differing: Accounts whose ledger balance differs from their statement.
+        account_count: Number of accounts in the ledger.
     """
 
     names: Mapping[AccountId, str]
@@ -41,23 +41,19 @@ class Closing:
 
     @property
     def movements(self) -> int:
-        """Postings of the day, over all accounts."""
+        """The total number of movements on all statements."""
         return sum(each.movements.count for each in self.statements.values())
 
 
 def read_books(
     layout: ClusterLayout, cast: Cast, accounts: Mapping[AccountId, str], from_ns: int
 ) -> Closing:
-    """Reads everything with the auditor's key; blocks.
+    """Builds all statements from the log and compares them with the ledger's balances.
 
-    Args:
-        layout: The cluster, which runs.
-        cast: Has the auditor's key.
-        accounts: The accounts to read, with their owners.
-        from_ns: Where the statements begin.
+    Blocks while reading with the auditor's key. The statements start at `from_ns`.
 
     Raises:
-        TallystickError: Something could not be read or booked.
+        TallystickError: A history could not be read or applied to the projection.
     """
     ids = list(accounts)
     client = Client(layout.endpoints, layout.genesis, tls=layout.ca_pem, read_key=cast.auditor)

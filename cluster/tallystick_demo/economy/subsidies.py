@@ -1,10 +1,10 @@
-"""Act: a city pays a part of what its companies of one person ask for.
+"""Scenario: a city subsidizes one-person companies through grants.
 
-Each gets a grant from the city's pool: a share of every charge up to a cap, at two providers that
-are on the city's list. The grantee does nothing for it: its holds take their shares by themselves.
-A registry, which is neither side, has stated that one of the companies is related to one of the
-providers: there the grant pays nothing. A second grant with the same exclusivity is refused. In the
-evening the city takes back what is left.
+Each company receives a grant from the city's pool. The grant pays a capped share of every charge at
+two approved providers, and is applied to the grantee's holds automatically. An independent registry
+declares one company related to one of the providers, so the grant pays nothing for that pair. A
+second grant with the same exclusivity tag is rejected. In the evening the city claws back the
+remainder.
 """
 
 from collections.abc import Iterator
@@ -28,7 +28,7 @@ from tallystick_ledger.results import Cause
 
 SPONSOR: Final = "city"
 LISTED: Final = ("deepseek", "mistral")
-# Who is related to whom, as the registry states.
+# The company and provider that the registry declares related.
 RELATED_COMPANY: Final = "solo-1"
 RELATED_PROVIDER: Final = "deepseek"
 GRANT_NANO: Final = NANO_PER_USD // 5
@@ -42,15 +42,15 @@ CAPTURE: Final = Cause.CAPTURE.name
 
 @dataclass(frozen=True, slots=True)
 class Share:
-    """The part of a grant in a hold, by the postings.
+    """The part of one hold that a grant reserved and paid.
 
     Attributes:
         solo: The grantee's name.
-        provider: Who was paid.
-        pinned: By the grant, nano-USD.
-        whole: Pinned in all.
-        paid: By the grant.
-        charge: In all.
+        provider: The name of the provider that was paid.
+        pinned: The amount reserved from the grant, in nano-USD.
+        whole: The total amount reserved.
+        paid: The amount paid by the grant.
+        charge: The total amount paid.
     """
 
     solo: str
@@ -62,22 +62,22 @@ class Share:
 
     @property
     def should_be(self) -> int:
-        """What the grant pays of the charge: the part of it that the grant pinned of the whole."""
+        """The amount that the grant should pay, in proportion to its share of the hold."""
         return min(self.charge, self.whole) * self.pinned // self.whole
 
     @property
     def is_within(self) -> bool:
-        """Whether the grant pinned no more than its ratio and its cap allow."""
+        """Whether the grant's share of the hold is within its ratio and cap."""
         return self.pinned <= min(int(self.whole * RATIO), CAP_NANO)
 
 
 @dataclass(slots=True)
 class Subsidies(Act):
-    """The act.
+    """Gives each one-person company a grant and claws back the unspent money.
 
     Attributes:
-        grants: By the grantee's name.
-        refused: With which code the second grant was refused.
+        grants: Grant ids, by grantee name.
+        refused: Result code of the rejected duplicate grant.
     """
 
     grants: dict[str, GrantId] = field(default_factory=dict)
@@ -85,7 +85,7 @@ class Subsidies(Act):
     _city: Party | None = None
 
     async def prepare(self, stage: Stage) -> None:
-        """See `Act.prepare`."""
+        """Funds the sponsor and creates the grants, including one rejected duplicate."""
         registrar = Registrar(stage.client, stage.entropy)
         cast, client = stage.cast, stage.client
         city = await registrar.party(SPONSOR, cast.money_unit, [], PrincipalType.ORGANISATION)
@@ -123,14 +123,14 @@ class Subsidies(Act):
                 stage.accounts[AccountId(made.id)] = f"grant to {solo.name}"
 
     async def evening(self, stage: Stage) -> None:
-        """See `Act.evening`."""
+        """Claws back the unspent balance of every grant."""
         if self._city is None:
             return
         for grant in self.grants.values():
             await stage.client.grants.claw_back(grant, signer=self._city.owner)
 
     def checks(self, stage: Stage, closing: Closing) -> Iterator[Check]:
-        """See `Act.checks`."""
+        """Checks the grants' payments, the eligibility rules and the sponsor's balance."""
         shares = self.shares(stage, closing)
         problems = []
         for each in shares:
@@ -175,7 +175,7 @@ class Subsidies(Act):
         return check("pool", text, problems, count=len(self.grants))
 
     def shown(self, stage: Stage, closing: Closing) -> Iterator[Shown]:
-        """See `Act.shown`."""
+        """Yields a table of the subsidies paid to each listed provider."""
         rows = []
         shares = self.shares(stage, closing)
         for provider in LISTED:
@@ -193,7 +193,7 @@ class Subsidies(Act):
         yield Shown(columns, tuple(rows))
 
     def shares(self, stage: Stage, closing: Closing) -> list[Share]:
-        """One for each hold that a grant pinned a part of."""
+        """Returns the grant's share of every subsidized hold, read from the postings."""
         names = {party.money: name for name, party in stage.cast.providers.items()}
         found = []
         for solo in _solos(stage):
@@ -215,7 +215,7 @@ def _solos(stage: Stage) -> list[Party]:
 
 
 def _by_hold(postings: tuple[Posting, ...]) -> dict[bytes, tuple[int, int, AccountId]]:
-    """What an account pinned when holds were made, and what it paid of them, and whom."""
+    """Returns the reserved amount, captured amount and payee of each hold."""
     found: dict[bytes, tuple[int, int, AccountId]] = {}
     for posting in postings:
         if posting.side is not Side.DEBIT or posting.cause not in (PIN, CAPTURE):

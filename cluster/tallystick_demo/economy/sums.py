@@ -1,4 +1,4 @@
-"""Checks that statements and balances add up over all accounts."""
+"""Checks that the economy demo's statements and balances add up."""
 
 from collections import defaultdict
 from collections.abc import Iterator
@@ -11,7 +11,7 @@ from tallystick_ledger.ids import AccountId
 
 
 def check_books(stage: Stage, closing: Closing) -> Iterator[Check]:
-    """Statements add up, agree with the ledger, and sum to what was issued."""
+    """Checks the statements, the balances, leftover holds and each unit's total."""
     names = closing.names
     yield check(
         "statements",

@@ -1,12 +1,12 @@
-"""Act: requests on channels.
+"""Scenario: regular customers pay with off-ledger vouchers over payment channels.
 
-A regular deposits once and signs a voucher for each request, off the ledger: the sum so far, and a
-commitment to every usage behind it. The provider checks each, and redeems the last one every two
-hours of the day. The deposit covers about half a day: a voucher above it is paid up to it, and
-again after the top-up. In the evening the provider closes the channels.
+A customer deposits once and signs a voucher for each request, containing the cumulative amount and
+a commitment to all usage so far. The provider verifies each voucher and redeems the latest every
+two simulated hours. The deposit covers about half a day. A voucher that exceeds it is paid in part,
+and the rest is paid after a top-up. In the evening the provider closes the channels.
 
-The commitment is a chain: that of a voucher is the hash of the one before and of the request's
-line, so the last one commits to all of them, in order.
+Commitments form a hash chain: each hashes the previous commitment and the request's usage, so the
+last one commits to all requests in order.
 """
 
 from collections import defaultdict
@@ -35,14 +35,14 @@ REDEEM_EVERY_MS: Final = DAY_MS // 12
 
 @dataclass(slots=True)
 class Tab:
-    """One consumer's channel.
+    """One consumer's payment channel, with its jobs and latest voucher.
 
     Attributes:
-        consumer: Position in the plan's consumers.
-        channel: The channel.
-        jobs: What it is for, in order.
-        deposit: What was put in so far.
-        last: The last voucher.
+        consumer: Index into the plan's consumers.
+        channel: The payment channel.
+        jobs: The jobs paid through the channel, in order.
+        deposit: The total deposited so far.
+        last: The latest voucher.
     """
 
     consumer: int
@@ -52,7 +52,7 @@ class Tab:
     last: Voucher | None = None
 
     def sign(self, job: Job, price: int) -> Voucher:
-        """Signs the voucher for one more request."""
+        """Signs the next voucher, which adds `price` to the cumulative amount."""
         before = (0, NO_COMMITMENT)
         if self.last is not None:
             before = (self.last.cumulative, self.last.commitment)
@@ -62,15 +62,15 @@ class Tab:
 
 @dataclass(slots=True)
 class Vouchers(Act):
-    """The act.
+    """Pays for jobs with vouchers that the provider redeems periodically.
 
     Attributes:
-        tabs: The channels.
-        signed: How many vouchers were signed and checked.
-        redeemed: How many of them were redeemed.
-        short: How many were paid in part only, for want of a deposit.
-        commitments: What the last redeemed voucher of each channel commits to, by the ledger.
-        charged: The requests, as the auditor computes them.
+        tabs: One entry per channel.
+        signed: Number of vouchers signed and verified.
+        redeemed: Number of vouchers redeemed.
+        short: Number of vouchers that exceeded the deposit and were only partly paid.
+        commitments: The commitment of each channel's last redeemed voucher, read from the ledger.
+        charged: The charges as recomputed by the auditor.
     """
 
     tabs: list[Tab] = field(default_factory=list)
@@ -81,7 +81,7 @@ class Vouchers(Act):
     charged: list[Charged] = field(default_factory=list)
 
     async def prepare(self, stage: Stage) -> None:
-        """See `Act.prepare`."""
+        """Opens a channel for each regular customer, funded for half of its jobs."""
         jobs: dict[int, list[Job]] = defaultdict(list)
         for job in stage.plan.paid_by(Way.CHANNEL):
             jobs[job.consumer].append(job)
@@ -101,7 +101,7 @@ class Vouchers(Act):
             self.tabs.append(Tab(consumer, channel, of_consumer, deposit))
 
     async def day(self, stage: Stage) -> None:
-        """See `Act.day`."""
+        """Signs a voucher for each job and redeems them every two simulated hours."""
         tabs = {tab.consumer: tab for tab in self.tabs}
         next_ms = REDEEM_EVERY_MS
         for job in stage.plan.paid_by(Way.CHANNEL):
@@ -116,7 +116,7 @@ class Vouchers(Act):
         await self._redeem(stage)
 
     async def _redeem(self, stage: Stage) -> None:
-        """Redeems the last voucher of each channel; has a deposit topped up where it is short."""
+        """Redeems each channel's latest voucher, topping up the deposit if needed."""
         for tab in self.tabs:
             if tab.last is None:
                 continue
@@ -133,7 +133,7 @@ class Vouchers(Act):
                 self.redeemed += 1
 
     async def _top_up(self, stage: Stage, tab: Tab) -> None:
-        """Puts in the rest of the day."""
+        """Raises a channel's deposit to cover all of its jobs."""
         self.short += 1
         needed = sum(stage.price(job) for job in tab.jobs)
         payer = stage.cast.consumers[tab.consumer]
@@ -143,7 +143,7 @@ class Vouchers(Act):
         tab.deposit = needed
 
     async def evening(self, stage: Stage) -> None:
-        """See `Act.evening`."""
+        """Closes the channels and reads their final commitments from the ledger."""
         wanted = HistoryFilter(kinds=(Kind.VOUCHER,))
         for tab in self.tabs:
             payer = stage.cast.consumers[tab.consumer]
@@ -158,7 +158,7 @@ class Vouchers(Act):
                     self.commitments[record.channel] = record.commitment
 
     def checks(self, stage: Stage, closing: Closing) -> Iterator[Check]:
-        """See `Act.checks`."""
+        """Checks each channel's total and commitment, and that a top-up occurred."""
         problems = []
         self.charged = []
         paid = self._paid(stage, closing)
@@ -201,5 +201,5 @@ class Vouchers(Act):
 
 
 def chained(before: bytes, job: Job) -> bytes:
-    """The commitment to one more request."""
+    """Returns the next commitment in a hash chain over a channel's jobs."""
     return commitment_to(before + f"{job.number} {job.offer.model} {job.usage}".encode())

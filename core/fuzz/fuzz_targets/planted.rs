@@ -1,7 +1,7 @@
-//! A fault that only coverage leads to: four bytes, one after the other, out of 2^32.
+//! A planted bug that only coverage guidance can find: one four-byte sequence out of 2^32.
 //!
-//! Whoever does not find it in a minute does not look at coverage, and would find nothing else
-//! either. It is there to be broken.
+//! This target is meant to crash. A fuzzer that does not find the bug within a minute is not using
+//! coverage, and would find nothing else either.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {

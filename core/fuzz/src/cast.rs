@@ -1,4 +1,4 @@
-//! Who signs in the story of the vectors, with the secret keys.
+//! The signers of the conformance vectors, with their secret keys.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use tallystick_core::format::{sha256, Hash32, Key32};
 
 use crate::support::public_key;
 
-/// What the vectors make their keys of (`tests/vectors/fixed.py`): this and the label.
+/// Keys in the vectors are derived from this value and a label (`tests/vectors/fixed.py`).
 const KEY_PREFIX: &str = "tallystick/vectors\0";
 const LABELS: [&str; 45] = [
     "execution operator",

@@ -1,7 +1,7 @@
-//! A head with the content of its CONTs, to be changed and put right again.
+//! A head record with the content of its CONTs, for mutating and then repairing.
 //!
-//! Much in a record depends on the rest of it: hashes, signatures, the order of ids. `seal` puts
-//! all that right after a change, so that what is judged is the change itself.
+//! Hashes, signatures and the order of ids depend on the rest of a record. `seal` recomputes them
+//! after a mutation, so that the mutation itself is tested.
 
 use sha2::{Digest, Sha256};
 use tallystick_core::format::limits::{
@@ -16,7 +16,7 @@ pub type Record = [u8; RECORD_BYTES];
 const QUOTE_HEAD_BYTES: usize = 112;
 const QUOTE_LINE_BYTES: usize = 80;
 const SIGNATURE_BYTES: usize = 64;
-/// CONTs of the terms of a priced hold, and of an exchange quote.
+/// CONT payload size of a priced hold's terms, and of an exchange quote.
 const TERMS_BYTES: usize = 3 * CONT_PAYLOAD_BYTES;
 
 #[derive(Clone)]
@@ -25,16 +25,16 @@ pub struct Item {
     /// The payloads of its CONTs, back to back.
     pub content: Vec<u8>,
     nonces: Vec<Id16>,
-    /// What it has in the story: a sequence number, and what it derives.
+    /// Sequence number and derived id in the original story.
     pub sequence: u64,
     pub id: Id16,
-    /// Whether it did in the story what it asked for.
+    /// Whether the record succeeded in the original story.
     pub is_done: bool,
 }
 
 impl Item {
-    /// The records of an envelope; `derive` gives the id that record number so derives, `is_done`
-    /// whether it succeeded.
+    /// Parses an envelope's records. For a record index, `derive` returns the derived id and
+    /// `is_done` whether the record succeeded.
     pub fn all(
         records: &[u8],
         first_sequence: u64,
@@ -62,7 +62,7 @@ impl Item {
         items
     }
 
-    /// A transfer of nothing from nobody, which always fails.
+    /// Returns a transfer with no accounts and no amount, which always fails.
     pub fn failing() -> Self {
         let mut head = [0; RECORD_BYTES];
         head[..2].copy_from_slice(&kind::TRANSFER.to_le_bytes());
@@ -81,7 +81,7 @@ impl Item {
         u16_at(&self.head, 0)
     }
 
-    /// Records that it takes.
+    /// Returns the number of records, including CONTs.
     pub fn count(&self) -> usize {
         1 + self.content.len() / CONT_PAYLOAD_BYTES
     }
@@ -103,7 +103,7 @@ impl Item {
         }
     }
 
-    /// The quote that it names, if quotes price it.
+    /// Returns the id of the quote that prices this record, if any.
     pub fn quote_id(&self) -> Option<Id16> {
         let at = match self.kind() {
             kind::RESERVE if self.head[6] == 2 => 200,
@@ -120,7 +120,7 @@ impl Item {
         }
     }
 
-    /// Puts right what follows from the rest of it.
+    /// Recomputes signatures, quote ids and sort order after a mutation.
     pub fn seal(&mut self, cast: &Cast) {
         match self.kind() {
             kind::RELATION if self.head[8..24] > self.head[24..40] => {
@@ -152,14 +152,14 @@ impl Item {
     }
 }
 
-/// Sorts the ids of a list; what is left over stays zero, at the end.
+/// Sorts the entries of a list, leaving zero padding at the end.
 fn sort(content: &mut [u8], size: usize) {
     let mut parts: Vec<Vec<u8>> = content.chunks(size).map(<[u8]>::to_vec).collect();
     parts.sort_by_key(|part| (part.iter().all(|&byte| byte == 0), part.clone()));
     content.copy_from_slice(&parts.concat());
 }
 
-/// Signs all but the last 64 bytes, which begin with the signer's key.
+/// Signs `signed`, which starts with the signer's key, and puts the signature in its last 64 bytes.
 fn sign(cast: &Cast, prefix: &[u8], signed: &mut [u8]) {
     let (body, signature) = signed.split_at_mut(signed.len() - SIGNATURE_BYTES);
     let key = body.first_chunk().expect("a key stands first");
@@ -169,7 +169,7 @@ fn sign(cast: &Cast, prefix: &[u8], signed: &mut [u8]) {
     }
 }
 
-/// Orders and signs a quote; returns its id. None for what is none.
+/// Sorts and signs a quote. Returns its id, or `None` if the content is too short.
 fn seal_quote(cast: &Cast, content: &mut [u8]) -> Option<Id16> {
     let count = usize::from(*content.first()?).min(MAX_QUOTE_LINES);
     let end = QUOTE_HEAD_BYTES + QUOTE_LINE_BYTES * count;

@@ -1,12 +1,11 @@
-//! What the fuzzers run: one module a target, each with `run(data)`.
+//! Fuzz targets: one module per target, each with `run(data)`.
 //!
-//! A target takes any bytes and panics when something is wrong: when the code under test panics,
-//! and when an answer breaks one of the properties that the target's own description lists. The
-//! same functions replay the kept corpus in `core/tests/replay`, without any fuzzer, so that
-//! `cargo test` holds what was found.
+//! A target accepts any bytes. It panics if the code under test panics, or if a result violates a
+//! property listed in the target's docs. `core/tests/replay` runs the same functions on the saved
+//! corpus without a fuzzer, so `cargo test` catches regressions.
 //!
-//! Random bytes do not get past a hash or a signature. So where a format has any, the first bytes
-//! of the input say which of them are put right before the rest is judged (`repair`).
+//! Random bytes never pass a hash or signature check. For formats that have them, the first input
+//! bytes select which ones to repair before the rest is tested (`repair`).
 
 mod cast;
 mod item;

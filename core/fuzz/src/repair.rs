@@ -1,4 +1,4 @@
-//! Putting right what a fuzzer cannot guess: ledger id, roots, hashes, signatures.
+//! Repairs the fields that a fuzzer cannot guess: ledger id, roots, hashes, signatures.
 
 use ed25519_zebra::SigningKey;
 use tallystick_core::format::limits::{
@@ -20,9 +20,9 @@ pub const SIGNATURE: u8 = 32;
 pub const POSSESSIONS: u8 = 64;
 pub const NONCES: u8 = 128;
 
-/// What envelopes are put right with.
+/// Settings for repairing envelopes.
 pub struct Repair<'a> {
-    /// Which of the constants above.
+    /// Bit mask of the fields to repair, from the constants above.
     pub what: u8,
     pub ledger_id: &'a Hash32,
     pub key: &'a SigningKey,
@@ -35,7 +35,7 @@ impl Repair<'_> {
         self.what & what != 0
     }
 
-    /// Puts right all envelopes, back to back, up to where a boundary is lost.
+    /// Repairs the envelopes of a message, up to the first one that cannot be framed.
     pub fn message(&self, message: &mut [u8]) {
         let mut offset = 0;
         while let Ok(view) = EnvelopeView::frame(&message[offset..]) {
@@ -87,7 +87,7 @@ impl Repair<'_> {
         }
     }
 
-    /// Lets the record register the repairing key itself.
+    /// Makes the record register the repair key, with a valid proof of possession.
     fn possession(&self, record: &mut [u8]) {
         let key = public_key(self.key);
         let message = [POSSESSION_PREFIX, self.ledger_id, &record[104..120], &key].concat();
@@ -96,7 +96,7 @@ impl Repair<'_> {
     }
 }
 
-/// Number of envelopes and records that stand in a message, back to back.
+/// Returns the number of envelopes and records in a message.
 pub fn count(message: &[u8]) -> (u32, u32) {
     let (mut offset, mut envelopes, mut records) = (0, 0_u32, 0_u32);
     while let Ok(view) = EnvelopeView::frame(&message[offset..]) {

@@ -1,7 +1,7 @@
-//! Fuzzer's bytes as choices: reading past the end gives zeros, so that every input means
-//! something and a short one stays short.
+//! Reads fuzzer input as a series of choices. Reading past the end yields zeros, so every input is
+//! valid and short inputs stay short.
 
-/// What is left of an input.
+/// The unread part of a fuzzer input.
 #[derive(Debug, Clone)]
 pub struct Source<'a>(&'a [u8]);
 
@@ -37,12 +37,12 @@ impl<'a> Source<'a> {
         taken
     }
 
-    /// All that is left.
+    /// Returns all remaining bytes.
     pub fn rest(&mut self) -> &'a [u8] {
         std::mem::take(&mut self.0)
     }
 
-    /// One of `options`, by one byte.
+    /// Picks one of `options`, consuming one byte.
     pub fn one_of<T: Copy>(&mut self, options: &[T]) -> T {
         options[usize::from(self.u8()) % options.len()]
     }

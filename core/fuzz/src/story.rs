@@ -1,7 +1,8 @@
-//! The story of the conformance vectors (`tests/vectors/execution.json`): a ledger on which every
-//! kind of record is done and refused. The targets start from any of its blocks, and cut it up.
+//! The "story": the ledger history in the conformance vectors (`tests/vectors/execution.json`), in
+//! which every record kind both succeeds and is rejected. Targets start from any of its blocks and
+//! mutate it.
 //!
-//! So a new kind of record is fuzzed from the day on which it has vectors.
+//! A new record kind is therefore fuzzed as soon as it has vectors.
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -15,27 +16,27 @@ use crate::item::Item;
 use crate::support::postings::Postings;
 
 const VECTORS: &str = include_str!("../../../tests/vectors/execution.json");
-/// The ledger before a block of the story, or behind its last.
+/// The ledger state before a block of the story, or after the last block.
 pub struct Moment {
     pub checkpoint: Vec<u8>,
-    /// Timestamp of the next block: the story's, or the smallest.
+    /// Timestamp of the story's next block, or the smallest valid one at the end.
     pub now_ns: u64,
     pub next_sequence: u64,
     /// Version of the rules in force.
     pub rules_version: u16,
-    /// Number of envelopes told so far.
+    /// Number of envelopes applied so far.
     pub told: usize,
 }
 
-/// An envelope as the story has it.
+/// An envelope of the story.
 #[derive(Clone)]
 pub struct Told {
-    /// Whether a block begins with it.
+    /// Whether this is the first envelope of its block.
     pub begins_block: bool,
-    /// Of its block.
+    /// Timestamp of its block.
     pub timestamp_ns: u64,
     pub signer: Key32,
-    /// Of the signer; zero if nobody knows the key.
+    /// The signer's principal, or zero if the key is unknown.
     pub principal: Id16,
     pub id: Id16,
     pub valid_until_ns: u64,
@@ -45,7 +46,7 @@ pub struct Told {
 }
 
 impl Told {
-    /// The same with only the records that succeeded; all of them if none did.
+    /// Returns a copy with only the successful records, or with all if none succeeded.
     pub fn done(&self) -> Self {
         let mut done = self.clone();
         if done.items.iter().any(|item| item.is_done) {
@@ -59,43 +60,43 @@ pub struct Story {
     pub genesis: Genesis,
     pub moments: Vec<Moment>,
     pub told: Vec<Told>,
-    /// What all its records moved.
+    /// The postings of all its records.
     pub postings: Postings,
-    /// Who signs in it.
+    /// The signers and their keys.
     pub cast: Cast,
-    /// What is called by an id: the kind of the record that made it, or would have.
+    /// For each id, the kind of the record that created it, or would have.
     kinds: BTreeMap<Id16, u16>,
     /// The ids of each kind, in the order of the story.
     ids: BTreeMap<u16, Vec<Id16>>,
-    /// The keys of channels.
+    /// The key of each channel.
     pub channel_keys: BTreeMap<Id16, Key32>,
 }
 
-/// The one story.
+/// Returns the story, loading it on first use.
 pub fn story() -> &'static Story {
     static STORY: OnceLock<Story> = OnceLock::new();
     STORY.get_or_init(tell)
 }
 
 impl Story {
-    /// Number `choice` modulo how many there are.
+    /// Returns the moment at index `choice`, modulo the number of moments.
     pub fn moment(&self, choice: u16) -> &Moment {
         &self.moments[usize::from(choice) % self.moments.len()]
     }
 
-    /// The last one that is not behind a sequence number.
+    /// Returns the last moment at or before a sequence number.
     pub fn moment_before(&self, sequence: u64) -> &Moment {
         let behind = |moment: &Moment| moment.next_sequence <= sequence;
         let count = self.moments.partition_point(behind);
         &self.moments[count.saturating_sub(1)]
     }
 
-    /// The kernel of a moment, as a restart finds it.
+    /// Restores a kernel from the snapshot of a moment.
     pub fn kernel(&self, moment: &Moment) -> Kernel {
         Kernel::restore(self.genesis.clone(), &moment.checkpoint).expect("a checkpoint of our own")
     }
 
-    /// What is called by an id, if anything in the story is.
+    /// Returns the record kind of an id, if the id occurs in the story.
     pub fn kind_of(&self, id: &Id16) -> Option<u16> {
         self.kinds.get(id).copied()
     }
@@ -187,7 +188,7 @@ fn tell() -> Story {
     story
 }
 
-/// All values of a field of the vectors, which are hexadecimal. They are written a field a line.
+/// Returns all values of a hexadecimal field in the vectors. Expects one field per line.
 fn fields(name: &str) -> Vec<Vec<u8>> {
     let begin = format!("\"{name}\": \"");
     let values = VECTORS

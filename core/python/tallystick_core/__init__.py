@@ -1,8 +1,7 @@
-"""Native core of Tallystick: Raft binding, batch verification, tree hashing and kernel.
+"""Tallystick's native core: Raft, batch verification, Merkle hashing and the kernel.
 
-The compiled module is `tallystick_core._core`; this package re-exports its public names. Type
-stubs with the full documentation of each name are in `_core.pyi`, `_kernel.pyi` and others beside
-it.
+This package re-exports the public names of the compiled module `tallystick_core._core`. They are
+documented in the type stubs (`_core.pyi`, `_kernel.pyi` and others).
 """
 
 from tallystick_core._core import (

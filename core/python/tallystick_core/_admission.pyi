@@ -1,139 +1,142 @@
-"""Which of the envelopes that clients sent may be ordered.
+"""Type stubs for admission: validating envelopes before they are proposed.
 
-`Kernel.admit` makes an `Admission`: it keeps the messages as they came, without a copy, and gives
-each envelope a code. That step is cheap and looks at the state. `Admission.verify` is the costly
-one, needs no state and may run on any thread: meanwhile no other method may be called on the
-object (`RuntimeError: Already borrowed` tells of a mistake).
+`Kernel.admit` creates an `Admission`, which keeps the messages without copying them and gives each
+envelope a code. That step is cheap and reads the state. `Admission.verify` is expensive, needs no
+state and may run on any thread. Calling another method while it runs raises `RuntimeError: Already
+borrowed`.
 
-A message is envelopes back to back, at most 1 MiB. One bad envelope does not harm its neighbours
-unless its boundary is lost: then the envelopes before it stand, and the rest of the message counts
-as one more envelope with code MALFORMED and no records. A message that is too large or empty is
-one such envelope with TOO_LARGE or MALFORMED.
+A message is up to 1 MiB of concatenated envelopes. An invalid envelope does not affect the others
+unless its length cannot be determined. In that case the earlier envelopes are kept, and the
+unparsable remainder counts as one MALFORMED envelope with no records. An oversized or empty message
+counts as one TOO_LARGE or MALFORMED envelope.
 
-Codes after `admit`, first match wins: MALFORMED (header), WRONG_LEDGER, UNKNOWN_SIGNER, DUPLICATE
-or ID_CONFLICT (whatever the time; BAD_ROOT if the header is that of the earlier one and the records
-are not), BAD_ID_TIME, ID_IN_FUTURE, TOO_LATE, MALFORMED (grid), KEY_REVOKED or KEY_EXPIRED (by log
-time), OVERLOADED (the principal has all the live ids it may). `verify` adds BAD_SIGNATURE,
-BAD_ROOT, MALFORMED (hash over CONTs), BAD_KEY and BAD_POSSESSION. Two envelopes with one id in one
-call are both let through: the second gets its DUPLICATE when it is applied.
+`admit` assigns the first code that applies: MALFORMED (header), WRONG_LEDGER, UNKNOWN_SIGNER,
+DUPLICATE or ID_CONFLICT (even after expiry; BAD_ROOT if the header matches the original but the
+records do not), BAD_ID_TIME, ID_IN_FUTURE, TOO_LATE, MALFORMED (record structure), KEY_REVOKED or
+KEY_EXPIRED (by log time), OVERLOADED (too many live IDs). `verify` adds BAD_SIGNATURE, BAD_ROOT,
+MALFORMED (CONT hash), BAD_KEY and BAD_POSSESSION. Two envelopes with the same ID in one call are
+both accepted, and the second gets DUPLICATE when it is applied.
 """
 
 from typing import final
 
 def bytes_by_signer(block: bytes) -> list[tuple[bytes, int]]:
-    """Returns the keys that signed envelopes of a block, 32 bytes, with the bytes of these.
+    """Returns each signer's 32-byte key and the total size of its envelopes in a block.
 
-    A record that registers a key is dear to check, and counts for 256 KiB more.
+    A record that registers a key is expensive to verify and counts as an extra 256 KiB.
 
     Raises:
-        ValueError: It is no block.
+        ValueError: The block is malformed.
     """
 
 @final
 class Admission:
-    """Messages with a code for each of their envelopes. `m` is the index of a message.
+    """Admission results for a batch of messages, each holding one or more envelopes.
 
-    Every method that takes `m` raises IndexError if there is no such message.
+    `m` is the index of a message. Methods raise IndexError if it is out of range.
     """
 
     def __len__(self) -> int:
         """Returns the number of messages."""
 
     def registers_keys(self) -> bool:
-        """Returns whether an envelope that is still OK registers a key, which is dear to verify."""
+        """Returns whether any accepted envelope registers a key, which is slow to verify."""
 
     def verify(self, seed: bytes, threads: int = 1) -> int:
-        """Verifies the envelopes that are still OK and sets the codes of those that fail.
+        """Verifies the accepted envelopes and rejects those that fail.
 
-        Header signatures of all messages first, in common batches; then roots and CONT hashes of
-        those that hold; then keys to register and their proofs of possession, batched again. A
-        batch that fails is searched, so that each bad envelope is found and no good one suffers.
+        Batch-verifies the header signatures of all messages, then checks Merkle roots and CONT
+        hashes, then batch-verifies new keys and their proofs of possession. If a batch fails, only
+        the invalid envelopes in it are rejected.
 
         Args:
-            seed: 32 secret random bytes, new for each call.
-            threads: At most so many threads; 1 is the caller's own.
+            seed: 32 secret random bytes, fresh for each call.
+            threads: Maximum number of threads. 1 uses only the calling thread.
 
         Returns:
-            How many signatures were checked, headers and proofs of possession.
+            The number of signatures checked, including proofs of possession.
 
         Raises:
-            ValueError: `seed` has not 32 bytes.
+            ValueError: `seed` is not 32 bytes long.
         """
 
     @property
     def signatures(self) -> int:
-        """Signatures checked so far."""
+        """Total number of signatures that `verify` has checked."""
 
     def envelope_counts(self) -> list[int]:
-        """Returns the number of envelopes of each message, a lost rest counted as one."""
+        """Returns the envelope count of each message. An unparsable remainder counts as one."""
 
     def codes(self, m: int) -> bytes:
-        """Returns the code of each envelope, u16 little-endian each."""
+        """Returns the code of each envelope in message `m`, as little-endian u16 values."""
 
     def detail(self, m: int, envelope: int) -> str:
-        """Returns what is wrong with an envelope, for a person; empty while its code is 0.
+        """Returns the reason why an envelope of message `m` was rejected, or "".
 
         Raises:
-            IndexError: No such envelope.
+            IndexError: The envelope index is out of range.
         """
 
     def record_counts(self, m: int) -> bytes:
-        """Returns the records of each envelope, u32 little-endian each; 0 for a lost rest."""
+        """Returns each envelope's record count (0 if unparsable), as little-endian u32 values."""
 
     def original(self, m: int) -> bytes:
-        """Returns for each envelope, u64 little-endian each, who consumed its id.
+        """Returns the sequence number at which each envelope's ID was first used.
 
-        The first sequence number of that envelope, for DUPLICATE and ID_CONFLICT; else 0.
+        The values are little-endian u64, and 0 unless the code is DUPLICATE or ID_CONFLICT.
         """
 
     def ok_count(self, m: int) -> int:
-        """Returns the envelopes that are OK so far."""
+        """Returns the number of accepted envelopes in message `m`."""
 
     def ok_records(self, m: int) -> int:
-        """Returns the records of those."""
+        """Returns the number of records in the accepted envelopes of message `m`."""
 
     def ok_extra_work(self, m: int) -> int:
-        """Returns what those take beyond what their bytes say, in corrections."""
+        """Returns the extra execution cost of the accepted envelopes of message `m`.
+
+        This is the cost beyond what their size implies, in units of one correction record.
+        """
 
     def upgrades_to(self, m: int) -> int:
-        """Returns which version of the rules a verified message changes the ledger over to.
+        """Returns the rules version that message `m` upgrades to, or 0 if none.
 
-        0 for none, unless what is OK of it is one envelope that begins with an UPGRADE to the
-        version after the one in force, which this release knows and enough operators approve.
+        Valid after `verify`. The message's only accepted envelope must start with an UPGRADE to the
+        next version, which this release must support and a quorum of operators must approve.
         """
 
     def changes_members(self, m: int) -> bool:
-        """Returns whether an envelope of a message that is OK so far begins with a MEMBERS."""
+        """Returns whether message `m` has an accepted membership change."""
 
     def payers(self, m: int) -> list[tuple[bytes, int]]:
-        """Returns who signed those, 16 bytes, and how many bytes; who signed most comes first."""
+        """Returns (principal ID, accepted bytes) for each signer in `m`, largest first."""
 
     def turn_away(self, m: int, principal: bytes) -> None:
-        """Gives what a principal signed, 16 bytes, the code OVERLOADED: it is not ordered now."""
+        """Rejects a principal's accepted envelopes in message `m` as OVERLOADED."""
 
     def refused_results(self, m: int, envelope: int) -> bytes:
-        """Returns what the records of a KEY_REVOKED or KEY_EXPIRED envelope are answered with.
+        """Returns the per-record results for a KEY_REVOKED or KEY_EXPIRED envelope.
 
-        16 bytes each, as if they had been ordered.
+        Each result is 16 bytes and matches what executing the envelope would produce.
 
         Raises:
-            IndexError: No such envelope.
+            IndexError: The envelope index is out of range.
         """
 
     def records(self, m: int) -> int:
-        """Returns the records of all envelopes."""
+        """Returns the number of records in message `m`, including rejected ones."""
 
     def min_valid_until_ns(self, m: int) -> int:
-        """Returns the smallest `valid_until` of those that are OK, in ns; 0 if none is."""
+        """Returns the earliest expiry of the accepted envelopes in `m`, or 0 if none."""
 
     def max_valid_until_ns(self, m: int) -> int:
-        """Largest `valid_until` of the OK envelopes of message `m`, 0 when there is none."""
+        """Returns the latest expiry of the accepted envelopes in `m`, or 0 if none."""
 
     def envelope(self, m: int, envelope: int) -> bytes:
-        """The bytes of one envelope of message `m`, whatever its code."""
+        """Returns the bytes of one envelope of message `m`."""
 
     def body(self, m: int) -> bytes:
-        """Returns the envelopes that are OK, back to back.
+        """Returns the accepted envelopes of message `m`, concatenated.
 
-        The very message object if all are, so nothing is copied then.
+        If all were accepted, returns the original message object without copying.
         """

@@ -1,4 +1,4 @@
-"""Type stubs and reference documentation of the compiled module."""
+"""Type stubs for the Rust extension module, including the Raft binding."""
 
 from collections.abc import Set as AbstractSet
 from typing import ClassVar, Final, final
@@ -50,90 +50,90 @@ __version__: str
 
 # --- Raft ---------------------------------------------------------------------------------------
 #
-# `RaftCore` is the consensus core of one node: frames in, `Ready` work out. It does no I/O, reads
-# no clock and draws no random number: the same calls always give the same results. Call it from
-# one thread at a time, in practice from the event loop; every call is short.
+# `RaftCore` is one node's consensus state machine: frames in, `Ready` batches out. It is
+# deterministic and uses no I/O, clock or randomness. Call it from one thread at a time, normally
+# the event loop. Every call is short.
 #
-# After each call that feeds it (`tick`, `step`, `propose`, `read_index`, `campaign`, `on_persist`,
-# `advance_apply`, `fetched`, ...) take `ready()` until it returns None, then `wanted()`. For each
+# After each input (`tick`, `step`, `propose`, `read_index`, `campaign`, `on_persist`,
+# `advance_apply`, `fetched`, ...), call `ready()` until it returns None, then `wanted()`. For each
 # Ready:
 #
-#   1. send `messages_now` at once;
-#   2. queue `hard_state` and `entries` for the disk, in order of `number`. If `truncate_from` is
-#      not None, delete the log from that index on in the same atomic write;
-#   3. once everything up to `number` is durable, call `on_persist(number)` and only then send
-#      `messages_after_persist`. One call with the last number of a group write is enough;
-#   4. apply `committed` in order, then call `advance_apply(index)`, and `trim(index)` now and then;
-#   5. answer `read_states` once their index is applied; act on `soft_state`.
+#   1. Send `messages_now` immediately.
+#   2. Queue `hard_state` and `entries` for writing, in order of `number`. If `truncate_from` is
+#      not None, delete the log from that index in the same atomic write.
+#   3. Once everything up to `number` is durable, call `on_persist(number)` and only then send
+#      `messages_after_persist`. For a group commit, one call with the last number is enough.
+#   4. Apply `committed` in order, then call `advance_apply(index)`. Call `trim` periodically.
+#   5. Serve `read_states` once their index is applied, and handle `soft_state`.
 #
-# A Ready without entries whose `must_sync` is False needs no write. A new commit index in its
-# `hard_state` should ride along with the next write. If nothing is being written, `on_persist` may
-# be called for it at once; otherwise it takes its place in the queue. A failed write or sync ends
-# the process: it is never retried.
+# A Ready with no entries and `must_sync` False needs no write. Save a new commit index in its
+# `hard_state` with the next write. If no write is in progress, `on_persist` may be called for it
+# immediately; otherwise it waits in the queue. A failed write or sync is never retried: the process
+# must exit.
 #
-# Errors: expected refusals are exceptions below and change nothing. A broken invariant surfaces as
-# `pyo3_runtime.PanicException`, a BaseException. The core's state is then unknown and the only
-# right reaction is to end the process.
+# The exceptions below are expected and leave the state unchanged. A violated invariant raises
+# `pyo3_runtime.PanicException`, a BaseException. The state is then undefined and the process must
+# exit.
 #
 #   ValueError
-#     RaftFrameError    a frame that no honest peer sends
+#     RaftFrameError    a frame that a correct peer never sends
 #   RaftRefused
-#     NotLeader         only a leader can do this; `leader` tells who is
+#     NotLeader         the request needs the leader; see `leader`
 #     NoLeader          no leader is known
 #     ProposalDropped   too much is uncommitted, or leadership is being transferred
-#     ReadNotReady      the leader cannot answer reads yet; try again shortly
+#     ReadNotReady      the leader cannot serve reads yet; retry shortly
 
 RAFT_MAX_FRAME_BYTES: Final[int]
-"""Largest frame between nodes, in bytes."""
+"""Maximum size of an encoded Raft message."""
 
 RAFT_MAX_PAYLOAD_BYTES: Final[int]
-"""Largest payload of one entry, in bytes."""
+"""Maximum size of a Raft log entry's payload."""
 
 RAFT_MAX_READ_CONTEXT_BYTES: Final[int]
-"""Longest context of `RaftCore.read_index`, in bytes."""
+"""Maximum size of the context passed to `RaftCore.read_index`."""
 
 RAFT_FETCH_BYTES: Final[int]
-"""Largest sum of payloads in one answer to a want, in bytes."""
+"""Maximum total payload size of the entries passed to one `RaftCore.fetched` call."""
 
 class RaftFrameError(ValueError):
-    """A frame was refused, and nothing has changed. No honest peer sends such a frame.
+    """Raised for a Raft frame that a correct peer never sends. The state is unchanged.
 
     Attributes:
-        reason: Stable short word for counters and alarms. From the bytes alone: `oversized`,
-            `torn`, `trailing`, `magic`, `type`, `reserved`, `range`, `address`, `term`,
-            `entries`, `context`, `log_term`, `reject_hint`, `entry_type`, `entry_term`. From the
-            node's state: `misdirected`, `forged`, `term_jump`, `two_leaders`,
+        reason: A stable label for metrics and alarms. From parsing: `oversized`, `torn`,
+            `trailing`, `magic`, `type`, `reserved`, `range`, `address`, `term`, `entries`,
+            `context`, `log_term`, `reject_hint`, `entry_type`, `entry_term`. From checks against
+            the node's state: `misdirected`, `forged`, `term_jump`, `two_leaders`,
             `committed_conflict`, `commit`, `ack`, `unasked_vote`, `read_context`, `raft`.
-            `two_leaders` and `committed_conflict` contradict Raft's guarantees: a peer lies or has
-            lost its disk.
+            `two_leaders` and `committed_conflict` violate Raft's safety guarantees, and mean that a
+            peer is malicious or has lost its disk.
     """
 
     reason: str
 
 class RaftRefused(Exception):  # noqa: N818  # refusals, not failures
-    """Base of the expected refusals of a core."""
+    """Base class for requests that Raft rejects in its current state."""
 
 class NotLeader(RaftRefused):
-    """Only a leader can do this.
+    """Raised when a request needs the leader and this node is not the leader.
 
     Attributes:
-        leader: Id of the leader as far as this node knows, else 0.
+        leader: Raft ID of the last known leader, or 0 if unknown.
     """
 
     leader: int
 
 class NoLeader(RaftRefused):
-    """No leader is known at the moment."""
+    """Raised when a request needs a leader and none is known."""
 
 class ProposalDropped(RaftRefused):
-    """The proposal was not appended: too much is uncommitted, or leadership is in transfer."""
+    """Raised when too much is uncommitted or a leadership transfer blocks a proposal."""
 
 class ReadNotReady(RaftRefused):
-    """This leader cannot answer reads yet; ask again after the next commit."""
+    """Raised when the leader cannot serve reads yet. Retry after the next commit."""
 
 @final
 class RaftRole:
-    """Role of a node in its term."""
+    """A node's Raft role."""
 
     FOLLOWER: ClassVar[RaftRole]
     PRE_CANDIDATE: ClassVar[RaftRole]
@@ -145,7 +145,7 @@ class RaftRole:
 
 @final
 class PeerState:
-    """How a leader feeds a follower: one append at a time, a full window, or not at all."""
+    """The leader's replication mode for one follower."""
 
     PROBE: ClassVar[PeerState]
     REPLICATE: ClassVar[PeerState]
@@ -156,7 +156,7 @@ class PeerState:
 
 @final
 class RaftMessageType:
-    """Type of a frame. Only these travel between nodes."""
+    """The Raft message types that nodes exchange."""
 
     APPEND: ClassVar[RaftMessageType]
     APPEND_RESPONSE: ClassVar[RaftMessageType]
@@ -175,27 +175,27 @@ class RaftMessageType:
 
 @final
 class FrameInfo:
-    """A parsed frame, made by `RaftCore.peek`. Its claims are unchecked until it is stepped."""
+    """A Raft message parsed by `RaftCore.peek`. Only `step` validates its content."""
 
     @property
     def msg_type(self) -> RaftMessageType: ...
     @property
     def term(self) -> int:
-        """The sender's term; 0 only for READ_INDEX."""
+        """The sender's term. It is 0 only for READ_INDEX."""
 
     @property
     def sender(self) -> int:
-        """Id of the node that the frame claims to be from."""
+        """Raft ID that the frame claims as its sender."""
 
     @property
     def to(self) -> int: ...
     @property
     def index(self) -> int:
-        """For APPEND the index before the first entry; otherwise as the type has it."""
+        """The message's log index. For APPEND, the index before the first entry."""
 
     @property
     def log_term(self) -> int:
-        """For APPEND the term of the entry at `index`."""
+        """For APPEND, the term of the log entry at `index`."""
 
     @property
     def commit(self) -> int: ...
@@ -205,91 +205,92 @@ class FrameInfo:
     def entry_count(self) -> int: ...
     @property
     def entries(self) -> list[tuple[int, int, int, bytes]]:
-        """(index, term, entry type, payload) of an APPEND, without gaps; else empty.
+        """`(index, term, entry type, payload)` of each entry in an APPEND, else empty.
 
-        The type is always 0 (normal). An empty payload is Raft's own entry at the start of a term.
-        The payload objects are made once; if this object is stepped, the log uses the same ones.
+        The entries are consecutive and their type is always 0 (normal). An empty payload is the
+        no-op that starts a term. Passing this object to `step` reuses the same payload objects in
+        the log.
         """
 
 @final
 class Ready:
-    """A batch of work; see the head of the Raft part for how to do it."""
+    """A batch of Raft output: state to persist, messages to send, entries to apply."""
 
     @property
     def number(self) -> int:
-        """Rises by one from Ready to Ready."""
+        """Consecutive batch number, to pass to `RaftCore.on_persist`."""
 
     @property
     def must_sync(self) -> bool:
-        """Whether entries, term or vote have to be durable before `on_persist`."""
+        """Whether the batch must be fsynced before it counts as persisted."""
 
     @property
     def hard_state(self) -> tuple[int, int, int] | None:
-        """(term, vote, commit) if one of them changed."""
+        """`(term, vote, commit)` to persist, or None if unchanged."""
 
     @property
     def entries(self) -> list[tuple[int, int, bytes]]:
-        """(index, term, payload) to write, without gaps."""
+        """`(index, term, payload)` of each entry to append to the log."""
 
     @property
     def truncate_from(self) -> int | None:
-        """First index of `entries` if the log already reaches there: delete from it on."""
+        """First log index to delete before appending, or None."""
 
     @property
     def messages_now(self) -> list[tuple[int, bool, bytes]]:
-        """(to, is bulk, frame) that may leave at once."""
+        """`(to, is_bulk, frame)` of each message that can be sent before persisting."""
 
     @property
     def messages_after_persist(self) -> list[tuple[int, bool, bytes]]:
-        """(to, is bulk, frame) that promise durability: they wait for `on_persist(number)`."""
+        """`(to, is_bulk, frame)` of each message to send only after `on_persist(number)`."""
 
     @property
     def committed(self) -> list[tuple[int, int, bytes]]:
-        """(index, term, payload) to apply, in order; durable here and on a majority."""
+        """`(index, term, payload)` of each committed, locally durable entry to apply."""
 
     @property
     def read_states(self) -> list[tuple[int, bytes]]:
-        """(index, context): a read may be answered from a state that has applied `index`."""
+        """`(index, context)` of each read that can be served once `index` is applied."""
 
     @property
     def soft_state(self) -> tuple[int, RaftRole] | None:
-        """(leader or 0, role) if one of them changed. Reads asked before are to be asked again."""
+        """`(leader or 0, role)` if either changed. Pending reads must then be retried."""
 
     @property
     def wanted(self) -> list[tuple[int, int, int, int]]:
-        """As `RaftCore.wanted()`, and taken out of it."""
+        """Log ranges to load from disk. `RaftCore.wanted` does not return them again."""
 
 @final
 class PeerProgress:
-    """What a leader knows about a member, itself included."""
+    """The leader's view of one member's replication progress, including its own."""
 
     @property
     def id(self) -> int: ...
     @property
     def matched(self) -> int:
-        """Last index known to be durable there."""
+        """Highest log index known to be replicated on the peer."""
 
     @property
     def next(self) -> int:
-        """Next index to send."""
+        """Index of the next entry to send to the peer."""
 
     @property
     def state(self) -> PeerState: ...
     @property
     def recent_active(self) -> bool:
-        """Heard from since the last quorum check."""
+        """Whether the peer has responded since the last quorum check."""
 
     @property
     def pending(self) -> bool:
-        """Nothing more is sent before an answer: window full, or a probe on its way."""
+        """Whether sending is paused by a full in-flight window or an unanswered probe."""
 
     @property
     def inflight(self) -> int:
-        """Appends on their way."""
+        """Number of unacknowledged APPEND messages sent to the peer."""
 
 @final
 class RaftStatus:
-    """A snapshot of the core's state."""
+    """A point-in-time view of a node's Raft state."""
 
     @property
     def id(self) -> int: ...
@@ -299,11 +300,11 @@ class RaftStatus:
     def term(self) -> int: ...
     @property
     def vote(self) -> int:
-        """Id voted for in `term`, else 0."""
+        """The node voted for in the current term, or 0 if none."""
 
     @property
     def leader(self) -> int:
-        """Id of the leader, else 0."""
+        """Raft ID of the current leader, or 0 if unknown."""
 
     @property
     def commit(self) -> int: ...
@@ -313,74 +314,74 @@ class RaftStatus:
     def last_index(self) -> int: ...
     @property
     def persisted(self) -> int:
-        """Last index that is durable here."""
+        """Highest log index known to be durable on this node."""
 
     @property
     def transferring_to(self) -> int:
-        """Id of the node that leadership is being handed to, else 0."""
+        """Target of the leadership transfer in progress, or 0 if none."""
 
     @property
     def uncommitted_bytes(self) -> int:
-        """Payload bytes of proposals not handed out as committed yet; for a leader."""
+        """Total payload size of the leader's uncommitted entries."""
 
     @property
     def cache_first(self) -> int:
-        """First index whose entry is in memory; `last_index + 1` if none is."""
+        """Index of the oldest cached log entry, or `last_index + 1` if none is cached."""
 
     @property
     def cache_bytes(self) -> int: ...
     @property
     def open_fetches(self) -> int:
-        """Wants that `fetched` has not answered."""
+        """Number of log fetches that are waiting for `RaftCore.fetched`."""
 
     @property
     def pending_reads(self) -> int: ...
     @property
     def voters(self) -> list[int]:
-        """Ids of the nodes that elect and commit, in order."""
+        """Raft IDs of the voting members."""
 
     @property
     def learners(self) -> list[int]:
-        """Ids of the nodes that only follow, in order."""
+        """Raft IDs of the non-voting members."""
 
     @property
     def peers(self) -> list[PeerProgress]:
-        """By id; empty unless leader."""
+        """Replication progress of each member, sorted by ID. Empty on a non-leader."""
 
 @final
 class RaftCore:
-    """The Raft core of one node. PreVote and CheckQuorum are on; reads are by ReadIndex only.
+    """A sans-I/O Raft node with PreVote, CheckQuorum and ReadIndex reads.
 
-    The log begins at index 1 and is never compacted, so there are no Raft snapshots: a follower
-    that lags is fed from disk through `wanted` and `fetched`.
+    The log starts at index 1 and is never compacted, so there are no Raft snapshots. A lagging
+    follower catches up from disk through `wanted` and `fetched`.
 
     Args:
-        id: This node; not 0. It need not be a member: a newcomer does not know yet that it is one,
-            and a node that is gone may still have to vote.
-        voters: Ids of the voting members as of `applied`.
-        learners: Ids of members that replicate without a vote.
+        id: This node's nonzero Raft ID. It need not be a member: a new node may not have seen its
+            own addition yet, and a removed node may still have to vote.
+        voters: IDs of the voting members as of `applied`.
+        learners: IDs of the non-voting members.
         term: Persisted term.
-        vote: Persisted vote in that term, else 0.
-        commit: Persisted commit index. Raised to `applied` if below; the entries above `applied`
-            are handed out as committed.
+        vote: Persisted vote in that term, or 0.
+        commit: Persisted commit index, raised to `applied` if lower. Committed entries above
+            `applied` are returned in a `Ready`.
         applied: Index of the last applied entry.
-        term_runs: (first index, term) of each term in the log, rising; see `term_runs()`.
-        last_index: Index of the last entry, 0 for an empty log.
+        term_runs: (first index, term) of each term in the log, ascending.
+        last_index: Index of the last entry, or 0 for an empty log.
         tail: (index, term, payload) of at least all entries above `applied`, up to `last_index`.
-        election_tick: Ticks without a leader before an election. The timeout is drawn from
-            [election_tick, 2 * election_tick) whenever term or role change.
+        election_tick: Minimum election timeout in ticks. The actual timeout is drawn from
+            [election_tick, 2 * election_tick) whenever the term or role changes.
         heartbeat_tick: Ticks between heartbeats.
-        max_inflight_msgs: Appends on their way to one follower. Times `max_size_per_msg` this
-            bounds the bytes in flight: 16 to 32 for messages of 1 MiB.
-        max_size_per_msg: Bytes of entries in one append, at most 1 MiB + 128 KiB.
-        max_uncommitted_bytes: Proposals beyond are dropped; one is always accepted.
-        cache_bytes: Bytes of applied entries that `trim` leaves in memory.
-        seed: Seed of the election timeouts; mixed with `id`.
-        nonce: A number that no other run of this node has (64 random bits): an answer to a read of
-            an earlier run must not be taken for one of this run.
+        max_inflight_msgs: Maximum unacknowledged appends per follower. With `max_size_per_msg`,
+            this bounds the bytes in flight. Use 16 to 32 for 1 MiB messages.
+        max_size_per_msg: Maximum bytes of entries per append, at most 1 MiB + 128 KiB.
+        max_uncommitted_bytes: Limit above which proposals are dropped. One is always accepted.
+        cache_bytes: Bytes of applied entries that `trim` keeps in memory.
+        seed: Seed for the election timeouts, mixed with `id`.
+        nonce: 64 random bits unique to this process, so that a read response from before a restart
+            cannot be mistaken for a current one.
 
     Raises:
-        ValueError: If the arguments contradict each other or exceed a limit.
+        ValueError: The arguments are inconsistent or exceed a limit.
     """
 
     def __new__(
@@ -407,165 +408,166 @@ class RaftCore:
     ) -> RaftCore: ...
     @staticmethod
     def peek(frame: bytes) -> FrameInfo:
-        """Parses a frame without stepping it, so that its payloads can be verified first.
+        """Parses a frame without processing it, so its payloads can be verified first.
 
         Raises:
-            RaftFrameError: If the bytes are not exactly one frame of a type that may come from
-                the network.
+            RaftFrameError: The bytes are not exactly one frame of a type that peers may send.
         """
 
     def tick(self) -> None:
-        """Advances the logical clock by one tick."""
+        """Advances the election and heartbeat timers by one tick."""
 
     def step(self, sender: int, frame: bytes | FrameInfo) -> None:
-        """Takes a frame from a peer. Nothing a peer sends makes this panic.
+        """Processes a Raft message received from node `sender`.
+
+        No input from a peer can cause a panic.
 
         Args:
-            sender: The authenticated peer; must be the frame's `sender`. Requests count whoever it
-                is: this node may not have heard of it. An answer of a stranger is ignored.
-            frame: The bytes, or what `peek` made of them: then they are not parsed again and the
-                payload objects that were looked at are the ones that go into the log.
+            sender: The authenticated peer, which must match the frame's `sender`. Requests from
+                non-members are processed, because this node's membership may be stale. Responses
+                from non-members are ignored.
+            frame: The raw bytes or the result of `peek`. The latter avoids parsing again and puts
+                the already verified payload objects into the log.
 
         Raises:
-            RaftFrameError: If no honest peer would have sent the frame. Frames that merely come
-                too late, or reach a node that is no longer what the sender thinks, are ignored.
+            RaftFrameError: A correct peer would never send this frame. Stale frames are ignored.
         """
 
     def propose(self, payload: bytes) -> tuple[int, int]:
-        """Appends an entry to the leader's log. It may still be overwritten before it commits.
+        """Appends an entry to the leader's log. It may be overwritten before it commits.
 
         Returns:
-            (term, index) of the entry. It is committed if and only if an entry with this index
-            and this term is handed out as committed.
+            The entry's (term, index). The proposal is committed if and only if an entry with this
+            index and term appears in `Ready.committed`.
 
         Raises:
-            NotLeader: If this node does not lead. Nothing is ever forwarded.
-            ProposalDropped: If too much is uncommitted, or leadership is being transferred.
-            ValueError: If the payload is empty or above `RAFT_MAX_PAYLOAD_BYTES`.
+            NotLeader: This node is not the leader. Proposals are never forwarded.
+            ProposalDropped: Too much is uncommitted, or leadership is being transferred.
+            ValueError: The payload is empty or exceeds `RAFT_MAX_PAYLOAD_BYTES`.
         """
 
     def read_index(self, context: bytes) -> None:
-        """Asks for an index from which a read is linearizable (Raft thesis 6.4).
+        """Requests a read index for a linearizable read (Raft thesis, section 6.4).
 
-        The answer comes as (index, context) in a Ready's `read_states`, on a follower by way of
-        the leader. It may never come (messages get lost, leaders change): ask again after a time,
-        and after each change of `soft_state`.
+        The result appears in `Ready.read_states`. A follower forwards the request to the leader.
+        Requests can be lost, so retry after a timeout and whenever `soft_state` changes.
 
         Raises:
-            NoLeader: If no leader is known.
-            ReadNotReady: If this leader has not committed an entry of its own term yet, or has
-                too many pending reads. A follower's request is then dropped by the leader.
-            ValueError: If the context is above `RAFT_MAX_READ_CONTEXT_BYTES`.
+            NoLeader: No leader is known.
+            ReadNotReady: This leader has not committed an entry in its term yet, or has too many
+                pending reads. A follower's request is silently dropped in these cases.
+            ValueError: The context exceeds `RAFT_MAX_READ_CONTEXT_BYTES`.
         """
 
     def transfer_leader(self, to: int) -> None:
-        """Starts to hand leadership over; given up after an election timeout.
+        """Starts a leadership transfer, which is aborted after one election timeout.
 
         Raises:
-            NotLeader: If this node does not lead.
-            ValueError: If `to` is not another voter.
+            NotLeader: This node is not the leader.
+            ValueError: `to` is not another voter.
         """
 
     def nominate(self, to: int) -> None:
-        """Asks a voter to stand for election at once, also if it lacks the end of this log.
+        """Asks voter `to` to start an election immediately, even if its log is behind.
 
         Raises:
-            NotLeader: If this node does not lead.
-            ValueError: If `to` is not another voter.
+            NotLeader: This node is not the leader.
+            ValueError: `to` is not another voter.
         """
 
     def apply_members(self, voters: AbstractSet[int], learners: AbstractSet[int]) -> None:
-        """Says who belongs to the ledger from a block on that has been applied.
+        """Applies a committed membership change.
 
-        Call it before `advance_apply` covers that block. Members that are the same change nothing.
-        A leader tells everybody that the change is committed, and stops leading if it does not vote
-        any more.
+        Call this after applying the block with the change and before `advance_apply` covers it. An
+        unchanged membership is a no-op. A leader broadcasts the commit, and steps down if it is no
+        longer a voter.
 
         Raises:
-            ValueError: If more than one node changes, a voter becomes a learner, or a node votes
-                that was no learner. Nothing has changed then.
+            ValueError: More than one node changes, a voter becomes a learner, or a new voter was
+                not a learner. The membership is left unchanged.
         """
 
     def step_down(self) -> None:
-        """Stops leading or standing for election, in the same term and with the vote kept.
+        """Becomes a follower, keeping the current term and vote.
 
-        For a leader whose blocks the others refuse (its clock is off): with campaigns forbidden,
-        somebody else takes over.
+        Used when followers reject the leader's blocks because its clock is wrong. Disable campaigns
+        too, so that another node takes over.
         """
 
     def allow_campaigns(self, allowed: bool) -> None:
-        """Allows (the default) or forbids elections started here; voting goes on in any case."""
+        """Sets whether this node may start elections (default: yes). It can always vote."""
 
     def campaign(self) -> None:
-        """Starts an election, with a pre-vote, without waiting for the timeout."""
+        """Starts an election, including the pre-vote, without waiting for the timeout."""
 
     def report_unreachable(self, to: int) -> None:
-        """Says that messages to this peer were lost, so that it is probed instead of streamed."""
+        """Reports lost messages to peer `to`, which switches it to probe mode."""
 
     def has_ready(self) -> bool: ...
     def ready(self) -> Ready | None:
-        """Takes the next batch of work, or None."""
+        """Returns the next batch of Raft output, or None if there is none."""
 
     def wanted(self) -> list[tuple[int, int, int, int]]:
-        """Takes the reads that lagging followers need: (low, high, max bytes, to).
+        """Returns the disk reads that lagging followers need, as (low, high, max_bytes, to).
 
-        Read entries from `low` on, below `high`, at most `max bytes` of payload but at least one,
-        and give them to `fetched(low, ...)`. `to` is one follower that waits for them, for
-        information. Look here after each call, not only after a Ready. Each want is returned once
-        and stays open until answered, so every one must be answered, if only with [].
+        Read entries from `low` up to `high` (exclusive), at least one and at most `max_bytes` of
+        payload, and pass them to `fetched(low, ...)`. `to` is one of the waiting followers and is
+        informational. Poll this after every call, not only after a Ready. Each request is returned
+        once and stays open until `fetched` is called for it, if only with [].
         """
 
     def on_persist(self, number: int) -> None:
-        """Reports that the writes of all Readies up to `number` are durable.
+        """Reports that all `Ready` batches up to `number` are durable.
 
-        A completed write that a later, unfinished one replaces does not count until that one is
-        done: it neither advances the commit index nor what may be applied.
+        Entries that a later, unfinished write overwrites do not count as durable until that write
+        finishes. They advance neither the commit index nor the apply limit.
 
         Raises:
-            ValueError: If `number` goes back or was never handed out.
+            ValueError: `number` decreases or was never returned by `ready`.
         """
 
     def advance_apply(self, index: int) -> None:
-        """Reports that all entries up to `index` are applied.
+        """Reports that all entries up to `index` have been applied.
 
         Raises:
-            ValueError: If `index` goes back or was not handed out as committed.
+            ValueError: `index` decreases or was not returned in `Ready.committed`.
         """
 
     def trim(self, index: int) -> int:
-        """Frees applied entries at or below `index`, except the newest `cache_bytes` of them.
+        """Evicts applied entries up to `index` from memory, keeping the newest `cache_bytes`.
 
-        Memory grows until this is called. Give the last index that can be read back from disk.
+        Memory grows until this is called. Pass the last index that can be read back from disk.
 
         Returns:
             The first index that is still in memory.
         """
 
     def fetched(self, low: int, entries: list[tuple[int, int, bytes]]) -> None:
-        """Answers a want with (index, term, payload) from disk; [] if it cannot be read.
+        """Supplies the entries loaded from disk for the fetch that starts at `low`.
 
-        Feeds every follower that stands in the range. Ignored if this node no longer leads.
+        Pass (index, term, payload) tuples, or [] if the read failed. The entries go to every
+        follower that needs them. Ignored if this node is no longer the leader.
 
         Raises:
-            ValueError: If these are not the log's entries from `low` on (the disk is damaged), or
-                exceed `RAFT_FETCH_BYTES`.
+            ValueError: The entries do not match the log from `low` (disk corruption), or exceed
+                `RAFT_FETCH_BYTES`.
         """
 
     def set_randomized_election_timeout(self, ticks: int) -> None:
-        """Sets the election timeout that holds until term or role change next.
+        """Overrides the election timeout until the term or role next changes.
 
         Raises:
-            ValueError: Outside [election_tick, 2 * election_tick).
+            ValueError: `ticks` is outside [election_tick, 2 * election_tick).
         """
 
     def term_at(self, index: int) -> int:
-        """Term of the entry at `index`; 0 for index 0.
+        """Returns the term of the log entry at `index`, or 0 for index 0.
 
         Raises:
-            ValueError: Beyond the end of the log.
+            ValueError: `index` is past the end of the log.
         """
 
     def term_runs(self) -> list[tuple[int, int]]:
-        """(first index, term) of each term in the log, as far as Readies have handed it out."""
+        """Returns `(first index, term)` for each term among the entries returned by `ready`."""
 
     def status(self) -> RaftStatus: ...

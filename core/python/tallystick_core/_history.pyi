@@ -1,23 +1,24 @@
-"""The history index by account: postings gathered by the kernel, packed, merged and searched.
+"""Type stubs for the account history index.
 
-A *posting* is (account, sequence number, tag): that record has to do with the account. While a
-kernel applies blocks it gathers them; `KernelHistory.take` hands them out as a *chunk* of some
-hundred thousand records, which `pack` turns into *pages* of about 32 KiB, sorted by account, then
-by sequence number: a *run*. `HistoryMerge` makes one run of several neighbouring ones. Which
-records are in whose history is written in `core/src/kernel/rules/touched.rs`, the bytes of a page
-in `core/src/history/page.rs`. Runs are a function of the log and of `chunk_records`.
+A *posting* (account, sequence number, tag) says that a record involves an account. The kernel
+collects postings as it applies blocks. `KernelHistory.take` returns them as a *chunk* covering a
+few hundred thousand records. `pack` turns a chunk into a *run*: *pages* of about 32 KiB, sorted by
+account and then sequence number. `HistoryMerge` merges adjacent runs. Runs depend only on the log
+and `chunk_records`. See `core/src/kernel/rules/touched.rs` for which records appear in which
+history, and `core/src/history/page.rs` for the page format.
 
-A tag is one byte: bits 0 to 5 say the record's kind (`history_tag_of_kind`, 0 if only a sweep
-touched the account), bit 6 that it was refused, bit 7 that a hold expired just before it. A set of
-tags is 32 bytes: bit `t % 8` of byte `t // 8` for tag `t`.
+A tag is one byte. Bits 0 to 5 encode the record kind (`history_tag_of_kind`; 0 if only an expiry
+sweep affected the account), bit 6 means that the record was rejected, and bit 7 that a hold expired
+just before it. A tag set is a 32-byte bitmap: tag `t` is bit `t % 8` of byte `t // 8`.
 
-A key is 24 bytes: account (16), sequence number (u64 big-endian) of the first posting on the page.
+A page's key is 24 bytes: the account (16) and sequence number (big-endian u64) of its first
+posting.
 
 Errors:
 
     ValueError
-      HistoryGapError    the kernel has applied records whose postings nobody has
-      HistoryPageError   bytes that are no page
+      HistoryGapError    the kernel applied records whose postings were not collected
+      HistoryPageError   a page is corrupt
 """
 
 from typing import final
@@ -25,49 +26,49 @@ from typing import final
 from tallystick_core._kernel import Kernel
 
 class HistoryGapError(ValueError):
-    """The kernel has applied records from `since` on already; the log must be replayed."""
+    """Raised when the kernel is already past `since`, so the log must be replayed."""
 
 class HistoryPageError(ValueError):
-    """Bytes that are no page: the index is damaged, and must be rebuilt from the log."""
+    """Raised when a history page is corrupt. Rebuild the index from the log."""
 
 @final
 class HistoryChunk:
-    """Postings of a range of records, as the kernel that handed it out gathered them."""
+    """The history postings for a contiguous range of sequence numbers."""
 
     @property
     def first_sequence(self) -> int:
-        """Sequence number of its first record."""
+        """First sequence number in the chunk."""
 
     @property
     def end_sequence(self) -> int:
-        """Sequence number behind its last record."""
+        """Sequence number just past the end of the chunk."""
 
     @property
     def is_complete(self) -> bool:
-        """Whether the chunk ends here; else it is a part, and the next one goes on with it."""
+        """Whether the chunk ends here. If not, the next `take` continues it."""
 
     @property
     def posting_count(self) -> int:
-        """Postings, 8 bytes of memory each; some may stand there twice."""
+        """Number of postings (8 bytes of memory each), including any duplicates."""
 
 @final
 class KernelHistory:
-    """A kernel that gathers postings. Usable from any thread."""
+    """Collects account history postings as a kernel applies blocks. Thread-safe."""
 
     def __new__(
         cls, kernel: Kernel, *, chunk_first: int, since: int, chunk_records: int
     ) -> KernelHistory:
-        """Gathers from the block at sequence number `since` on; earlier blocks are passed over.
+        """Starts collecting postings at the block with sequence number `since`.
 
         Args:
             kernel: A kernel that has not applied that block yet.
-            chunk_first: Sequence number at which the chunk begins that `since` lies in.
-            since: Sequence number of the first record whose postings are missing.
-            chunk_records: A chunk ends with the first block that takes it to so many, at most
-                2^23.
+            chunk_first: First sequence number of the chunk that contains `since`.
+            since: Sequence number of the first record that is not indexed yet.
+            chunk_records: A chunk ends with the first block that brings it to this many records. At
+                most 2^23.
 
         Raises:
-            HistoryGapError: The kernel is past `since`.
+            HistoryGapError: The kernel is already past `since`.
         """
 
     @property
@@ -76,30 +77,30 @@ class KernelHistory:
 
     @property
     def is_full(self) -> bool:
-        """Whether a chunk has ended. To be asked, and the chunk taken, after every block."""
+        """Whether a chunk is complete. Check after every block, and call `take` if so."""
 
     def take(self) -> HistoryChunk | None:
-        """Hands out what was gathered since the last time; None if no record was applied."""
+        """Returns the postings collected since the last call, or None if no record was applied."""
 
     def pack(self, chunk: HistoryChunk) -> list[tuple[bytes, bytes, int]]:
-        """(key, page, postings on it) for each page of a chunk of this kernel, ascending."""
+        """Encodes a chunk from this kernel as (key, page, posting count) tuples in key order."""
 
     def search(self, search: HistorySearch) -> int:
-        """Searches what is in the kernel. Returns `first_sequence` of that very moment.
+        """Searches the in-memory postings and returns `first_sequence` as of the search.
 
-        A search for the oldest finds nothing here while its `low` is below that: what lies between
-        was handed out meanwhile, and comes first.
+        An oldest-first search finds nothing here while its `low` is below that value, because the
+        postings in between were already taken and must be searched first.
         """
 
     def search_chunk(self, chunk: HistoryChunk, search: HistorySearch) -> None:
-        """Searches a chunk that was handed out."""
+        """Adds matches from `chunk` to `search`."""
 
     def accounts_of(self, principal: bytes, limit: int) -> bytes:
-        """Ids, 16 bytes each, of up to `limit` accounts of a principal (16 bytes)."""
+        """Returns the concatenated IDs of up to `limit` accounts of a principal."""
 
 @final
 class HistorySearch:
-    """A search for one account's postings, through any number of sources."""
+    """A query for one account's records within a range of sequence numbers."""
 
     def __new__(
         cls,
@@ -113,118 +114,117 @@ class HistorySearch:
         if_listed: bytes,
         listed: bytes,
     ) -> HistorySearch:
-        """Looks for sequence numbers from `low` up to `high` (exclusive).
+        """Creates a search over sequence numbers from `low` to `high` (exclusive).
 
         Args:
-            account: 16 bytes.
-            low: Smallest sequence number.
-            high: The first one not wanted.
-            newest_first: The order; sources must be searched in it.
-            limit: How many postings are enough.
-            always: Set of tags that are wanted.
-            if_listed: Set of tags that are wanted for the sequence numbers in `listed`.
-            listed: u64 each, ascending.
+            account: The 16-byte account ID.
+            low: Inclusive lower bound.
+            high: Exclusive upper bound.
+            newest_first: The result order. Sources must be searched in the same order.
+            limit: Maximum number of postings to find.
+            always: Set of tags that always match.
+            if_listed: Set of tags that match only for the sequence numbers in `listed`.
+            listed: Packed u64 sequence numbers, ascending.
 
         Raises:
-            ValueError: A length is wrong, or `listed` does not ascend.
+            ValueError: An argument has the wrong length, or `listed` is not ascending.
         """
 
     def narrow(self, low: int, high: int) -> None:
-        """Looks from now on only at what is also within `low` and `high` (exclusive)."""
+        """Restricts the search to sequence numbers from `low` to `high` (exclusive)."""
 
     def page(self, page: bytes) -> None:
-        """Searches a page.
+        """Adds the matches found in an index page.
 
         Raises:
-            HistoryPageError: It is none.
+            HistoryPageError: The page is corrupt.
         """
 
     @property
     def low(self) -> int:
-        """Smallest sequence number still looked for."""
+        """Inclusive lower bound of the sequence numbers to search."""
 
     @property
     def high(self) -> int:
-        """The first one not looked for any more."""
+        """Exclusive upper bound of the sequence numbers to search."""
 
     @property
     def is_full(self) -> bool:
-        """Whether enough was found."""
+        """Whether the search has reached its result limit."""
 
     @property
     def sequences(self) -> bytes:
-        """Sequence numbers found, u64 each, in the order of the search."""
+        """Sequence numbers of the matches in search order, as packed u64."""
 
     @property
     def tags(self) -> bytes:
-        """Their tags, a byte each."""
+        """The tag of each match, one byte each."""
 
 @final
 class HistoryMerge:
-    """One run out of several, page by page.
+    """A streaming merge of several sorted runs of history index pages.
 
-    while (wanted := merge.run()) is not None:
-        merge.feed(wanted, next page of that input, or None at its end)
-        write(merge.take_pages())
-    write(merge.finish())
+    Usage:
+
+        while (wanted := merge.run()) is not None:
+            merge.feed(wanted, next page of that input, or None at its end)
+            write(merge.take_pages())
+        write(merge.finish())
     """
 
     def __new__(cls, base: int, input_count: int) -> HistoryMerge:
-        """Of `input_count` runs in the order of the log, of which the first begins at `base`."""
+        """Creates a merge of `input_count` runs in log order, starting at sequence `base`."""
 
     def run(self) -> int | None:
-        """Goes on as far as the pages at hand allow.
-
-        Returns:
-            The input whose next page is needed; None when nothing is left.
+        """Merges until an input needs a page. Returns that input, or None when done.
 
         Raises:
-            HistoryPageError: A page is damaged. The merge is of no more use.
+            HistoryPageError: A page is corrupt. The merge cannot continue.
         """
 
     def feed(self, input: int, page: bytes | None) -> None:  # noqa: A002 - as the core names it
-        """Gives an input its next page, or None when it has ended.
+        """Supplies the next page of an input, or None at the end of that input.
 
         Raises:
-            HistoryPageError: It is no page.
-            IndexError: There is no such input.
+            HistoryPageError: The page is corrupt.
+            IndexError: `input` is out of range.
         """
 
     def take_pages(self) -> list[tuple[bytes, bytes, int]]:
-        """(key, page, postings on it) for each page that is done, once."""
+        """Removes and returns the completed output as (key, page, posting count) tuples."""
 
     def finish(self) -> list[tuple[bytes, bytes, int]]:
-        """The last pages; nothing can be done with the merge afterwards."""
+        """Ends the merge and returns the remaining output pages."""
 
 def cut_records(block: bytes, sequences: bytes) -> bytes:
-    """Cuts records out of a block.
+    """Extracts the records with the given sequence numbers from a block.
 
     Args:
-        block: A block (format.md section 8).
-        sequences: u64 each, in any order.
+        block: An encoded block (format.md section 8).
+        sequences: Packed u64 sequence numbers, in any order.
 
     Returns:
-        192 bytes for each: u32 number of its envelope in the block, u32 its index in the envelope,
-        u64 the envelope's first sequence number, envelope id (16), signer (32), record (128).
+        192 bytes per record: u32 envelope index in the block, u32 record index in the envelope, u64
+        first sequence number of the envelope, envelope ID (16), signer (32), record (128).
 
     Raises:
-        ValueError: No block, or a sequence number that is not in it.
+        ValueError: The block is malformed or does not contain one of the sequence numbers.
     """
 
 def cut_conts(block: bytes, sequences: bytes) -> bytes:
-    """Cuts the CONTs behind records out of a block.
+    """Extracts the CONT records that follow the given records in a block.
 
     Args:
-        block: A block (format.md section 8).
-        sequences: u64 each, in any order.
+        block: An encoded block (format.md section 8).
+        sequences: Packed u64 sequence numbers, in any order.
 
     Returns:
-        128 bytes for each CONT, as many as each record's cont_count says.
+        The `cont_count` CONT records (128 bytes each) of each record, concatenated.
 
     Raises:
-        ValueError: No block, a sequence number that is not in it, or a record whose CONTs are not
-            in its envelope.
+        ValueError: The block is malformed or does not contain one of the sequence numbers, or a
+            record's CONTs extend past its envelope.
     """
 
 def history_tag_of_kind(kind: int) -> int:
-    """Bits 0 to 5 of the tag of a record of this kind; 63 for kinds without a number."""
+    """Returns bits 0 to 5 of the history tag for a record kind, or 63 if it has none."""

@@ -1,22 +1,21 @@
-"""The deterministic kernel: blocks in, results out.
+"""Type stubs for the kernel, the ledger's deterministic state machine.
 
-`Kernel` holds a ledger's state and the right edge of its log tree. `semantics.md` says what a
-block does to it, `format.md` how everything it gives out is laid out. It reads no clock and
-draws no random number: the same blocks always give the same results, effects, leaves and digests.
+`Kernel` holds a ledger's state and the right edge of its log's Merkle tree. `semantics.md`
+specifies how blocks execute and `format.md` the output layouts. The kernel uses no clock or
+randomness, so the same blocks always produce the same results, effects, leaves and digests.
 
-Every method may be called from any thread; what takes long runs without the GIL. One thread
-applies; others may read and admit meanwhile. A broken invariant surfaces as
-`pyo3_runtime.PanicException`, a BaseException: the kernel is then gone, everything after it raises
-`KernelBroken`, and the only right reaction is to end the process.
+All methods are thread-safe, and slow ones release the GIL. One thread applies blocks while others
+read and admit. A violated invariant raises `pyo3_runtime.PanicException`, a BaseException. Every
+later call then raises `KernelBroken`, and the process must exit.
 
 Errors:
 
     ValueError
-      GenesisError      bytes that are no genesis
-      BlockError        a block that does not fit here; the state is as it was
-      CheckpointError   bytes that are no checkpoint of this ledger
+      GenesisError      the genesis is invalid
+      BlockError        the block is rejected; the state is unchanged
+      CheckpointError   the snapshot is invalid or from another ledger
     RuntimeError
-      KernelBroken      the kernel panicked before
+      KernelBroken      the kernel panicked earlier
 """
 
 from typing import Self, final
@@ -24,116 +23,116 @@ from typing import Self, final
 from tallystick_core._admission import Admission
 
 class GenesisError(ValueError):
-    """Bytes that are no genesis (format.md section 3)."""
+    """Raised when a genesis file is invalid (format.md section 3)."""
 
 class BlockError(ValueError):
-    """A block whose header, shape, sequence number or timestamp does not fit; nothing changed."""
+    """Raised when a block is malformed or out of order. The state is unchanged."""
 
 class CheckpointError(ValueError):
-    """Bytes that are torn, damaged, of another ledger, or no state."""
+    """Raised when a snapshot is corrupt or belongs to another ledger."""
 
 class KernelBroken(RuntimeError):  # noqa: N818  # a state, not a failure of its own
-    """The kernel panicked before. End the process."""
+    """Raised when a kernel is used after it panicked. The process must exit."""
 
 @final
 class Kernel:
-    """The state of one ledger."""
+    """The ledger's deterministic state machine."""
 
     def __new__(cls, genesis: bytes) -> Kernel:
-        """The state before the first block.
+        """Creates a kernel in the initial state that `genesis` defines.
 
         Raises:
-            GenesisError: The bytes are no genesis.
+            GenesisError: The genesis is invalid.
         """
 
     @staticmethod
     def restore(genesis: bytes, checkpoint: bytes) -> Kernel:
-        """The kernel that `checkpoint` wrote; it behaves as that one in every respect.
+        """Restores a kernel, exactly as it was, from a snapshot written by `checkpoint`.
+
+        Invalid input never causes a panic.
 
         Raises:
-            GenesisError: The bytes are no genesis.
-            CheckpointError: Torn, damaged, of another ledger, or not a state. Never panics.
+            GenesisError: The genesis is invalid.
+            CheckpointError: The snapshot is truncated, corrupt or from another ledger.
         """
 
     def checkpoint(self, applied_index: int = 0) -> bytes:
-        """The whole kernel as bytes.
+        """Serializes the current state as a snapshot.
 
-        The bytes end in a SHA-256 over all before it. `checkpoint_info` reads `applied_index`
-        back.
+        The snapshot ends with a SHA-256 checksum.
 
         Args:
-            applied_index: Index of the log entry that was applied last; kept for the caller.
+            applied_index: Index of the last applied log entry, stored for `checkpoint_info`.
         """
 
     def snapshot(self) -> Snapshot:
-        """The state between two blocks, while this kernel goes on.
+        """Returns a frozen copy of the state that later blocks do not affect.
 
-        Takes some milliseconds for millions of accounts. Until it is used, what changes meanwhile
-        takes room twice.
+        Takes a few milliseconds for millions of accounts. Until the snapshot is consumed, data that
+        the kernel modifies is held in memory twice.
         """
 
     def apply(self, block: bytes, threads: int = 1, citations: bytes | None = None) -> Applied:
-        """Applies a block whose bytes `check_block` has accepted.
+        """Executes a block that `check_block` has accepted and returns its results.
 
-        The signatures of its vouchers are verified first, in one batch. What becomes of the block
-        does not depend on `threads`.
+        Voucher signatures are batch-verified first. The results do not depend on `threads`.
 
         Args:
-            block: The bytes.
-            threads: How many verify vouchers.
-            citations: 208 bytes for each of `cited_sequences(block)`: what these records moved
-                (format.md section 8). Citations that are missing, or not those of the block,
-                are a panic.
+            block: The encoded block.
+            threads: Number of threads for verifying vouchers.
+            citations: 208 bytes for each of `cited_sequences(block)`, describing the amounts that
+                the cited record moved (format.md section 8). Missing or mismatched citations panic.
 
         Raises:
-            BlockError: Header, shape, sequence number or timestamp do not fit. Nothing changed.
+            BlockError: Invalid header, structure, sequence number or timestamp. The state is
+                unchanged.
         """
 
     def admit(self, messages: list[bytes], now_ns: int) -> Admission:
-        """Screens messages of clients: all that is cheap to check, against the applied state."""
+        """Runs the admission checks on client messages, except signature checks."""
 
     def state_digest(self) -> bytes:
-        """32 bytes: the digest over all state rows (format.md section 10). Reads all state."""
+        """Returns the 32-byte hash of all state rows (format.md section 10). A full scan."""
 
     def state_rows(self) -> bytes:
-        """All state rows, in the order and layout that the digest is over."""
+        """Returns all state rows, ordered and encoded as for the state digest."""
 
     def verify_invariants(self) -> list[str]:
-        """What is wrong with the state (semantics.md section 4); empty when it is right.
+        """Checks the state's invariants and returns a message for each violation.
 
-        Reads all state.
+        Scans the entire state. The invariants are listed in semantics.md section 4.
         """
 
     def status(self) -> KernelStatus: ...
     @property
     def ledger_id(self) -> bytes: ...
     def row(self, table: int, key: bytes) -> bytes | None:
-        """The content of a row, whoever asks; None if there is none.
+        """Returns an encoded row without checking read access, or None if not found.
 
         Args:
-            table: Its number (format.md section 10).
-            key: As it stands in the row.
+            table: The table number (format.md section 10).
+            key: The key, encoded as in the row.
 
         Raises:
-            ValueError: This is no key of the table.
+            ValueError: The key is invalid for the table.
         """
 
     def rows(
         self, table: int, keys: bytes, reader: bytes | None = None, *, in_part: bool = False
     ) -> bytes:
-        """The content of a row for each key, back to back; all zero where there is none.
+        """Returns the encoded row for each key, concatenated. Missing rows are all zeros.
 
-        An absent row of table 24 is as long as what stands before its ids.
+        A missing row of table 24 has the length of that row's fixed part, without IDs.
 
         Args:
-            table: Their number.
-            keys: Back to back.
-            reader: The principal for which they are, 16 bytes: foreign rows are as absent ones. The
-                zero id gets what is for everybody, None everything.
-            in_part: Whether rows come, too, of which the reader sees some fields only.
+            table: The table number.
+            keys: The keys, concatenated.
+            reader: The 16-byte ID of the reading principal. Rows that it may not read appear
+                missing. The zero ID reads public rows only, and None reads everything.
+            in_part: Whether to include rows of which the reader may see only some fields.
 
         Raises:
-            ValueError: These are no keys of the table.
+            ValueError: The keys are invalid for the table.
         """
 
     def page(
@@ -147,32 +146,32 @@ class Kernel:
         *,
         in_part: bool = False,
     ) -> tuple[bytes, bytes]:
-        """Rows that belong to a row of another table, ascending by key.
+        """Returns one page of the rows that belong to a parent row, in key order.
 
         Args:
-            table: Of the rows.
-            of: Table of the other row: 2 for the rows that concern a principal.
-            id: Of the other row.
-            after: Only rows behind this key; empty for all.
-            limit: How many rows at most are looked at.
-            reader: As for `rows`; foreign rows are left out. A principal's list is for itself. Who
-                does not issue a unit gets its own accounts out of the unit's list.
+            table: The table to list.
+            of: The parent row's table. Use 2 to list the rows that involve a principal.
+            id: The parent row's ID.
+            after: Return only rows after this key. Empty starts at the beginning.
+            limit: Maximum number of rows to scan.
+            reader: As for `rows`, but unreadable rows are omitted. A principal's list is visible
+                only to that principal. In a unit's list, a non-issuer sees only its own accounts.
             in_part: As for `rows`.
 
         Returns:
-            The rows, and the key behind which the list goes on; empty at its end.
+            The rows and the `after` key for the next page, which is empty on the last page.
 
         Raises:
-            ValueError: There is no such list, or `after` is no key of it.
+            ValueError: The tables have no such relation, or `after` is an invalid key.
         """
 
     def concerned(self, table: int, rows: bytes, limit: int) -> bytes:
-        """The ids of accounts, principals and so on because of which some may read these rows.
+        """Returns the IDs of the accounts, principals, etc. that give read access to `rows`.
 
         Args:
-            table: Of the rows.
-            rows: Back to back, as the kernel gave them.
-            limit: About how many ids are enough.
+            table: The table that the rows belong to.
+            rows: The rows as returned by the kernel, concatenated.
+            limit: Approximate maximum number of IDs.
         """
 
     def card_list(
@@ -184,66 +183,69 @@ class Kernel:
         owner: bytes | None = None,
         model: bytes | None = None,
     ) -> bytes:
-        """Rows of table 11, ascending by id.
+        """Returns rate card rows (table 11) in ID order.
 
         Args:
-            after: Only cards behind this id, 16 bytes.
-            limit: At most so many rows.
-            drafts_of: Whose drafts are in it, too; None for everybody's.
-            owner: Only cards of this principal.
-            model: Only cards with lines for this NAME.
+            after: Return only cards after this 16-byte ID.
+            limit: Maximum number of rows.
+            drafts_of: Include only this principal's drafts. None includes all drafts.
+            owner: Return only this principal's cards.
+            model: Return only cards with price lines for this NAME.
         """
 
     def card_lines(
         self, card: bytes, first: int, limit: int, *, model: bytes | None = None
     ) -> bytes:
-        """Rows of table 12 of one card, in order; 184 bytes each. Of a draft: those that it has.
+        """Returns a rate card's price lines in order (table 12, 184 bytes each).
+
+        For a draft, returns the lines added so far.
 
         Args:
-            card: 16 bytes.
-            first: Number of the first line.
-            limit: At most so many rows.
-            model: Only lines for this NAME.
+            card: The 16-byte card ID.
+            first: Number of the first line to return.
+            limit: Maximum number of rows.
+            model: Return only lines for this NAME.
         """
 
     def netting(
         self, unit: bytes, principal: bytes | None, account: bytes | None
     ) -> list[bytes] | None:
-        """What may be seen of a deferred unit; None where there is no such unit.
+        """Returns the netting state of a deferred unit, or None if not found.
 
         Args:
-            unit: 16 bytes.
-            principal: Who asks, 16 bytes; None for one who may see everything.
-            account: Whose pairs are asked for; None for nobody's.
+            unit: The 16-byte unit ID.
+            principal: The 16-byte ID of the reader, or None for unrestricted access.
+            account: The account whose pairs to return, or None for no pairs.
 
         Returns:
-            Seven parts, of one moment: the row of table 26 (48 bytes); rows of table 28 (80 each),
-            of table 27 (56 each); net positions of the closed, then of the open window (48 each:
-            account, u128 it owes, u128 due to it); rows of table 29 (72 each); u128 gross and moved
-            of the closed, then of the open window. All but the first are empty for strangers.
+            Seven mutually consistent parts: the row of table 26 (48 bytes); rows of table 28 (80
+            each); rows of table 27 (56 each); net positions of the closed window, then of the open
+            window (48 each: account, u128 owed by it, u128 owed to it); rows of table 29 (72 each);
+            u128 gross and moved totals of the closed, then the open window. An unrelated principal
+            gets only the first part.
         """
 
     def operators(self) -> bytes:
-        """16 bytes for each operator's principal, those that joined after the genesis included."""
+        """Returns the 16-byte principal ID of each operator, including those added later."""
 
     def nodes(self) -> bytes:
-        """512 bytes for each node that the ledger has, had or is to have: its row of table 40.
+        """Returns the row (table 40, 512 bytes) of each current, former or planned node.
 
-        Empty before the first block of rules version 3: then the nodes are those of the genesis.
+        Empty before the first block of rules version 3. Until then, the genesis defines the nodes.
         """
 
     def orders(self) -> bytes:
-        """304 bytes for each order that waits: its row of table 34, oldest first.
+        """Returns the row (table 34, 304 bytes) of each pending proposal, oldest first.
 
-        Of the signers there are those who could still sign.
+        Each row lists only the signers that are still eligible to sign.
         """
 
     def live_id(self, principal: bytes, envelope_id: bytes) -> bytes | None:
-        """88 bytes: the row of table 8."""
+        """Returns an envelope ID's deduplication row (table 8, 88 bytes), or None."""
 
 @final
 class Applied:
-    """What a block did. Each property makes a new `bytes` at each access: take it once."""
+    """The results of applying one block. Each property access copies its bytes."""
 
     @property
     def first_sequence(self) -> int: ...
@@ -255,93 +257,91 @@ class Applied:
     def envelope_count(self) -> int: ...
     @property
     def vouchers_verified(self) -> int:
-        """Signatures of VOUCHER records that were verified together, before the block was applied.
+        """Number of voucher signatures batch-verified before the block was applied.
 
-        Not those of channels that the block itself opened: they are verified one by one.
+        Excludes vouchers for channels opened in the same block, which are verified individually.
         """
 
     @property
     def plain(self) -> bool:
-        """Whether all results are plain successes and nothing had an effect."""
+        """Whether every record succeeded with an all-zero result and there are no effects."""
 
     @property
     def has_new_nodes(self) -> bool:
-        """Whether an order or a step to another configuration has changed nodes.
-
-        Also if a TLS authority came or went.
-        """
+        """Whether the block changed the nodes, the membership or the TLS authorities."""
 
     @property
     def results(self) -> bytes:
-        """16 bytes for each record, in order."""
+        """The 16-byte result of every record in the block, in order."""
 
     @property
     def sparse_results(self) -> bytes:
-        """20 bytes for each record that is no plain success.
+        """The results other than plain successes, 20 bytes each.
 
-        u32 index of the record in the block, 16 bytes result.
+        Each is the record's u32 index in the block, followed by its 16-byte result.
         """
 
     @property
     def effects(self) -> bytes:
-        """128 bytes each, in order."""
+        """The block's effects (postings computed by the ledger) in order, 128 bytes each."""
 
     @property
     def names(self) -> bytes:
-        """The names that the block registered, one after the other.
+        """The names that the block registered.
 
-        0 id (16); 16 owner (16); 32 u16 kind; 34 u16 bytes of the text; 36 the text. The state has
-        no texts: whoever wants them keeps these.
+        Layout by offset: 0 ID (16); 16 owner (16); 32 u16 kind; 34 u16 text length; 36 text. The
+        state does not store the texts, so a caller that needs them must save them.
         """
 
     @property
     def effect_counts(self) -> bytes:
-        """u32 for each envelope: how many of the effects are its own."""
+        """The number of effects of each envelope, as packed u32."""
 
     @property
     def envelopes(self) -> bytes:
-        """48 bytes for each envelope.
+        """A 48-byte summary of each envelope in the block.
 
-        0 u64 sequence number of its first record; 8 u32 record count; 12 u16 code (0 executed,
+        Layout by offset: 0 u64 first sequence number; 8 u32 record count; 12 u16 code (0 executed,
         64 DUPLICATE, 65 ID_CONFLICT, 66 EXPIRED, 67 UNKNOWN_KEY); 14 u16 zero; 16 u64 first
-        sequence number of the envelope that consumed the id before (64 and 65, else 0);
-        24 u64 offset in the block; 32 principal of the signing key (16, zero for 67).
+        sequence number of the original envelope (codes 64 and 65, else 0); 24 u64 offset in the
+        block; 32 the signer's principal (16, zero for code 67).
         """
 
     @property
     def outcomes(self) -> bytes:
-        """32 bytes for each envelope, as `SubmitResponse.outcomes` of the public interface.
+        """The 32-byte outcome of each envelope, encoded as in `SubmitResponse.outcomes`.
 
-        0 u16 code as in `envelopes`; 2 u16 zero; 4 u32 record count; 8 u64 sequence number and
-        16 u64 timestamp of its first record in this block; 24 u64 zero.
+        Layout by offset: 0 u16 code as in `envelopes`; 2 u16 zero; 4 u32 record count; 8 u64
+        sequence number and 16 u64 timestamp of its first record in this block; 24 u64 zero.
         """
 
     @property
     def ids(self) -> bytes:
-        """40 bytes for each envelope id that was consumed, ascending.
+        """A 40-byte index entry for each envelope ID that the block used, sorted.
 
-        0 envelope id as a big-endian u128; 16 principal (16); 32 first sequence number as a
-        big-endian u64.
+        Layout by offset: 0 envelope ID as a big-endian u128; 16 principal (16); 32 first sequence
+        number as a big-endian u64.
         """
 
     @property
     def leaf_hashes(self) -> bytes:
-        """32 bytes for each envelope: its leaf of the log tree."""
+        """The Merkle leaf hash of each envelope, concatenated."""
 
     @property
     def first_leaf(self) -> int:
-        """Index in the log tree of the first envelope's leaf, from 0."""
+        """Index of the block's first leaf in the log's Merkle tree."""
 
     @property
     def subtrees(self) -> bytes:
-        """41 bytes for each full subtree of 256^L envelopes, L from 1, that the block completes.
+        """The Merkle subtrees of 256^L envelopes (L >= 1) that the block completed.
 
-        0 u8 L; 1 how many of its size stand before it, as a big-endian u64; 9 its root (32).
+        Each is 41 bytes. Layout by offset: 0 u8 L; 1 index among the subtrees of that size, as a
+        big-endian u64; 9 root (32).
         """
 
 @final
 class KernelStatus:
-    """How far the ledger has come, and how much it remembers."""
+    """The kernel's log position and table sizes."""
 
     @property
     def next_sequence(self) -> int: ...
@@ -349,15 +349,18 @@ class KernelStatus:
     def min_next_timestamp_ns(self) -> int: ...
     @property
     def rules_version(self) -> int:
-        """Version of the rules in force."""
+        """Version of the rules currently in force."""
 
     @property
     def log_version(self) -> int:
-        """That the last block names: newer while the operators in office have not agreed to it."""
+        """Rules version in the last block's header.
+
+        It is newer than `rules_version` until the current operators approve the upgrade.
+        """
 
     @property
     def tree_size(self) -> int:
-        """Envelopes in the log."""
+        """Number of leaves (envelopes) in the log's Merkle tree."""
 
     @property
     def tree_root(self) -> bytes: ...
@@ -373,13 +376,13 @@ class KernelStatus:
     def accounts(self) -> int: ...
     @property
     def holds(self) -> int:
-        """Open ones, and ended ones that are still remembered."""
+        """Number of holds in the state, including ended holds that are still retained."""
 
     @property
     def open_holds(self) -> int: ...
     @property
     def channels(self) -> int:
-        """Open and closing ones, and closed ones that are still remembered."""
+        """Number of payment channels, including closed ones that are still retained."""
 
     @property
     def live_ids(self) -> int: ...
@@ -387,19 +390,19 @@ class KernelStatus:
     def references(self) -> int: ...
     @property
     def reference_window_ns(self) -> int:
-        """How long a reference is remembered that is used now."""
+        """How long the ledger remembers an idempotency key that is used now."""
 
     @property
     def operator_quorum(self) -> int:
-        """How many operators have to sign an order."""
+        """Number of operators that must approve a proposal."""
 
     @property
     def next_expiry_ns(self) -> int:
-        """When a hold, channel, grant or recovery is due next; 0 for never."""
+        """Time of the next hold, channel, grant or key recovery deadline, or 0 if none."""
 
 @final
 class CheckpointInfo:
-    """What a checkpoint says of itself."""
+    """The header fields of a serialized snapshot."""
 
     @property
     def ledger_id(self) -> bytes: ...
@@ -414,52 +417,54 @@ class CheckpointInfo:
 
 @final
 class Snapshot:
-    """A state that stands still. One thing can be made of it, once."""
+    """A frozen copy of the kernel's state. It can be hashed or serialized only once."""
 
     @property
     def status(self) -> KernelStatus:
-        """That of the kernel at that moment; also afterwards."""
+        """The kernel's status when the snapshot was taken. Remains readable after use."""
 
     def state_digest(self) -> bytes:
-        """As `Kernel.state_digest`.
+        """Returns the hash of the snapshot's state.
 
         Raises:
-            ValueError: It was used.
+            ValueError: The snapshot was already consumed.
         """
 
     def checkpoint(self, applied_index: int = 0) -> Checkpoint:
-        """As `Kernel.checkpoint`, in pieces.
+        """Returns an iterator that serializes the snapshot in chunks.
 
         Raises:
-            ValueError: It was used.
+            ValueError: The snapshot was already consumed.
         """
 
 @final
 class Checkpoint:
-    """The bytes of a checkpoint, to be read once: `len` of all, and an iterator of pieces."""
+    """A one-shot iterator over a serialized snapshot's chunks. `len` is the total size."""
 
     def __len__(self) -> int: ...
     def __iter__(self) -> Self: ...
     def __next__(self) -> bytes: ...
 
 def checkpoint_info(checkpoint: bytes) -> CheckpointInfo:
-    """Reads a checkpoint's fields and checks its hash, without building its state.
+    """Parses a snapshot's header and verifies its checksum without loading the state.
 
     Raises:
-        CheckpointError: Torn, damaged or no checkpoint.
+        CheckpointError: The snapshot is truncated or corrupt.
     """
 
 def cited_sequences(block: bytes) -> bytes:
-    """Which earlier records have to be looked up before a block is applied.
+    """Returns the sequence numbers of the earlier records that a block cites.
+
+    These records must be looked up before the block is applied.
 
     Returns:
-        u64 sequence numbers, ascending: the first 256 different ones before the block that its
-        REFUND, DISPUTE and REPRICE records name. Empty for bytes that are no block.
+        Ascending u64 values: the first 256 distinct earlier sequence numbers that REFUND, DISPUTE
+        and REPRICE records cite. Empty if the block is malformed.
     """
 
 def is_light(block: bytes) -> bool:
-    """Whether applying a block takes no longer than its size says.
+    """Returns whether a block contains only records that are cheap to execute.
 
-    Not so with records that cite others or net a unit, nor with vouchers, whose signatures are
-    verified then.
+    Citing earlier records, netting a unit and verifying vouchers all cost more than the size of
+    their records implies.
     """

@@ -1,22 +1,24 @@
-"""Signing, as clients need it: thousands of small envelopes a second."""
+"""Type stubs for building and signing envelopes."""
 
 from collections.abc import Sequence
 from typing import final
 
 @final
 class Sealer:
-    """An Ed25519 key that signs. The signatures are those of RFC 8032, as libsodium makes them.
+    """An Ed25519 signing key that builds signed envelopes.
+
+    Signatures follow RFC 8032 and are identical to libsodium's.
 
     Args:
-        seed: 32 secret bytes.
+        seed: The 32-byte secret seed.
 
     Raises:
-        ValueError: Not 32 bytes.
+        ValueError: The seed is not 32 bytes long.
     """
 
     def __new__(cls, seed: bytes) -> Sealer: ...
     def sign(self, message: bytes) -> bytes:
-        """Returns the 64 bytes of a signature."""
+        """Returns the Ed25519 signature of `message`."""
 
     def seal(
         self,
@@ -27,45 +29,47 @@ class Sealer:
         atomic: bool,
         /,
     ) -> bytes:
-        """Returns an envelope: header, signature and records (format.md section 5).
+        """Builds and signs an envelope that contains `records` (format.md section 5).
 
         Raises:
-            ValueError: An id has another length, or these are not 1 to 8,190 records.
-            OverflowError: `valid_until_ns` is no u64.
+            ValueError: An ID has the wrong length, or `records` is not 1 to 8,190 whole records.
+            OverflowError: `valid_until_ns` does not fit in a u64.
         """
 
 def seal_all(
     wanted: Sequence[tuple[Sealer, bytes, bytes, int, bytes, bool]], threads: int, /
 ) -> list[bytes]:
-    """What `Sealer.seal` returns for each, without the GIL.
+    """Builds and signs several envelopes, with the GIL released.
 
     Args:
-        wanted: The key, and its arguments.
-        threads: How many may share the work.
+        wanted: For each envelope, a `Sealer` followed by the arguments of `Sealer.seal`.
+        threads: Maximum number of threads.
 
     Raises:
-        ValueError, OverflowError: As `Sealer.seal`, for any of them.
+        ValueError, OverflowError: As for `Sealer.seal`.
     """
 
 @final
 class SealingThread:
-    """A thread that seals envelopes without the GIL. It ends with this object."""
+    """A thread that signs envelopes without the GIL. It stops when this object is freed."""
 
     def __new__(cls) -> SealingThread: ...
     def begin(self, wanted: Sequence[tuple[Sealer, bytes, bytes, int, bytes, bool]], /) -> Sealing:
-        """Has it begin what `seal_all` does, with a copy of the records.
+        """Starts signing a batch of envelopes in the background.
+
+        The records are copied.
 
         Raises:
-            ValueError, OverflowError: As `Sealer.seal`; of records, `finish` tells.
+            ValueError, OverflowError: As for `Sealer.seal`. `finish` reports invalid records.
         """
 
 @final
 class Sealing:
-    """Envelopes that a `SealingThread` was given."""
+    """A batch of envelopes being signed in the background."""
 
     def finish(self) -> list[bytes]:
-        """Returns the envelopes. Never waits for that thread: it seals what is missing itself.
+        """Returns the signed envelopes, signing any unfinished ones instead of waiting.
 
         Raises:
-            ValueError: One of them has not 1 to 8,190 records.
+            ValueError: An envelope does not have 1 to 8,190 records.
         """

@@ -1,68 +1,69 @@
-"""RFC 6962 section 2.1 Merkle trees over SHA-256 (format.md section 1).
+"""Type stubs for SHA-256 Merkle trees (RFC 6962 section 2.1, format.md section 1).
 
-A leaf hashes as `H(0x00 ‖ leaf)`, an inner node as `H(0x01 ‖ left ‖ right)`; the tree over nothing
-is `H("")`. Trees are hashed without the GIL.
+A leaf hashes as `H(0x00 ‖ leaf)`, an inner node as `H(0x01 ‖ left ‖ right)` and the empty tree as
+`H("")`. Hashing a tree releases the GIL.
 """
 
 def short_sha256(data: bytes) -> bytes:
-    """Returns the SHA-256 of a few bytes, with the GIL.
+    """Returns the SHA-256 hash of a short input, without releasing the GIL.
 
-    OpenSSL takes several times as long for that in a process that has just woken.
+    OpenSSL is several times slower at this in a process that has just woken up.
     """
 
 def tree_lanes() -> int:
-    """Returns how many leaves this processor hashes side by side.
+    """Returns how many SHA-256 hashes this CPU computes in parallel with SIMD.
 
-    It is 1 with SHA instructions, and where there are no wide vectors.
+    Returns 1 if the CPU has SHA instructions or lacks wide vector registers.
     """
 
 def tree_root(data: bytes, leaf_bytes: int, threads: int = 1) -> bytes:
-    """Returns the root over equal-size leaves, 32 bytes.
+    """Returns the Merkle root of `data`, split into leaves of `leaf_bytes` each.
 
     Args:
-        data: The leaves, back to back.
-        leaf_bytes: Size of one: 128 for records, 16 for results, 344 for leaves of the log.
-        threads: At most so many threads; more than one pays from some thousand leaves on.
+        data: The leaves, concatenated.
+        leaf_bytes: Size of one leaf: 128 for records, 16 for results, 344 for log leaves.
+        threads: Maximum number of threads. More than one helps above a few thousand leaves.
 
     Raises:
         ValueError: `data` is not a whole number of leaves, or `leaf_bytes` is 0.
     """
 
 def tree_root_of_cut(data: bytes, leaf_bytes: int) -> bytes:
-    """Returns the root over data of any length, cut into leaves; the last one may be shorter.
+    """Returns the Merkle root of `data`, whose last leaf may be shorter.
 
     Raises:
         ValueError: `leaf_bytes` is 0.
     """
 
 def tree_subtree_roots(hashes: bytes, width: int) -> bytes:
-    """Returns the roots of full subtrees that stand side by side, 32 bytes each.
+    """Returns the Merkle root of each consecutive group of `width` hashes.
 
     Args:
-        hashes: Of leaves or subtrees, 32 bytes each; a multiple of `width` of them.
-        width: How many each subtree is over, a power of two.
+        hashes: Concatenated 32-byte leaf or subtree hashes. The count is a multiple of `width`.
+        width: Number of hashes per subtree, a power of two.
 
     Raises:
-        ValueError: They are not those of whole subtrees.
+        ValueError: The hashes do not form complete subtrees.
     """
 
 def tree_inclusion_paths(data: bytes, leaf_bytes: int, indices: list[int]) -> list[bytes]:
-    """Returns the paths from some leaves to the root, 32 bytes a step, nearest sibling first.
+    """Returns the Merkle inclusion proof for each leaf in `indices`.
 
-    The tree is hashed once for all of them. Source: RFC 9162 section 2.1.3.1.
+    Each proof is a concatenation of 32-byte hashes, nearest sibling first (RFC 9162 section
+    2.1.3.1). The tree is hashed only once.
 
     Raises:
-        ValueError: As `tree_root`.
-        IndexError: No leaf has one of these indices.
+        ValueError: As for `tree_root`.
+        IndexError: An index is out of range.
     """
 
 def tree_verify_inclusion(
     leaf_hash: bytes, index: int, size: int, path: bytes, root: bytes
 ) -> bool:
-    """Tells whether `path` leads from a leaf hash at `index` to the root of `size` leaves.
+    """Returns whether `path` proves that a leaf is in the tree with root `root`.
 
-    Source: RFC 9162 section 2.1.3.2.
+    See RFC 9162 section 2.1.3.2.
 
     Raises:
-        ValueError: A hash has not 32 bytes, or the path is not a whole number of hashes.
+        ValueError: A hash is not 32 bytes long, or `path` is not a whole number of hashes.
     """

@@ -1,66 +1,63 @@
-"""Proof from bytes alone: signatures, and a block as a whole (format.md sections 2 and 8).
+"""Type stubs for stateless signature and block checks (format.md sections 2 and 8).
 
-Signatures are checked in batches. The randomness that makes a batch safe comes from `seed`: 32
-random bytes that nobody outside may foresee, new for each call (`secrets.token_bytes(32)`). The
-answer depends neither on the seed nor on the number of threads. Everything runs without the GIL;
-no input makes it panic.
+Signatures are verified in batches, which is only safe if `seed` is 32 unpredictable bytes, fresh
+for each call (`secrets.token_bytes(32)`). Results depend on neither the seed nor the thread count.
+All functions release the GIL, and no input can cause a panic.
 """
 
 from collections.abc import Sequence
 from typing import final
 
 def verify_ed25519(public_key: bytes, message: bytes, signature: bytes) -> bool:
-    """Tells whether one signature holds by the bare equation of ZIP-215.
+    """Returns whether an Ed25519 signature is valid under ZIP 215.
 
-    Cofactored; any encoding of key and R that decompresses; S canonical. Whoever accepts new bytes
-    asks for canonical encodings on top, as `check_block` and `Admission.verify` do.
+    Uses the cofactored equation, accepts any key and R that decompress, and requires a canonical S.
+    `check_block` and `Admission.verify` also require canonical encodings, as any code that accepts
+    new input should.
 
     Args:
-        public_key: 32 bytes.
-        message: What was signed.
-        signature: 64 bytes, R ‖ S.
+        public_key: The 32-byte public key.
+        message: The signed message.
+        signature: The 64-byte signature, R ‖ S.
 
     Raises:
-        ValueError: Key or signature have another length.
+        ValueError: The key or signature has the wrong length.
     """
 
 def key_is_acceptable(public_key: bytes) -> bool:
-    """Tells whether a key may be registered: canonically encoded and of prime order.
-
-    False for anything that is not 32 bytes.
-    """
+    """Returns whether a key can be registered: 32 bytes, canonical and of prime order."""
 
 @final
 class BlockCheck:
-    """What `check_block` found. With a code other than 0 all counts are 0."""
+    """The result of `check_block`. All counts are 0 if the block is invalid."""
 
     @property
     def code(self) -> int:
-        """0, or a code of format.md section 11 below 64."""
+        """0 if the block is valid, else a rejection code below 64 (format.md section 11)."""
 
     @property
     def detail(self) -> str:
-        """What is wrong and where, for a person; empty with code 0."""
+        """Description of the failure, or "" if the block is valid."""
 
     @property
     def record_count(self) -> int:
-        """Records of the block, CONTs counted."""
+        """Number of records in the block, including CONT records."""
 
     @property
     def envelope_count(self) -> int:
-        """Envelopes of the block."""
+        """Number of envelopes in the block."""
 
     @property
     def next_sequence(self) -> int:
-        """Sequence number that the next block starts with."""
+        """The first sequence number of the next block."""
 
     @property
     def min_next_timestamp_ns(self) -> int:
-        """Smallest timestamp of the next block, in ns."""
+        """The earliest timestamp that the next block may have."""
 
     @property
     def signatures(self) -> int:
-        """Signatures checked: headers and proofs of possession."""
+        """Number of signatures verified, including proofs of possession."""
 
 def check_block(
     block: bytes,
@@ -75,62 +72,62 @@ def check_block(
     operators: Sequence[bytes] = (),
     operator_quorum: int = 1,
 ) -> BlockCheck:
-    """Checks all that a node checks of a block before it appends it, from bytes alone.
+    """Validates a block's structure, log position and signatures.
 
-    In this order: layout, place in the log, then of all envelopes ledger, id time and grid, then
-    all signatures, then roots and CONT hashes, then keys and possessions. The first that fails
-    gives the code: MALFORMED, WRONG_LEDGER, BAD_ID_TIME, ID_IN_FUTURE, BAD_SIGNATURE, BAD_ROOT,
-    BAD_KEY or BAD_POSSESSION.
+    A node runs this stateless check before appending a block. The order is: layout; log position;
+    each envelope's ledger ID, ID timestamp and record structure; signatures; Merkle roots and CONT
+    hashes; new keys and proofs of possession. The first failure determines the code: MALFORMED,
+    WRONG_LEDGER, BAD_ID_TIME, ID_IN_FUTURE, BAD_SIGNATURE, BAD_ROOT, BAD_KEY or BAD_POSSESSION.
 
     Args:
-        block: Header and envelopes.
-        ledger_id: 32 bytes.
-        max_lifetime_ns: The genesis' longest life of an envelope.
+        block: The encoded block.
+        ledger_id: The 32-byte ledger ID.
+        max_lifetime_ns: Maximum envelope lifetime, from the genesis.
         next_sequence: Sequence number that the block must start with.
-        min_timestamp_ns: Smallest timestamp that it may have.
-        seed: 32 secret random bytes, new for each call.
-        threads: At most so many threads; 1 is the caller's own.
-        rules_version: That of the block before.
-        operators: Their keys in the genesis, who approve newer rules.
-        operator_quorum: How many of them have to.
+        min_timestamp_ns: Earliest timestamp that the block may have.
+        seed: 32 secret random bytes, fresh for each call.
+        threads: Maximum number of threads. 1 uses only the calling thread.
+        rules_version: Rules version of the previous block.
+        operators: Keys of the genesis operators, who approve upgrades.
+        operator_quorum: Number of approvals that an upgrade needs.
 
     Raises:
-        ValueError: `ledger_id` or `seed` have not 32 bytes. Never for what the block holds.
+        ValueError: `ledger_id` or `seed` is not 32 bytes long. An invalid block never raises.
     """
 
 @final
 class BlockHeader:
-    """The fields of a block's header."""
+    """The parsed header of a block."""
 
     @property
     def rules_version(self) -> int:
-        """The rules that apply it."""
+        """Version of the rules that the block is executed under."""
 
     @property
     def timestamp_ns(self) -> int:
-        """Timestamp of its first record, in ns."""
+        """Log time of the block's first record."""
 
     @property
     def first_sequence(self) -> int:
-        """Sequence number of its first record."""
+        """Sequence number of the block's first record."""
 
     @property
     def envelope_count(self) -> int:
-        """Envelopes, at least 1."""
+        """Number of envelopes in the block."""
 
     @property
     def record_count(self) -> int:
-        """Records, CONTs counted."""
+        """Number of records in the block, including CONT records."""
 
     @property
     def envelope_bytes(self) -> int:
-        """Bytes of all envelopes, at most 1 MiB."""
+        """Total size of the block's envelopes, at most 1 MiB."""
 
 def block_header(block: bytes) -> BlockHeader:
-    """Reads the header of a block; looks at no envelope.
+    """Parses a block's header without reading its envelopes.
 
     Raises:
-        ValueError: No header of a block, or the block has another length than it says.
+        ValueError: The header is invalid or does not match the block's length.
     """
 
 def build_block(
@@ -142,16 +139,16 @@ def build_block(
     record_count: int,
     rules_version: int = 1,
 ) -> bytes:
-    """Puts a header before the bodies, in one copy. The counts are taken as given.
+    """Builds a block from encoded envelopes in one copy, without checking the counts.
 
     Args:
-        bodies: Envelopes, back to back, in one or more pieces.
-        timestamp_ns: Timestamp of the first record, in ns.
+        bodies: One or more chunks of concatenated envelopes.
+        timestamp_ns: Timestamp of the first record.
         first_sequence: Sequence number of the first record.
-        envelope_count: Envelopes in all bodies.
-        record_count: Records in all bodies.
-        rules_version: The rules that apply it.
+        envelope_count: Total number of envelopes.
+        record_count: Total number of records.
+        rules_version: Version of the rules that the block is executed under.
 
     Raises:
-        ValueError: More than 1 MiB of envelopes.
+        ValueError: The envelopes exceed 1 MiB.
     """

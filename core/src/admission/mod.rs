@@ -1,17 +1,18 @@
-//! Admission: which of the envelopes that clients sent may be ordered.
+//! Admission: the checks that the leader runs on envelopes before proposing them.
 //!
-//! Two steps, so that junk costs little. [`Admission::new`] is cheap and needs the state: shape,
-//! ledger, signer known, id not seen, times, room for another live id, grid. What it refuses is
-//! never hashed. [`Admission::verify`] is costly and needs no state, so that it can run on a
-//! thread of its own: signatures of all messages in common batches, roots, possessions.
+//! There are two steps, so that invalid input is cheap to reject. [`Admission::new`] is cheap and
+//! reads the state. It checks structure, ledger ID, signer, duplicates, timestamps and the live ID
+//! quota, and what it rejects is never hashed. [`Admission::verify`] is expensive but stateless, so
+//! it can run on its own thread. It checks signatures (batched across messages), Merkle roots and
+//! proofs of possession.
 //!
-//! A message is envelopes back to back, at most 1 MiB. One bad envelope does not harm its
-//! neighbours, unless its boundary is lost: then the envelopes before it stand, and the rest of
-//! the message counts as one more envelope with code `MALFORMED`. The messages are kept as they
-//! came; the envelopes that may be ordered are handed out as slices of them.
+//! A message is up to 1 MiB of concatenated envelopes. An invalid envelope does not affect the
+//! others unless its length cannot be determined. In that case the earlier envelopes are kept, and
+//! the unparsable remainder counts as one `MALFORMED` envelope. Accepted envelopes are returned as
+//! slices of the original messages.
 //!
-//! The answer is about *this attempt*. Two envelopes with one id in one call are both let
-//! through; the kernel gives the second its `DUPLICATE` when it is applied.
+//! Results apply only to *this attempt*. Two envelopes with the same ID in one call are both
+//! accepted, and the kernel marks the second `DUPLICATE` when it is applied.
 
 #[cfg(feature = "python")]
 mod python;
@@ -32,32 +33,32 @@ use crate::kernel::extra_work;
 use crate::verify::{verify_envelopes, InForce};
 use screen::Screen;
 
-/// One envelope of a message, or the rest of a message behind a lost boundary.
+/// One envelope's position in its message and its admission result.
 #[derive(Debug, Clone)]
 struct Entry {
     offset: usize,
     bytes: usize,
-    /// 0 where the boundary was lost.
+    /// Number of records, or 0 if the envelope could not be parsed.
     record_count: u32,
-    /// Whose key is named; all zero while the envelope is not OK.
+    /// The signer's principal, or zero if the envelope was rejected by the first checks.
     principal: Id16,
     code: Code,
-    /// First sequence number of the envelope that consumed the id; 0 if none did.
+    /// For a duplicate or ID conflict, the original envelope's first sequence number.
     original_sequence: u64,
     valid_until_ns: u64,
-    /// For a person; empty while the code is OK.
+    /// Reason for rejection, or empty.
     detail: std::borrow::Cow<'static, str>,
 }
 
-/// A message and its entries.
+/// A client message and the admission result of each envelope in it.
 struct Message<M> {
     bytes: M,
     entries: Vec<Entry>,
-    /// Whether it changes the ledger over to newer rules; known once it is verified.
+    /// Whether the message is an approved rules upgrade. Set by `verify`.
     is_upgrade: bool,
 }
 
-/// Messages with a code for each envelope.
+/// Admission results for a batch of messages, each holding one or more envelopes.
 pub struct Admission<M> {
     messages: Vec<Message<M>>,
     ledger_id: Hash32,
@@ -68,7 +69,7 @@ pub struct Admission<M> {
 }
 
 impl<M: AsRef<[u8]>> Admission<M> {
-    /// Screens messages against the state at the moment `now_ns`.
+    /// Splits messages into envelopes and runs all checks that need no signatures.
     pub fn new(
         messages: Vec<M>,
         now_ns: u64,
@@ -97,16 +98,16 @@ impl<M: AsRef<[u8]>> Admission<M> {
         }
     }
 
-    /// Checks all that the bytes of the envelopes still OK must prove, and sets the codes of
-    /// those that fail. Returns the number of signatures checked.
+    /// Verifies the accepted envelopes and returns the number of signatures checked.
     ///
-    /// `secret`: 32 random bytes for the batches, unknown outside and new for each call.
+    /// Envelopes that fail are rejected. `secret` seeds the batch verification and must be
+    /// unpredictable and fresh for each call.
     pub fn verify(&mut self, secret: &[u8; 32], threads: usize) -> u64 {
         let mut places = Vec::new();
         let mut envelopes = Vec::new();
         for (m, message) in self.messages.iter().enumerate() {
             for (e, entry) in message.entries.iter().enumerate() {
-                // A boundary that was found once is found again.
+                // The envelope was parsed once already, so this cannot fail.
                 if let (Code::Ok, Ok(envelope)) = (entry.code, message.envelope(entry)) {
                     places.push((m, e));
                     envelopes.push(envelope);
@@ -126,7 +127,7 @@ impl<M: AsRef<[u8]>> Admission<M> {
         verdicts.signatures
     }
 
-    /// Whether an envelope that is still OK registers a key, which is dear to verify.
+    /// Returns whether any accepted envelope registers a key, which is slow to verify.
     pub fn registers_keys(&self) -> bool {
         self.messages.iter().enumerate().any(|(m, message)| {
             let envelopes = self.ok_entries(m).flat_map(|entry| message.envelope(entry));
@@ -135,7 +136,7 @@ impl<M: AsRef<[u8]>> Admission<M> {
         })
     }
 
-    /// Whether one envelope is left of message `m`, and changes the ledger over to the next rules.
+    /// Returns whether the only accepted envelope of `m` is an approved upgrade.
     fn is_upgrade(&self, m: usize) -> bool {
         let in_force = InForce {
             version: self.rules_version,
@@ -152,7 +153,7 @@ impl<M: AsRef<[u8]>> Admission<M> {
                 .is_ok_and(|envelope| in_force.are_replaced_by(envelope, &self.ledger_id))
     }
 
-    /// The version of the rules that message `m` changes the ledger over to; 0 for none.
+    /// Returns the rules version that message `m` upgrades to, or 0 if none.
     pub fn upgrades_to(&self, m: usize) -> u16 {
         if self.messages[m].is_upgrade {
             self.rules_version + 1
@@ -161,7 +162,7 @@ impl<M: AsRef<[u8]>> Admission<M> {
         }
     }
 
-    /// Whether an envelope of message `m` that is OK so far begins with a MEMBERS.
+    /// Returns whether message `m` has an accepted membership change.
     pub fn changes_members(&self, m: usize) -> bool {
         let message = &self.messages[m];
         let mut envelopes = self
@@ -170,32 +171,31 @@ impl<M: AsRef<[u8]>> Admission<M> {
         envelopes.any(|envelope| envelope.record(0).kind() == kind::MEMBERS)
     }
 
-    /// Signatures checked so far, headers and possessions.
+    /// Returns the total number of signatures that `verify` has checked.
     pub fn signatures(&self) -> u64 {
         self.signatures
     }
 
-    /// Messages.
     pub fn message_count(&self) -> usize {
         self.messages.len()
     }
 
-    /// Envelopes of message `m`, a lost rest counted as one.
+    /// Returns the envelope count of message `m`. An unparsable remainder counts as one.
     pub fn envelope_count(&self, m: usize) -> usize {
         self.messages[m].entries.len()
     }
 
-    /// Code of each envelope of message `m`.
+    /// Returns the result code of each envelope in message `m`.
     pub fn codes(&self, m: usize) -> impl Iterator<Item = Code> + '_ {
         self.messages[m].entries.iter().map(|entry| entry.code)
     }
 
-    /// What is wrong with envelope `e` of message `m`, for a person.
+    /// Returns the reason why envelope `e` of message `m` was rejected, or "".
     pub fn detail(&self, m: usize, e: usize) -> &str {
         &self.messages[m].entries[e].detail
     }
 
-    /// Records of each envelope of message `m`; 0 for a lost rest.
+    /// Returns the record count of each envelope in message `m`.
     pub fn record_counts(&self, m: usize) -> impl Iterator<Item = u32> + '_ {
         self.messages[m]
             .entries
@@ -203,8 +203,7 @@ impl<M: AsRef<[u8]>> Admission<M> {
             .map(|entry| entry.record_count)
     }
 
-    /// First sequence number of the envelope that consumed the id, for each envelope of message
-    /// `m` that is DUPLICATE or ID_CONFLICT; else 0.
+    /// Returns each envelope's original sequence number, or 0 if its ID is new.
     pub fn original_sequences(&self, m: usize) -> impl Iterator<Item = u64> + '_ {
         self.messages[m]
             .entries
@@ -212,17 +211,17 @@ impl<M: AsRef<[u8]>> Admission<M> {
             .map(|entry| entry.original_sequence)
     }
 
-    /// Envelopes of message `m` that are OK so far.
+    /// Returns the number of accepted envelopes in message `m`.
     pub fn ok_count(&self, m: usize) -> usize {
         self.ok_entries(m).count()
     }
 
-    /// Their records.
+    /// Returns the number of records in the accepted envelopes of message `m`.
     pub fn ok_records(&self, m: usize) -> u32 {
         self.ok_entries(m).map(|entry| entry.record_count).sum()
     }
 
-    /// What these records take beyond what their bytes say, in corrections (`extra_work`).
+    /// Returns the sum of [`extra_work`] over the accepted envelopes of message `m`.
     pub fn ok_extra_work(&self, m: usize) -> usize {
         let message = &self.messages[m];
         self.ok_entries(m)
@@ -231,7 +230,7 @@ impl<M: AsRef<[u8]>> Admission<M> {
             .sum()
     }
 
-    /// Who signed those, with the bytes of each; whoever signed most comes first.
+    /// Returns the accepted bytes per principal in message `m`, largest first.
     pub fn payers(&self, m: usize) -> Vec<(Id16, u64)> {
         let mut bytes: HashMap<Id16, u64> = HashMap::new();
         for entry in self.ok_entries(m) {
@@ -242,7 +241,7 @@ impl<M: AsRef<[u8]>> Admission<M> {
         payers
     }
 
-    /// Takes what a principal signed out of message `m`: there is no room for it now.
+    /// Rejects a principal's accepted envelopes in message `m` as `OVERLOADED`.
     pub fn turn_away(&mut self, m: usize, principal: &Id16) {
         for entry in &mut self.messages[m].entries {
             if entry.code == Code::Ok && entry.principal == *principal {
@@ -252,8 +251,9 @@ impl<M: AsRef<[u8]>> Admission<M> {
         }
     }
 
-    /// What the records of envelope `e` of message `m` are answered with, where the signer's key
-    /// is revoked or over: as if they had been ordered.
+    /// Returns the per-record results for an envelope with a revoked or expired key.
+    ///
+    /// They match what executing the envelope would produce.
     pub fn refused_results(&self, m: usize, e: usize) -> Vec<u8> {
         let message = &self.messages[m];
         let entry = &message.entries[e];
@@ -267,39 +267,38 @@ impl<M: AsRef<[u8]>> Admission<M> {
         results
     }
 
-    /// Records of all envelopes of message `m`.
+    /// Returns the number of records in message `m`, including rejected ones.
     pub fn records(&self, m: usize) -> u32 {
         self.record_counts(m).sum()
     }
 
-    /// Smallest `valid_until` of those that are OK.
+    /// Returns the earliest expiry among the accepted envelopes of message `m`.
     pub fn min_valid_until_ns(&self, m: usize) -> Option<u64> {
         self.ok_entries(m).map(|entry| entry.valid_until_ns).min()
     }
 
-    /// Largest `valid_until` of those that are OK.
+    /// Returns the latest expiry among the accepted envelopes of message `m`.
     pub fn max_valid_until_ns(&self, m: usize) -> Option<u64> {
         self.ok_entries(m).map(|entry| entry.valid_until_ns).max()
     }
 
-    /// The bytes of envelope `e` of message `m`, whatever its code.
+    /// Returns the bytes of envelope `e` of message `m`.
     pub fn envelope_bytes(&self, m: usize, e: usize) -> &[u8] {
         let message = &self.messages[m];
         let entry = &message.entries[e];
         &message.bytes.as_ref()[entry.offset..entry.offset + entry.bytes]
     }
 
-    /// The message as it came.
     pub fn message(&self, m: usize) -> &M {
         &self.messages[m].bytes
     }
 
-    /// Whether all of message `m` is OK, so that it can be ordered as it came.
+    /// Returns whether every envelope of message `m` was accepted.
     pub fn is_whole(&self, m: usize) -> bool {
         self.codes(m).all(|code| code == Code::Ok)
     }
 
-    /// The bytes of those envelopes of message `m` that are OK, in order.
+    /// Returns the bytes of each accepted envelope of message `m`.
     pub fn ok_slices(&self, m: usize) -> impl Iterator<Item = &[u8]> {
         let bytes = self.messages[m].bytes.as_ref();
         self.ok_entries(m)
@@ -326,7 +325,7 @@ impl Entry {
         self.detail = refusal.detail;
     }
 
-    /// What is left of a message when a boundary is lost, or a message that is refused whole.
+    /// Creates the entry for an unparsable remainder or a message rejected as a whole.
     fn rest(offset: usize, bytes: usize, refusal: Refusal) -> Self {
         Self {
             offset,

@@ -1,4 +1,4 @@
-//! Python face of admission; documented in `_admission.pyi`. `Kernel.admit` makes the object.
+//! Python bindings for admission, documented in `_admission.pyi`.
 
 use hashbrown::HashMap;
 use pyo3::exceptions::{PyIndexError, PyValueError};
@@ -9,14 +9,14 @@ use pyo3::types::PyBytes;
 use super::{Admission, AdmissionState};
 use crate::format::{BlockView, Genesis, Heads, Id16, Key32, Possession};
 
-/// Messages of clients with a code for each of their envelopes.
+/// Admission results for a batch of messages.
 #[pyclass(name = "Admission", module = "tallystick_core")]
 pub struct PyAdmission {
     inner: Admission<PyBackedBytes>,
 }
 
 impl PyAdmission {
-    /// Screens messages, without the GIL.
+    /// Runs the admission checks that need no signatures, with the GIL released.
     pub fn admit(
         py: Python<'_>,
         messages: Vec<PyBackedBytes>,
@@ -190,11 +190,13 @@ impl PyAdmission {
     }
 }
 
-/// What a record that registers a key counts for. To check one takes a node as long as three or
-/// four signed payments, so that a day's share of 256 GiB ends after a minute of such work.
+/// Extra bytes charged to a signer for each key that it registers.
+///
+/// Checking a key costs as much as three or four signed payments. At this weight, one minute of key
+/// checks uses up a daily quota of 256 GiB.
 const KEY_BYTES: u64 = 256 * 1024;
 
-/// Whose keys signed a block, with the bytes of what each signed.
+/// Returns each signer's key and the bytes charged to it for a block.
 #[pyfunction]
 fn bytes_by_signer<'py>(
     py: Python<'py>,
@@ -215,7 +217,7 @@ fn bytes_by_signer<'py>(
         .collect())
 }
 
-/// Adds the class to the extension module.
+/// Adds the admission bindings to the Python module.
 pub fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
     m.add_function(wrap_pyfunction!(bytes_by_signer, m)?)?;
     m.add_class::<PyAdmission>()

@@ -1,22 +1,25 @@
-//! The cheap checks of one envelope, in this order; the first that fails gives the code.
+//! The cheap admission checks that run before signature verification.
+//!
+//! The first check that fails determines the code.
 //!
 //! | check | code |
 //! |---|---|
 //! | header fields | MALFORMED |
-//! | ledger id | WRONG_LEDGER |
-//! | signer's key is known | UNKNOWN_SIGNER |
-//! | id not consumed | DUPLICATE, ID_CONFLICT; BAD_ROOT if only the header is the same |
-//! | id time against valid_until | BAD_ID_TIME |
-//! | id time at most 5 s ahead | ID_IN_FUTURE |
-//! | valid_until not passed | TOO_LATE |
-//! | grid | MALFORMED |
-//! | signer's key neither revoked nor over by log time | KEY_REVOKED, KEY_EXPIRED |
-//! | room for another live id of the principal (`CHIEFS_SHARE`) | OVERLOADED |
+//! | ledger ID | WRONG_LEDGER |
+//! | signer's key is registered | UNKNOWN_SIGNER |
+//! | ID is unused | DUPLICATE, ID_CONFLICT; BAD_ROOT if only the header matches |
+//! | ID timestamp is consistent with valid_until | BAD_ID_TIME |
+//! | ID timestamp is at most 5 s ahead | ID_IN_FUTURE |
+//! | valid_until has not passed | TOO_LATE |
+//! | record structure | MALFORMED |
+//! | signer's key is not revoked or expired | KEY_REVOKED, KEY_EXPIRED |
+//! | principal is within its live ID quota (`CHIEFS_SHARE`) | OVERLOADED |
 //!
-//! The id comes before the times and the key's end, so that a resend is answered at any time. It is
-//! answered with the results of all records, so whoever sends it must have them all.
+//! The ID is checked before timestamps and key validity so that a retry always gets its original
+//! results. Those cover all records, so the sender must supply all of them.
 //!
-//! A key's end is that by log time: whatever was ordered and is not applied yet meets the same end.
+//! Key expiry uses log time, so envelopes that are in the log but not yet applied see the same
+//! expiry.
 
 use hashbrown::HashMap;
 
@@ -26,65 +29,66 @@ use crate::format::{
 };
 use crate::tree;
 
-/// One part in so many of a principal's live ids is kept for the keys that revoke others: whoever
-/// floods the ledger with a stolen one does not keep its owner from ending that.
+/// Reserves 1/N of a principal's live ID quota for keys that can revoke other keys.
+///
+/// This lets the owner revoke a stolen key that is flooding the ledger.
 const CHIEFS_SHARE: u32 = 16;
 
-/// What admission asks the state as far as this node has applied. The kernel answers.
+/// The applied ledger state that admission reads. Implemented by the kernel.
 pub trait AdmissionState {
-    /// Who signs with a registered key.
+    /// Looks up a signing key. Returns `None` if it is not registered.
     fn signer(&self, key: &Key32) -> Option<Signer>;
 
-    /// Whether `(principal, envelope id)` is consumed, and by whom.
+    /// Returns whether the principal has already used the envelope's ID.
     ///
-    /// The implementation computes `header.digest()` only if the id is there to compare with.
+    /// Implementations compute `header.digest()` only if the ID is found.
     fn seen(&self, principal: &Id16, header: EnvelopeHeader<'_>) -> Seen;
 
-    /// Live envelope ids of a principal.
+    /// Returns the number of unexpired envelope IDs that the principal has used.
     fn live_ids(&self, principal: &Id16) -> u32;
 
-    /// The version of the rules in force.
+    /// Returns the version of the rules currently in force.
     fn rules_version(&self) -> u16;
 }
 
-/// A registered key, as far as admission is concerned.
+/// The facts about a registered key that admission needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Signer {
-    /// Whose it is.
+    /// The principal that owns the key.
     pub principal: Id16,
-    /// What every record that it signs from now on is answered with; None if it is good.
+    /// The rejection code if the key may no longer sign.
     pub refusal: Option<Code>,
-    /// Whether it revokes other keys of its principal: then it may use up the live ids.
+    /// Whether the key can revoke other keys, and so may use the reserved live IDs.
     pub is_chief: bool,
 }
 
-/// What became of an id before.
+/// The result of looking up an envelope ID for deduplication.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Seen {
-    /// Nothing.
+    /// The ID is new.
     No,
-    /// The same header was ordered.
+    /// The same envelope has already been executed.
     Duplicate {
-        /// Its first sequence number.
+        /// First sequence number of the original envelope.
         first_sequence: u64,
     },
-    /// Another header consumed the id.
+    /// A different envelope has already used the ID.
     Conflict {
-        /// Its first sequence number.
+        /// First sequence number of the envelope that used the ID.
         first_sequence: u64,
     },
 }
 
-/// The checks of one call, and what it has learnt of signers so far.
+/// Runs the pre-signature checks on one batch of envelopes.
 pub(super) struct Screen<'a, S> {
     state: &'a S,
     ledger_id: Hash32,
     max_lifetime_ns: u64,
     cap_live_ids: u32,
     now_ns: u64,
-    /// Answers of the state: most calls have far fewer signers than envelopes.
+    /// Cache of signer lookups for this batch.
     signers: HashMap<Key32, Option<Signer>>,
-    /// Live ids that each principal may still add.
+    /// Remaining live ID quota per principal, counting this batch.
     room: HashMap<Id16, u32>,
 }
 
@@ -101,10 +105,10 @@ impl<'a, S: AdmissionState> Screen<'a, S> {
         }
     }
 
-    /// Whether the envelope may go on to `verify`.
+    /// Runs all checks that need no signature on one envelope.
     ///
     /// # Errors
-    /// The first check that fails, in the order of the module's table.
+    /// The first check that fails, in the order listed in the module documentation.
     pub(super) fn check(&mut self, envelope: EnvelopeView<'_>) -> Result<Seen, Refusal> {
         envelope.check_shape()?;
         let header = envelope.header();
@@ -133,7 +137,7 @@ impl<'a, S: AdmissionState> Screen<'a, S> {
         Ok(Seen::No)
     }
 
-    /// Who signs with this key; None for an unknown one.
+    /// Looks up a signing key through the batch's cache.
     pub(super) fn signer(&mut self, key: &Key32) -> Option<Signer> {
         let state = self.state;
         *self
@@ -173,7 +177,9 @@ impl<'a, S: AdmissionState> Screen<'a, S> {
     }
 }
 
-/// The header alone, which each receipt has, does not get the results of its records.
+/// Rejects a duplicate whose records do not match the root in its header.
+///
+/// Every receipt contains the header, so the header alone must not reveal the results.
 fn check_records(envelope: EnvelopeView<'_>, seen: Seen) -> Result<Seen, Refusal> {
     let is_same = || {
         let root = tree::root(envelope.records_bytes(), RECORD_BYTES);

@@ -1,4 +1,4 @@
-//! Block: a 64-byte header and envelopes, back to back (format.md section 8).
+//! Blocks: a 64-byte header followed by envelopes (format.md section 8).
 
 use super::bytes::{all_zero, array_ref, u16_at, u32_at, u64_at};
 use super::limits::{
@@ -6,15 +6,15 @@ use super::limits::{
 };
 use super::{EnvelopeView, Refusal, Rules};
 
-/// The header of a block. `Copy`: a pointer.
+/// A zero-copy view of a block header.
 #[derive(Debug, Clone, Copy)]
 pub struct BlockHeader<'a>(&'a [u8; BLOCK_HEADER_BYTES]);
 
 impl<'a> BlockHeader<'a> {
-    /// The header at the start of `block`, checked by itself and against the block's length.
+    /// Parses the header of `block` and checks it against the block's length.
     ///
     /// # Errors
-    /// `MALFORMED`.
+    /// `MALFORMED` if the header is invalid.
     pub fn parse(block: &'a [u8]) -> Result<Self, Refusal> {
         let Some(header) = block.first_chunk::<BLOCK_HEADER_BYTES>() else {
             return Err(Refusal::malformed("shorter than a block header"));
@@ -59,51 +59,51 @@ impl<'a> BlockHeader<'a> {
         Ok(view)
     }
 
-    /// Offset 6: the rules that apply it.
+    /// Returns the version of the rules that the block is executed under.
     #[inline]
     pub fn rules_version(self) -> u16 {
         u16_at(self.0, 6)
     }
 
-    /// Offset 8: timestamp of the first record, in ns.
+    /// Returns the log time of the block's first record.
     #[inline]
     pub fn timestamp_ns(self) -> u64 {
         u64_at(self.0, 8)
     }
 
-    /// Offset 16: sequence number of the first record.
+    /// Returns the sequence number of the block's first record.
     #[inline]
     pub fn first_sequence(self) -> u64 {
         u64_at(self.0, 16)
     }
 
-    /// Offset 24: number of envelopes.
     #[inline]
     pub fn envelope_count(self) -> u32 {
         u32_at(self.0, 24)
     }
 
-    /// Offset 28: number of records, CONTs counted.
+    /// Returns the number of records, including CONT records.
     #[inline]
     pub fn record_count(self) -> u32 {
         u32_at(self.0, 28)
     }
 
-    /// Offset 32: bytes of envelopes.
+    /// Returns the total size of the block's envelopes.
     #[inline]
     pub fn envelope_bytes(self) -> u32 {
         u32_at(self.0, 32)
     }
 
-    /// Sequence number that the next block starts with; None if it leaves 64 bits, which
-    /// [`Self::parse`] refuses.
+    /// Returns the next block's first sequence number, or `None` on overflow.
+    ///
+    /// [`Self::parse`] rejects a header that overflows.
     #[inline]
     pub fn next_sequence(self) -> Option<u64> {
         self.first_sequence()
             .checked_add(u64::from(self.record_count()))
     }
 
-    /// Smallest timestamp of the next block; None as [`Self::next_sequence`].
+    /// Returns the next block's earliest timestamp, or `None` on overflow.
     #[inline]
     pub fn min_next_timestamp_ns(self) -> Option<u64> {
         self.timestamp_ns()
@@ -111,7 +111,7 @@ impl<'a> BlockHeader<'a> {
     }
 }
 
-/// The 64 bytes in front of envelopes.
+/// Encodes a block header.
 pub fn write_block_header(
     rules_version: u16,
     timestamp_ns: u64,
@@ -132,28 +132,29 @@ pub fn write_block_header(
     out
 }
 
-/// A block whose header, counts and envelope boundaries hold.
+/// A zero-copy view of a block whose structure has been validated.
 #[derive(Debug, Clone, Copy)]
 pub struct BlockView<'a> {
     bytes: &'a [u8],
 }
 
-/// An envelope with its place in its block.
+/// An envelope and its position in a block.
 #[derive(Debug, Clone, Copy)]
 pub struct BlockEnvelope<'a> {
-    /// The envelope.
     pub view: EnvelopeView<'a>,
-    /// Bytes from the start of the block.
+    /// Byte offset of the envelope from the start of the block.
     pub offset: u32,
-    /// Records of the block before it.
+    /// Index of the envelope's first record within the block.
     pub first_record: u32,
 }
 
 impl<'a> BlockView<'a> {
-    /// Checks header, boundaries, header shapes and counts of all envelopes; no grid, no hash.
+    /// Parses a block and validates its header, counts and envelope headers.
+    ///
+    /// Record structure, hashes and signatures are not checked.
     ///
     /// # Errors
-    /// `MALFORMED`, naming the envelope.
+    /// `MALFORMED`, with the index of the invalid envelope if there is one.
     pub fn parse(block: &'a [u8]) -> Result<Self, Refusal> {
         if block.len() > MAX_BLOCK_BYTES {
             return Err(Refusal::malformed("block above its largest size"));
@@ -179,19 +180,16 @@ impl<'a> BlockView<'a> {
         Ok(Self { bytes: block })
     }
 
-    /// Its header.
     #[inline]
     pub fn header(self) -> BlockHeader<'a> {
         BlockHeader(array_ref(self.bytes, 0))
     }
 
-    /// The whole block.
     #[inline]
     pub fn bytes(self) -> &'a [u8] {
         self.bytes
     }
 
-    /// The envelopes in order.
     #[inline]
     pub fn envelopes(self) -> Envelopes<'a> {
         Envelopes {
@@ -202,7 +200,7 @@ impl<'a> BlockView<'a> {
     }
 }
 
-/// Iterator over the envelopes of a block.
+/// An iterator over the envelopes of a block.
 #[derive(Debug, Clone)]
 pub struct Envelopes<'a> {
     bytes: &'a [u8],
@@ -215,11 +213,11 @@ impl<'a> Iterator for Envelopes<'a> {
 
     #[inline]
     fn next(&mut self) -> Option<Self::Item> {
-        // The boundaries were checked when the view was made: an error here is the end.
+        // `parse` validated the boundaries, so an error here means the end of the block.
         let view = EnvelopeView::frame(&self.bytes[self.offset..]).ok()?;
         let item = BlockEnvelope {
             view,
-            // A block is little more than 1 MiB.
+            // The cast is safe: a block is only slightly over 1 MiB.
             offset: self.offset as u32,
             first_record: self.first_record,
         };

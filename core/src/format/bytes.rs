@@ -1,19 +1,18 @@
-//! Little-endian reads at fixed offsets.
+//! Fixed-size byte array types and little-endian read helpers.
 //!
-//! The callers hold views whose length is known; an offset outside is a bug, not bad input, and
-//! panics as any slice index does.
+//! Callers know the length of their input, so an out-of-bounds offset is a bug and panics.
 
-/// An id of 16 bytes; all zero means "none".
+/// A 16-byte ID in wire byte order.
 pub type Id16 = [u8; 16];
 /// A SHA-256 hash.
 pub type Hash32 = [u8; 32];
 /// An Ed25519 public key.
 pub type Key32 = [u8; 32];
 
-/// "None".
+/// The all-zero ID, which means "none".
 pub const ZERO_ID: Id16 = [0; 16];
 
-/// `N` bytes at `offset`.
+/// Copies `N` bytes at `offset`. Panics if out of bounds.
 #[inline]
 pub(crate) fn array_at<const N: usize>(bytes: &[u8], offset: usize) -> [u8; N] {
     let mut out = [0; N];
@@ -21,7 +20,7 @@ pub(crate) fn array_at<const N: usize>(bytes: &[u8], offset: usize) -> [u8; N] {
     out
 }
 
-/// A borrowed array of `N` bytes at `offset`.
+/// Borrows `N` bytes at `offset`. Panics if out of bounds.
 #[inline]
 pub(crate) fn array_ref<const N: usize>(bytes: &[u8], offset: usize) -> &[u8; N] {
     match bytes[offset..].first_chunk() {
@@ -30,37 +29,36 @@ pub(crate) fn array_ref<const N: usize>(bytes: &[u8], offset: usize) -> &[u8; N]
     }
 }
 
-/// `u16` at `offset`.
+/// Reads a little-endian `u16` at `offset`.
 #[inline]
 pub fn u16_at(bytes: &[u8], offset: usize) -> u16 {
     u16::from_le_bytes(array_at(bytes, offset))
 }
 
-/// `u32` at `offset`.
+/// Reads a little-endian `u32` at `offset`.
 #[inline]
 pub fn u32_at(bytes: &[u8], offset: usize) -> u32 {
     u32::from_le_bytes(array_at(bytes, offset))
 }
 
-/// `u64` at `offset`.
+/// Reads a little-endian `u64` at `offset`.
 #[inline]
 pub fn u64_at(bytes: &[u8], offset: usize) -> u64 {
     u64::from_le_bytes(array_at(bytes, offset))
 }
 
-/// `u128` at `offset`.
+/// Reads a little-endian `u128` at `offset`.
 #[inline]
 pub fn u128_at(bytes: &[u8], offset: usize) -> u128 {
     u128::from_le_bytes(array_at(bytes, offset))
 }
 
-/// An id at `offset`.
+/// Reads a 16-byte ID at `offset`.
 #[inline]
 pub fn id16_at(bytes: &[u8], offset: usize) -> Id16 {
     array_at(bytes, offset)
 }
 
-/// Whether all bytes are zero.
 #[inline]
 pub(crate) fn all_zero(bytes: &[u8]) -> bool {
     bytes.iter().fold(0, |acc, byte| acc | byte) == 0

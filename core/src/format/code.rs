@@ -1,8 +1,11 @@
-//! Every code there is (format.md section 11).
+//! Result codes for envelopes and records (format.md section 11).
 
 macro_rules! codes {
     ($($(#[$doc:meta])* $name:ident = $value:literal, $text:literal;)*) => {
-        /// A code of format.md section 11: 1 to 63 refuse an attempt, 0 and 64 up are results.
+        /// The result code of an envelope or record.
+        ///
+        /// Codes 1 to 63 reject a submission before it enters the log. The others are execution
+        /// results.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
         #[repr(u16)]
         pub enum Code {
@@ -10,10 +13,10 @@ macro_rules! codes {
         }
 
         impl Code {
-            /// All codes, ascending.
+            /// All codes, in ascending order.
             pub const ALL: &'static [Code] = &[$(Code::$name,)*];
 
-            /// The code with this number.
+            /// Returns the code with this number, or `None` if it is unknown.
             pub fn from_u16(value: u16) -> Option<Self> {
                 match value {
                     $($value => Some(Code::$name),)*
@@ -21,7 +24,7 @@ macro_rules! codes {
                 }
             }
 
-            /// The name by which documents and clients know it.
+            /// Returns the code's name, such as `BAD_ROOT`.
             pub fn name(self) -> &'static str {
                 match self {
                     $(Code::$name => $text,)*
@@ -172,13 +175,13 @@ codes! {
 }
 
 impl Code {
-    /// Its number.
+    /// Returns the code's number on the wire.
     #[inline]
     pub fn value(self) -> u16 {
         self as u16
     }
 
-    /// Whether it refuses an attempt before ordering; such codes never stand in the ledger.
+    /// Returns whether the code rejects an envelope before it enters the log.
     pub fn is_refusal(self) -> bool {
         (1..64).contains(&self.value())
     }

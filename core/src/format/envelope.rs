@@ -1,8 +1,8 @@
-//! Envelope: header, signature, records (format.md section 5).
+//! Envelopes: a header, a signature and records (format.md section 5).
 //!
-//! Parsing has two steps, because a stream of envelopes can survive one bad envelope but not a
-//! lost boundary. [`EnvelopeView::frame`] finds where the envelope ends (magic, version, record
-//! count, length); [`EnvelopeView::check_shape`] judges the rest of the fixed header fields.
+//! Parsing has two steps, because a stream can skip an invalid envelope only if its length is
+//! known. [`EnvelopeView::frame`] finds the end of the envelope (magic, version, record count,
+//! length). [`EnvelopeView::check_shape`] validates the other fixed header fields.
 
 use sha2::{Digest, Sha256};
 
@@ -17,73 +17,72 @@ use super::{Code, Refusal};
 
 const NS_PER_MS: u64 = 1_000_000;
 
-/// The 192 signed bytes. `Copy`: a pointer.
+/// A zero-copy view of an envelope header, the part that is signed.
 #[derive(Debug, Clone, Copy)]
 pub struct EnvelopeHeader<'a>(&'a [u8; HEADER_BYTES]);
 
 impl<'a> EnvelopeHeader<'a> {
-    /// A view of these bytes, unchecked.
+    /// Wraps the header bytes without validating them.
     #[inline]
     pub fn new(bytes: &'a [u8; HEADER_BYTES]) -> Self {
         Self(bytes)
     }
 
-    /// All 192 bytes.
     #[inline]
     pub fn bytes(self) -> &'a [u8; HEADER_BYTES] {
         self.0
     }
 
-    /// Offset 6: flags.
     #[inline]
     pub fn flags(self) -> u16 {
         u16_at(self.0, 6)
     }
 
-    /// Flag bit 0: all records or none.
+    /// Returns whether the records must all succeed or all fail.
     #[inline]
     pub fn is_atomic(self) -> bool {
         self.flags() & FLAG_ATOMIC != 0
     }
 
-    /// Offset 8: signature algorithm.
+    /// Returns the signature algorithm's number.
     #[inline]
     pub fn algorithm(self) -> u16 {
         u16_at(self.0, 8)
     }
 
-    /// Offset 12: number of records.
     #[inline]
     pub fn record_count(self) -> u32 {
         u32_at(self.0, 12)
     }
 
-    /// Bytes 16 to 48: the ledger.
+    /// Returns the ID of the ledger that the envelope is addressed to.
     #[inline]
     pub fn ledger_id(self) -> &'a Hash32 {
         array_ref(self.0, 16)
     }
 
-    /// Bytes 48 to 80: the signer's public key.
+    /// Returns the public key that signed the envelope.
     #[inline]
     pub fn signer(self) -> &'a Key32 {
         array_ref(self.0, 48)
     }
 
-    /// Bytes 80 to 96: the envelope id.
+    /// Returns the envelope ID in wire byte order.
     #[inline]
     pub fn envelope_id(self) -> Id16 {
         id16_at(self.0, 80)
     }
 
-    /// The envelope id as the integer that it is.
+    /// Returns the envelope ID as an integer.
     #[inline]
     pub fn envelope_id_u128(self) -> u128 {
         u128_at(self.0, 80)
     }
 
-    /// When the id was made, in ns (section 4). At most 2^48 ms, so it may leave 64 bits:
-    /// `u64::MAX` then, which no `valid_until` and no block timestamp can meet.
+    /// Returns the creation time embedded in the envelope ID (format.md section 4).
+    ///
+    /// The ID holds 48 bits of milliseconds, which can overflow as nanoseconds. The result is then
+    /// `u64::MAX`, which no `valid_until` or block timestamp accepts.
     #[inline]
     pub fn id_time_ns(self) -> u64 {
         // The shift leaves 48 bits.
@@ -91,53 +90,51 @@ impl<'a> EnvelopeHeader<'a> {
         milliseconds.saturating_mul(NS_PER_MS)
     }
 
-    /// Offset 96: last moment at which it may be ordered, in ns.
+    /// Returns the last log time at which the envelope may be executed.
     #[inline]
     pub fn valid_until_ns(self) -> u64 {
         u64_at(self.0, 96)
     }
 
-    /// Bytes 104 to 136: tree hash of the records.
+    /// Returns the Merkle root of the envelope's records.
     #[inline]
     pub fn records_root(self) -> &'a Hash32 {
         array_ref(self.0, 104)
     }
 
-    /// What tells "the same envelope": `H(header)`.
+    /// Returns the SHA-256 hash of the header.
     pub fn digest(self) -> Hash32 {
         Sha256::digest(self.0).into()
     }
 
-    /// Section 4: `id_time_ns <= valid_until <= id_time_ns + max_lifetime_ns`.
+    /// Returns whether the expiry is 0 to `max_lifetime_ns` after the ID's timestamp.
     #[inline]
     pub fn id_time_fits(self, max_lifetime_ns: u64) -> bool {
         let made = self.id_time_ns();
         let until = self.valid_until_ns();
-        // Overflowing makers are u64::MAX and only fit an equal valid_until: refuse them too.
+        // An overflowed ID time is u64::MAX. Reject it even if valid_until is equal.
         made != u64::MAX && made <= until && until - made <= max_lifetime_ns
     }
 }
 
-/// What a header is written from.
+/// The fields that [`write_envelope_header`] encodes.
 #[derive(Debug, Clone, Copy)]
 pub struct HeaderFields<'a> {
-    /// All records, or none.
+    /// Whether the records must all succeed or all fail.
     pub atomic: bool,
-    /// 1 to 8,190.
+    /// Number of records, from 1 to 8,190.
     pub record_count: u32,
-    /// The ledger.
     pub ledger_id: &'a Hash32,
-    /// The signer's public key.
+    /// The public key that signs the envelope.
     pub signer: &'a Key32,
-    /// The envelope id.
     pub envelope_id: &'a Id16,
-    /// Last moment at which it may be ordered, in ns.
+    /// The last log time at which the envelope may be executed.
     pub valid_until_ns: u64,
-    /// Tree hash of the records.
+    /// The Merkle root of the records.
     pub records_root: &'a Hash32,
 }
 
-/// The 192 signed bytes.
+/// Encodes an envelope header.
 pub fn write_envelope_header(fields: &HeaderFields<'_>) -> [u8; HEADER_BYTES] {
     let mut out = [0; HEADER_BYTES];
     out[..4].copy_from_slice(ENVELOPE_MAGIC);
@@ -153,18 +150,18 @@ pub fn write_envelope_header(fields: &HeaderFields<'_>) -> [u8; HEADER_BYTES] {
     out
 }
 
-/// A whole envelope whose boundary is known.
+/// A zero-copy view of one envelope: header, signature and records.
 #[derive(Debug, Clone, Copy)]
 pub struct EnvelopeView<'a> {
     bytes: &'a [u8],
 }
 
 impl<'a> EnvelopeView<'a> {
-    /// The envelope at the start of `bytes`, which may go on behind it.
+    /// Finds the envelope at the start of `bytes`, ignoring any trailing data.
     ///
     /// # Errors
-    /// `MALFORMED` when its end cannot be told: too short, another magic or version, a record
-    /// count outside 1 to 8,190.
+    /// `MALFORMED` if the input is truncated, the magic or version is wrong, or the record count is
+    /// not 1 to 8,190.
     pub fn frame(bytes: &'a [u8]) -> Result<Self, Refusal> {
         let Some(header) = bytes.first_chunk::<HEADER_BYTES>() else {
             return Err(Refusal::malformed("shorter than an envelope header"));
@@ -185,10 +182,10 @@ impl<'a> EnvelopeView<'a> {
         }
     }
 
-    /// An envelope that is exactly `bytes`.
+    /// Parses exactly one envelope and validates its header.
     ///
     /// # Errors
-    /// `MALFORMED` as [`Self::frame`] and [`Self::check_shape`], or when bytes follow it.
+    /// `MALFORMED` if [`Self::frame`] or [`Self::check_shape`] fails, or there are trailing bytes.
     pub fn parse(bytes: &'a [u8]) -> Result<Self, Refusal> {
         let view = Self::frame(bytes)?;
         if view.bytes.len() != bytes.len() {
@@ -198,10 +195,10 @@ impl<'a> EnvelopeView<'a> {
         Ok(view)
     }
 
-    /// The header fields that do not bear on the boundary: flags, algorithm, reserved bytes.
+    /// Validates the header's flags, algorithm and reserved bytes.
     ///
     /// # Errors
-    /// `MALFORMED`.
+    /// `MALFORMED` if any of them is invalid.
     pub fn check_shape(self) -> Result<(), Refusal> {
         let header = self.header();
         if header.flags() & !FLAG_ATOMIC != 0 {
@@ -218,10 +215,10 @@ impl<'a> EnvelopeView<'a> {
         Ok(())
     }
 
-    /// Section 4, both rules on ledger id and id time.
+    /// Checks the envelope's ledger ID and lifetime against the ledger's settings.
     ///
     /// # Errors
-    /// `WRONG_LEDGER`, `BAD_ID_TIME`.
+    /// `WRONG_LEDGER` or `BAD_ID_TIME` (format.md section 4).
     pub fn check_binding(self, ledger_id: &Hash32, max_lifetime_ns: u64) -> Result<(), Refusal> {
         if self.header().ledger_id() != ledger_id {
             return Err(Refusal::new(
@@ -238,43 +235,39 @@ impl<'a> EnvelopeView<'a> {
         Ok(())
     }
 
-    /// The whole envelope.
     #[inline]
     pub fn bytes(self) -> &'a [u8] {
         self.bytes
     }
 
-    /// The signed header.
     #[inline]
     pub fn header(self) -> EnvelopeHeader<'a> {
         EnvelopeHeader(array_ref(self.bytes, 0))
     }
 
-    /// The signature over prefix and header.
     #[inline]
     pub fn signature(self) -> &'a [u8; SIGNATURE_BYTES] {
         array_ref(self.bytes, HEADER_BYTES)
     }
 
-    /// All records, back to back.
+    /// Returns the encoded records, concatenated.
     #[inline]
     pub fn records_bytes(self) -> &'a [u8] {
         &self.bytes[RECORDS_OFFSET..]
     }
 
-    /// Number of records.
     #[inline]
     pub fn record_count(self) -> u32 {
         self.header().record_count()
     }
 
-    /// The records in order.
+    /// Returns an iterator over all records, including CONT records.
     #[inline]
     pub fn records(self) -> Records<'a> {
         Records::new(self.records_bytes())
     }
 
-    /// The record at `index`, below `record_count`.
+    /// Returns the record at `index`. Panics if out of bounds.
     #[inline]
     pub fn record(self, index: usize) -> RecordView<'a> {
         RecordView::new(array_ref(self.records_bytes(), index * RECORD_BYTES))

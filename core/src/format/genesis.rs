@@ -1,4 +1,4 @@
-//! Genesis: what a ledger was founded with (format.md section 3).
+//! The genesis file, which defines a ledger's initial state (format.md section 3).
 
 use super::bytes::{
     all_zero, array_at, id16_at, u16_at, u32_at, u64_at, Hash32, Id16, Key32, ZERO_ID,
@@ -12,61 +12,61 @@ use super::limits::{
 use super::{Code, Refusal, Rules};
 use crate::verify::key_is_acceptable;
 
-/// One node of the genesis.
+/// A node listed in the genesis file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GenesisNode {
-    /// 1 to 65,535.
+    /// The node's Raft ID, from 1 to 65,535.
     pub raft_id: u16,
-    /// `H` of the SubjectPublicKeyInfo of its TLS certificate.
+    /// SHA-256 of the SubjectPublicKeyInfo in the node's TLS certificate.
     pub transport_identity: Hash32,
-    /// Signs the node's own envelopes.
+    /// The key that the node signs envelopes with.
     pub ledger_key: Key32,
-    /// Signs checkpoints.
+    /// The key that the node signs checkpoints with.
     pub cosigner_key: Key32,
 }
 
-/// A checked genesis. Owned: there is one, and it lives as long as the process.
+/// A parsed and validated genesis file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Genesis {
-    /// `H(genesis bytes)`.
+    /// The SHA-256 hash of the genesis file.
     pub ledger_id: Hash32,
-    /// Rules of the first block.
+    /// The rules version that the ledger starts with.
     pub rules_version: u16,
-    /// 1 to 63 bytes of `a-z 0-9 . - /`.
+    /// The ledger's name: 1 to 63 bytes of `a-z 0-9 . - /`.
     pub origin: String,
-    /// Longest life of an envelope.
+    /// Maximum time from an envelope's creation to its expiry.
     pub max_lifetime_ns: u64,
-    /// How long a UNIQUE reference is remembered.
+    /// How long the ledger remembers an idempotency key.
     pub reference_window_ns: u64,
-    /// Operators that must agree.
+    /// Number of operators that must approve a proposal.
     pub operator_quorum: u32,
-    /// Cap per principal: live envelope ids, at admission.
+    /// Maximum number of unexpired envelope IDs per principal, enforced at admission.
     pub cap_live_ids: u32,
-    /// Cap per principal: accounts.
+    /// Maximum number of accounts per principal.
     pub cap_accounts: u32,
-    /// Cap per principal: open holds as payer.
+    /// Maximum number of open holds per payer.
     pub cap_open_holds: u32,
-    /// Cap per principal: keys.
+    /// Maximum number of keys per principal.
     pub cap_keys: u32,
-    /// Cap per principal: names.
+    /// Maximum number of names per principal.
     pub cap_names: u32,
-    /// Cap per principal: references remembered.
+    /// Maximum number of remembered idempotency keys per principal.
     pub cap_references: u32,
-    /// Longest life of a hold.
+    /// Maximum lifetime of a hold.
     pub hold_max_lifetime_ns: u64,
-    /// How long an ended hold is remembered.
+    /// How long an ended hold stays in the state.
     pub hold_retention_ns: u64,
-    /// Ascending and distinct.
+    /// The operators' public keys, in ascending order.
     pub operators: Vec<Key32>,
-    /// Ascending by Raft id.
+    /// The initial nodes, in ascending order of Raft ID.
     pub nodes: Vec<GenesisNode>,
 }
 
 impl Genesis {
-    /// Checks all of section 3.
+    /// Parses and validates a genesis file.
     ///
     /// # Errors
-    /// `MALFORMED`, or `BAD_KEY` for an operator or ledger key that section 2 does not allow.
+    /// `MALFORMED`, or `BAD_KEY` if an operator or ledger key violates format.md section 2.
     pub fn parse(bytes: &[u8]) -> Result<Self, Refusal> {
         if bytes.len() < GENESIS_FIXED_BYTES {
             return Err(Refusal::malformed("shorter than a genesis"));
@@ -93,17 +93,17 @@ impl Genesis {
         genesis.with_members(bytes)
     }
 
-    /// Principal of the operator at position `index`.
+    /// Returns the principal ID of the genesis operator at `index`.
     pub fn operator_principal(&self, index: u32) -> Id16 {
         object_id(&self.ledger_id, &ZERO_ID, &ZERO_ID, index)
     }
 
-    /// Principal of an operator that joined after the genesis, by its first key.
+    /// Returns the principal ID of an operator added after genesis, from its first key.
     pub fn joined_operator_principal(&self, key: &Key32) -> Id16 {
         object_id(&self.ledger_id, &ZERO_ID, &id16_at(key, 0), 0)
     }
 
-    /// Principal of the node with this Raft id.
+    /// Returns the principal ID of the node with this Raft ID.
     pub fn node_principal(&self, raft_id: u16) -> Id16 {
         let index = node_principal_index(raft_id);
         object_id(&self.ledger_id, &ZERO_ID, &ZERO_ID, index)
@@ -243,7 +243,7 @@ fn parse_node(bytes: &[u8]) -> Result<GenesisNode, Refusal> {
         return Err(Refusal::malformed("reserved bytes of a node are not zero"));
     }
     Ok(GenesisNode {
-        // At most 65,535.
+        // Checked above to be at most 65,535.
         raft_id: raft_id as u16,
         transport_identity: array_at(bytes, 8),
         ledger_key: array_at(bytes, 40),

@@ -1,8 +1,7 @@
-//! The grid of heads and CONT records (format.md section 6).
+//! Head records and their continuation (CONT) records (format.md section 6).
 //!
-//! The *shape* of the grid (who is a head, how many CONTs follow, nonces) costs a few reads per
-//! record. The *hash* of a head over its CONTs costs SHA-256 and is left to `verify`, which asks
-//! [`Heads`] for the heads that have any.
+//! Checking the structure (heads, CONT counts, nonces) takes a few reads per record. Checking a
+//! head's hash of its CONTs needs SHA-256 and is left to `verify`, which iterates with [`Heads`].
 
 use sha2::{Digest, Sha256};
 
@@ -12,7 +11,7 @@ use super::numbers::kind;
 use super::record::RecordView;
 use super::{EnvelopeView, Refusal};
 
-/// `cont_hash` of a head whose CONT records are these bytes; zero without any.
+/// Returns the hash of a head record's CONT records, or zeros if it has none.
 pub fn cont_hash(conts: &[u8]) -> Hash32 {
     if conts.is_empty() {
         return [0; 32];
@@ -24,10 +23,12 @@ pub fn cont_hash(conts: &[u8]) -> Hash32 {
         .into()
 }
 
-/// Everything about the grid but the hashes over CONT records.
+/// Checks that CONT records match their heads' counts and that nonces are set.
+///
+/// CONT hashes are not checked.
 ///
 /// # Errors
-/// `MALFORMED`, naming the record.
+/// `MALFORMED`, with the index of the invalid record.
 pub fn check_grid_shape(envelope: EnvelopeView<'_>) -> Result<(), Refusal> {
     let mut conts_due = 0;
     for (index, record) in envelope.records().enumerate() {
@@ -71,10 +72,10 @@ pub fn check_grid_shape(envelope: EnvelopeView<'_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// The heads of an envelope with their CONT records, in order.
+/// An iterator over an envelope's head records, each with its CONT records.
 ///
-/// Meant for an envelope whose grid shape holds; in any other it ends at the first head whose
-/// CONTs leave the envelope, and never panics.
+/// If the envelope fails [`check_grid_shape`], iteration never panics. It stops at the first head
+/// whose CONTs extend past the envelope.
 #[derive(Debug, Clone)]
 pub struct Heads<'a> {
     envelope: EnvelopeView<'a>,
@@ -82,7 +83,6 @@ pub struct Heads<'a> {
 }
 
 impl<'a> Heads<'a> {
-    /// From the first record on.
     #[inline]
     pub fn new(envelope: EnvelopeView<'a>) -> Self {
         Self { envelope, next: 0 }
@@ -90,7 +90,7 @@ impl<'a> Heads<'a> {
 }
 
 impl<'a> Iterator for Heads<'a> {
-    /// Record index of the head, the head, the bytes of its CONT records.
+    /// The head's index in the envelope, the head, and the bytes of its CONT records.
     type Item = (u32, RecordView<'a>, &'a [u8]);
 
     #[inline]
@@ -104,7 +104,7 @@ impl<'a> Iterator for Heads<'a> {
         let end = index + 1 + usize::from(head.cont_count());
         let conts = records.get((index + 1) * RECORD_BYTES..end * RECORD_BYTES)?;
         self.next = end;
-        // An index below 8,190 fits.
+        // The cast is safe: the index is below 8,190.
         Some((index as u32, head, conts))
     }
 }

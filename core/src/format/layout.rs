@@ -1,28 +1,27 @@
-//! What the generated layouts share: `records.rs` and `rows.rs`.
+//! Traits and helpers used by the generated record and row layouts.
 
 use super::bytes::all_zero;
 use super::numbers::{Group, Scope};
 use super::record::RecordView;
 
-/// A record kind: its own fields, read from a head.
+/// The decoded fields of one kind of head (non-CONT) record.
 pub trait Head {
-    /// The flags that it may have.
+    /// The flag bits that this kind allows.
     const FLAGS: u16;
-    /// References are unique in a group.
+    /// The group of record kinds within which a reference must be unique.
     const GROUP: Group;
 
-    /// Reads the fields. What a number stands for is an `Option`: None if that is nothing.
+    /// Decodes the fields. An enum field is `None` if its value is unknown.
     fn of(record: RecordView<'_>) -> Self;
 
-    /// Whether all bytes are zero that belong to no field.
+    /// Returns whether all reserved bytes of the record are zero.
     fn is_reserved_zero(record: RecordView<'_>) -> bool;
 }
 
-/// A set of scopes.
+/// A set of key scopes, stored as a bit mask.
 pub struct Scopes(u16);
 
 impl Scopes {
-    /// Of these.
     pub const fn of(scopes: &[Scope]) -> Self {
         let (mut bits, mut i) = (0, 0);
         while i < scopes.len() {
@@ -32,32 +31,32 @@ impl Scopes {
         Self(bits)
     }
 
-    /// Whether it is one of them.
     #[inline]
     pub fn has(&self, scope: Scope) -> bool {
         self.0 >> scope as u16 & 1 == 1
     }
 }
 
-/// From a row to a field, of its own or of the rows that it names: first byte and end of each field
-/// on the way, and the table whose row it names (0 for none).
+/// A chain of row fields to follow, as `(start, end, referenced table)` steps.
+///
+/// The table is 0 if the field references no other row.
 pub type Path = &'static [(usize, usize, u16)];
 
-/// Who may read the rows of a table.
+/// The read access rules for the rows of one table.
 #[derive(Debug)]
 pub struct Readers {
-    /// To the principals that read a row.
+    /// Paths to the principals that may read the whole row.
     pub parties: &'static [Path],
-    /// To a field; where that is not zero, everybody reads the row. Empty for nobody.
+    /// Path to a field that makes the row public if nonzero. Empty if never public.
     pub everybody: Path,
-    /// To the principals that read a row without what is `hidden`.
+    /// Paths to the principals that may read the row without its `hidden` bytes.
     pub partly: &'static [Path],
-    /// First byte and end.
+    /// The byte range that is hidden from `partly` readers.
     pub hidden: (usize, usize),
 }
 
 impl Readers {
-    /// Of a table that says nothing.
+    /// Rules that name no readers.
     pub const NONE: Self = Self {
         parties: &[],
         everybody: &[],
@@ -66,11 +65,11 @@ impl Readers {
     };
 }
 
-/// Rows that are not those of a state, and why.
+/// The reason why a state row could not be decoded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RowError(pub String);
 
-/// Checks length and reserved bytes of a row's content.
+/// Checks a row's length and that its reserved bytes are zero.
 pub(super) fn check_row(
     row: &[u8],
     bytes: usize,
@@ -88,12 +87,12 @@ pub(super) fn check_row(
     Ok(())
 }
 
-/// What a number of a row stands for.
+/// Converts `None` into an "unknown {what}" error.
 pub(super) fn known<T>(value: Option<T>, what: &str) -> Result<T, RowError> {
     value.ok_or_else(|| RowError(format!("unknown {what}")))
 }
 
-/// A number that is 0 or 1.
+/// Decodes 0 or 1 as a boolean. Returns `None` for any other value.
 pub(super) fn flag_of(number: u16) -> Option<bool> {
     (number <= 1).then_some(number == 1)
 }

@@ -1,70 +1,72 @@
-//! Sizes and bounds of the format (`format.md`), all in one place.
+//! Sizes, limits, magic numbers and domain separators of the wire format.
 //!
-//! Numbers come from `limits.py` of the specification, which has their reasons.
+//! The values come from `limits.py` in the specification, which explains them. See also
+//! `format.md`.
 
 pub use super::bounds::*;
 
-/// The signed part of an envelope.
+/// Size of an envelope header.
 pub const HEADER_BYTES: usize = ENVELOPE_HEADER_BYTES;
-/// Header and signature: where the records of an envelope start.
+/// Offset of the first record in an envelope.
 pub const RECORDS_OFFSET: usize = HEADER_BYTES + SIGNATURE_BYTES;
-/// Smallest envelope: one record.
+/// Size of an envelope with one record.
 pub const MIN_ENVELOPE_BYTES: usize = RECORDS_OFFSET + RECORD_BYTES;
-/// Most envelopes that fit in a block or message.
+/// Maximum number of envelopes in a block.
 pub const MAX_BLOCK_ENVELOPES: usize = MAX_ENVELOPE_BYTES / MIN_ENVELOPE_BYTES;
-/// A block with its header, at most.
+/// Maximum size of a block, including its header.
 pub const MAX_BLOCK_BYTES: usize = BLOCK_HEADER_BYTES + MAX_ENVELOPE_BYTES;
-/// CONT records behind one head.
+/// Maximum number of CONT records after one head record.
 pub const MAX_CONTS: usize = MAX_CONT_COUNT;
-/// Records that are looked up for one block.
+/// Maximum number of earlier records that one block may cite.
 pub const MAX_CITED: usize = MAX_CITED_RECORDS;
-/// What stands before the signed bytes of a quote, and before those that make its id.
+/// Domain separator for a price quote's signature and ID.
 pub const QUOTE_PREFIX: &[u8] = b"tallystick/quote/v1\0";
-/// How long a recovery can be vetoed: 72 hours to 30 days.
+/// Allowed range of the veto period for key recovery: 72 hours to 30 days.
 pub const RECOVERY_RANGE_NS: std::ops::RangeInclusive<u64> = MIN_RECOVERY_NS..=MAX_RECOVERY_NS;
-/// What stands before the signed bytes of an exchange quote, and before those that make its id.
+/// Domain separator for an exchange quote's signature and ID.
 pub const EXCHANGE_PREFIX: &[u8] = b"tallystick/exchange/v1\0";
-/// As many corrections weigh as much as a record that nets a unit, where the leader makes blocks:
-/// 16 of these fill one.
+/// Execution cost of a netting record, in units of one correction record.
+///
+/// The leader puts at most 16 netting records in a block.
 pub const NETTING_WORK: usize = 16;
-/// How far an envelope id's time of making may lie ahead of log time.
+/// How far an envelope ID's timestamp may be ahead of log time.
 pub const ID_FUTURE_TOLERANCE_NS: u64 = MAX_ID_AHEAD_NS;
 
-/// Fixed part of the genesis.
+/// Size of the fixed-length part of a genesis file.
 pub const GENESIS_FIXED_BYTES: usize = GENESIS_HEADER_BYTES;
 
-/// Bounds of the genesis' `max_lifetime_ns`: one second to one hour.
+/// Allowed range of the genesis setting `max_lifetime_ns`: 1 second to 1 hour.
 pub const MAX_LIFETIME_RANGE_NS: std::ops::RangeInclusive<u64> = MIN_LIFETIME_NS..=MAX_LIFETIME_NS;
-/// Bounds of the genesis' `reference_window_ns`: one second to 400 days.
+/// Allowed range of the genesis setting `reference_window_ns`: 1 second to 400 days.
 pub const REFERENCE_WINDOW_RANGE_NS: std::ops::RangeInclusive<u64> =
     MIN_REFERENCE_WINDOW_NS..=MAX_REFERENCE_WINDOW_NS;
-/// The genesis' `hold_max_lifetime_ns` is at least a second.
+/// Lowest allowed value of the genesis setting `hold_max_lifetime_ns`.
 pub const MIN_HOLD_MAX_LIFETIME_NS: u64 = MIN_HOLD_LIFETIME_NS;
 
-/// Version of genesis, envelope, block and leaf.
+/// Version of the wire format.
 pub const FORMAT_VERSION: u16 = 1;
-/// The rules that every ledger can begin with.
+/// The first version of the ledger's rules.
 pub const RULES_VERSION: u16 = 1;
-/// Ed25519 by section 2.
+/// The number that identifies Ed25519 in an envelope header.
 pub const ALGORITHM_ED25519: u16 = 1;
-/// Envelope flag: all records or none.
+/// Envelope flag: the records must all succeed or all fail.
 pub const FLAG_ATOMIC: u16 = 1;
 
-/// Magic of a genesis.
+/// Magic bytes at the start of a genesis file.
 pub const GENESIS_MAGIC: &[u8; 4] = b"TSG1";
-/// Magic of an envelope.
+/// Magic bytes at the start of an envelope.
 pub const ENVELOPE_MAGIC: &[u8; 4] = b"TSE1";
-/// Magic of a block.
+/// Magic bytes at the start of a block.
 pub const BLOCK_MAGIC: &[u8; 4] = b"TSB1";
-/// What stands before the header in the signed bytes of an envelope.
+/// Domain separator for envelope signatures.
 pub const ENVELOPE_PREFIX: &[u8] = b"tallystick/envelope/v1\0";
-/// What stands before derived ids.
+/// Domain separator for object IDs.
 pub const OBJECT_PREFIX: &[u8] = b"tallystick/object/v1\0";
-/// What stands before the ledger id and a zone's name in its id.
+/// Domain separator for time zone IDs.
 pub const ZONE_PREFIX: &[u8] = b"tallystick/zone/v1\0";
-/// What stands before the CONT records in the hash of a head.
+/// Domain separator for the hash of CONT records.
 pub const CONT_PREFIX: &[u8] = b"tallystick/cont/v1\0";
-/// What stands before the net positions in the hash of a SETTLE.
+/// Domain separator for the hash of netting positions.
 pub const POSITIONS_PREFIX: &[u8] = b"tallystick/positions/v1\0";
-/// What stands before the rows in the state digest.
+/// Domain separator for the state digest.
 pub const STATE_PREFIX: &[u8] = b"tallystick/state/v1\0";

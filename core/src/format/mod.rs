@@ -1,12 +1,11 @@
-//! The bytes of the ledger: genesis, envelope, record grid, block and the ids made from them.
+//! The wire format: zero-copy views of blocks, envelopes and records.
 //!
-//! Everything here is a *view*: a parser checks the shape of borrowed bytes once and hands out
-//! typed getters over them; nothing is copied, and nothing is allocated per record. A view that
-//! exists has the right length, so its getters cannot fail. Offsets are those of
-//! `format.md`, whose sections the comments cite.
+//! A parser validates borrowed bytes once and returns a *view* with typed getters. Nothing is
+//! copied or allocated per record. A view always has the right length, so its getters cannot fail.
+//! Offsets and section numbers refer to `format.md`.
 //!
-//! A parser refuses with [`Refusal`]: a [`Code`] below 64 and a sentence for people. Whether the
-//! *content* of a record makes sense (kind, flags, fields) is the kernel's business, not ours.
+//! Parsers fail with a [`Refusal`]: a [`Code`] below 64 and a message. Validating a record's
+//! *content* (kind, flags, fields) is the kernel's job.
 
 mod block;
 mod bounds;
@@ -45,18 +44,17 @@ pub use voucher::{Voucher, VOUCHER_PREFIX};
 
 use std::borrow::Cow;
 
-/// Why bytes were refused: a code of `format.md` section 11 below 64, and what exactly.
+/// The reason why an input was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{code:?}: {detail}")]
 pub struct Refusal {
-    /// What to answer.
+    /// A rejection code below 64 (format.md section 11).
     pub code: Code,
-    /// For a person; never parsed.
+    /// Human-readable explanation. Programs must not parse it.
     pub detail: Cow<'static, str>,
 }
 
 impl Refusal {
-    /// A refusal with its reason.
     pub fn new(code: Code, detail: impl Into<Cow<'static, str>>) -> Self {
         Self {
             code,
@@ -64,7 +62,7 @@ impl Refusal {
         }
     }
 
-    /// The commonest refusal: the bytes do not have the shape of the format.
+    /// Creates a refusal with the code `MALFORMED`.
     pub fn malformed(detail: impl Into<Cow<'static, str>>) -> Self {
         Self::new(Code::Malformed, detail)
     }

@@ -1,4 +1,4 @@
-//! Proof that a key to register is possessed (format.md section 6).
+//! Proofs that a key's registrant holds its secret key (format.md section 6).
 
 use super::bytes::{array_at, Hash32, Id16, Key32};
 use super::layout::Head;
@@ -6,25 +6,27 @@ use super::numbers::{kind, KeyOperation};
 use super::record::RecordView;
 use super::records::Key;
 
-/// What stands before ledger id, principal and key in the signed bytes.
+/// Domain separator for proofs of possession.
 pub const POSSESSION_PREFIX: &[u8] = b"tallystick/possession/v1\0";
 
-/// Bytes that a proof signs.
+/// Size of the message that a proof of possession signs.
 pub const MESSAGE_BYTES: usize = 25 + 32 + 16 + 32;
 
-/// A key that a record registers, with its proof.
+/// The proof of possession in a record that registers a key.
 #[derive(Debug, Clone, Copy)]
 pub struct Possession<'a> {
-    /// The key.
+    /// The public key being registered.
     pub key: &'a Key32,
-    /// Its signature.
+    /// The new key's signature over [`Self::message`].
     pub proof: &'a [u8; 64],
-    /// Whom the record says it belongs to.
+    /// The principal that the proof is bound to.
     pub principal: Id16,
 }
 
 impl<'a> Possession<'a> {
-    /// The possession that a record must prove: PRINCIPAL, RECOVER, and KEY with ADD or ROTATE.
+    /// Returns the record's proof, or `None` if the record registers no key.
+    ///
+    /// PRINCIPAL, RECOVER, and KEY with ADD or ROTATE register a key.
     #[inline]
     pub fn of(record: RecordView<'a>) -> Option<Self> {
         let due = match record.kind() {
@@ -42,7 +44,7 @@ impl<'a> Possession<'a> {
         })
     }
 
-    /// The signed bytes.
+    /// Returns the message that the proof signs.
     pub fn message(&self, ledger_id: &Hash32) -> [u8; MESSAGE_BYTES] {
         let mut out = [0; MESSAGE_BYTES];
         out[..25].copy_from_slice(POSSESSION_PREFIX);

@@ -1,4 +1,4 @@
-//! UPGRADE (format.md section 6): newer rules, and the operators who approve them.
+//! The UPGRADE record, which switches to a new rules version (format.md section 6).
 
 use super::layout::Head;
 use super::limits::RECORD_BYTES;
@@ -7,28 +7,28 @@ use super::record::{RecordView, Records};
 use super::records::Upgrade;
 use super::{Code, Hash32, Key32};
 
-/// What stands before ledger id and version in the signed bytes of an approval.
+/// Domain separator for upgrade approvals.
 const UPGRADE_PREFIX: &[u8] = b"tallystick/rules/v1\0";
 const MAX_APPROVALS: u16 = 16;
 
-/// An operator's consent to newer rules.
+/// An operator's signed approval of an upgrade.
 #[derive(Debug, Clone, Copy)]
 pub struct Approval<'a> {
-    /// Whose it is.
+    /// The operator's public key.
     pub key: &'a Key32,
-    /// Over [`approval_bytes`].
+    /// The operator's signature over [`approval_bytes`].
     pub signature: &'a [u8; 64],
 }
 
-/// What an operator signs to approve a version of the rules.
+/// Returns the message that an operator signs to approve a rules version.
 pub fn approval_bytes(ledger_id: &Hash32, version: u16) -> Vec<u8> {
     [UPGRADE_PREFIX, ledger_id, &version.to_le_bytes()].concat()
 }
 
-/// The version that an UPGRADE names, and its approvals.
+/// Parses an UPGRADE record into its target version and unverified approvals.
 ///
 /// # Errors
-/// The code of stage shape; UNKNOWN_KIND for a head of another kind.
+/// The code of the failed format check, or `UNKNOWN_KIND` if the head is not an UPGRADE.
 pub fn read_upgrade<'a>(
     head: RecordView<'a>,
     conts: &'a [u8],

@@ -1,23 +1,24 @@
-//! Postings as the kernel gathers them: eight bytes each, in the order of the log.
+//! In-memory chunks of history postings, which link accounts to records.
 //!
-//! Accounts stand as slots of the kernel's table, which they keep for ever. Sorting eight-byte
-//! integers costs a few nanoseconds each; ids are looked up once for each account of a chunk.
+//! A posting is 8 bytes and identifies its account by its permanent slot in the kernel's table.
+//! Sorting such integers takes a few nanoseconds each, and each account's ID is looked up only once
+//! per chunk.
 
 use super::pack::{Packer, Page};
 use super::search::Search;
 use crate::format::Id16;
 use crate::kernel::Slot;
 
-/// Most records of a chunk: so many and those of one more block fit the 24 bits of a posting.
+/// Maximum records per chunk. With one more block, offsets still fit in 24 bits.
 pub const MAX_CHUNK_RECORDS: u64 = 1 << 23;
-/// Bits of one pass of the sort: its counters fit a core's first cache.
+/// Bits sorted per radix sort pass, chosen so that the counters fit in L1 cache.
 const DIGIT_BITS: u32 = 11;
-/// Postings that a search looks at in one go.
+/// Number of postings that a search scans between checks of its result limit.
 const PIECE: usize = 16_384;
 const SLOT_SHIFT: u32 = 32;
 const PLACE_SHIFT: u32 = 8;
 
-/// A posting: slot of the account, place of the record (counted from the chunk's first), tag.
+/// Packs an account slot, a record's offset in its chunk and a tag into a `u64`.
 #[inline]
 pub fn posting(slot: Slot, place: u32, tag: u8) -> u64 {
     u64::from(slot) << SLOT_SHIFT | u64::from(place << PLACE_SHIFT | u32::from(tag))
@@ -28,21 +29,21 @@ fn slot_of(posting: u64) -> Slot {
     (posting >> SLOT_SHIFT) as Slot
 }
 
-/// A run of records, and the postings of all accounts that they touched.
+/// The history postings for a contiguous range of sequence numbers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Chunk {
-    /// Sequence number of place 0.
+    /// First sequence number in the chunk.
     pub first_sequence: u64,
-    /// Sequence number behind the last record.
+    /// Sequence number just past the end of the chunk.
     pub end_sequence: u64,
-    /// Whether the chunk ends here; else more will be gathered for it.
+    /// Whether the chunk ends here. If not, more postings will be collected for it.
     pub is_complete: bool,
-    /// In the order of the log. The same account and place may stand there more than once.
+    /// The packed postings in log order. An (account, record) pair may be repeated.
     pub postings: Vec<u64>,
 }
 
 impl Chunk {
-    /// The postings sorted by slot, then as they came.
+    /// Returns the postings sorted by account slot, using a stable radix sort.
     fn sorted(&self) -> Vec<u64> {
         let (mut from, mut to) = (self.postings.clone(), vec![0; self.postings.len()]);
         let highest = self.postings.iter().copied().map(slot_of).max();
@@ -68,7 +69,7 @@ impl Chunk {
         from
     }
 
-    /// The postings by account.
+    /// Groups the postings by account.
     pub fn groups(&self) -> Groups {
         let postings = self.sorted();
         let (mut slots, mut ends) = (Vec::new(), Vec::new());
@@ -84,31 +85,32 @@ impl Chunk {
         }
     }
 
-    /// Adds what a search wants of this chunk to what it has found.
+    /// Adds the matching postings of the account in `slot` to `search`.
     pub fn search(&self, slot: Slot, search: &mut Search) {
         search_postings(&self.postings, self.first_sequence, slot, search);
     }
 }
 
-/// The postings of a chunk by account, in the order of their slots.
+/// A chunk's postings, grouped by account.
 pub struct Groups {
     first_sequence: u64,
     postings: Vec<u64>,
     slots: Vec<Slot>,
-    /// Where in `postings` the group of each slot ends.
+    /// End index in `postings` of each account's group.
     ends: Vec<usize>,
 }
 
 impl Groups {
-    /// The accounts, each once.
+    /// Returns the account slot of each group, in ascending order.
     pub fn slots(&self) -> &[Slot] {
         &self.slots
     }
 
-    /// The pages, given the ids of the accounts in the order of `slots`.
+    /// Encodes the groups as index pages. `ids` has the account ID of each slot.
     pub fn pack(&self, ids: &[Id16]) -> Vec<Page> {
         let number = |id: &Id16| u128::from_be_bytes(*id);
-        // Ids are hashes: their first half nearly always decides, in half the memory.
+        // IDs are hashes, so their first 8 bytes almost always decide the order, in half the
+        // memory.
         let mut accounts: Vec<(u64, u32)> = ids
             .iter()
             .map(|id| (number(id) >> 64) as u64)
@@ -137,7 +139,7 @@ fn place_of(posting: u64) -> u32 {
     posting as u32 >> PLACE_SHIFT
 }
 
-/// Calls with (sequence number, tag) of each place of one account's postings.
+/// Calls `call` once per record with its sequence number and combined tags.
 fn each(postings: &[u64], first_sequence: u64, mut call: impl FnMut(u64, u8)) {
     for same in postings.chunk_by(|a, b| place_of(*a) == place_of(*b)) {
         let tag = same.iter().fold(0, |tag, &posting| tag | posting as u8);
@@ -145,7 +147,7 @@ fn each(postings: &[u64], first_sequence: u64, mut call: impl FnMut(u64, u8)) {
     }
 }
 
-/// Adds what a search wants of gathered postings, place 0 of which is `first_sequence`.
+/// Adds the matching postings of the account in `slot` to `search`.
 pub fn search_postings(postings: &[u64], first_sequence: u64, slot: Slot, search: &mut Search) {
     let before = |sequence: u64| {
         let place = sequence.saturating_sub(first_sequence);
@@ -160,7 +162,7 @@ pub fn search_postings(postings: &[u64], first_sequence: u64, slot: Slot, search
         });
         found
     };
-    // In pieces, so that the first of a busy account's postings are found at once.
+    // Scan in batches, so that a search of a busy account can stop early.
     let (mut start, mut end) = (0, range.len());
     while start < end && !search.is_full() {
         if search.is_newest_first() {
@@ -179,7 +181,7 @@ pub fn search_postings(postings: &[u64], first_sequence: u64, slot: Slot, search
     }
 }
 
-/// Start of a piece of `range[start..end]` that ends at `end`, not between postings of one record.
+/// Returns the start of the last batch in `start..end`, at a record boundary.
 fn piece_start(range: &[u64], start: usize, end: usize) -> usize {
     let Some(from) = end.checked_sub(PIECE).filter(|&from| from > start) else {
         return start;
@@ -188,7 +190,7 @@ fn piece_start(range: &[u64], start: usize, end: usize) -> usize {
     start + range[start..from].partition_point(|&posting| place_of(posting) < place)
 }
 
-/// End of a piece of `range[start..end]` that starts at `start`, likewise.
+/// Returns the end of the first batch in `start..end`, at a record boundary.
 fn piece_end(range: &[u64], start: usize, end: usize) -> usize {
     let to = start + PIECE;
     if to >= end {

@@ -1,13 +1,15 @@
-//! Records out of a block, by sequence number, with what their envelopes say of them.
+//! Extracts individual records from a block by sequence number.
 
 use crate::format::limits::RECORD_BYTES;
 use crate::format::{BlockEnvelope, BlockView};
 
-/// Bytes of one cut: u32 envelope in the block, u32 record in the envelope, u64 first sequence
-/// number of the envelope, envelope id (16), signer (32), record (128).
+/// Size of one extracted record, including its 64 bytes of envelope metadata.
+///
+/// Layout: u32 envelope index in the block, u32 record index in the envelope, u64 first sequence
+/// number of the envelope, envelope ID (16), signer (32), record (128).
 pub const CUT_BYTES: usize = 64 + RECORD_BYTES;
 
-/// What cannot be cut.
+/// The reason why records could not be extracted from a block.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CutError {
     #[error("no block: {0}")]
@@ -18,10 +20,12 @@ pub enum CutError {
     NoConts(u64),
 }
 
-/// `CUT_BYTES` for each of the sequence numbers, in their order.
+/// Returns the records with the given sequence numbers, with envelope metadata.
+///
+/// The output has [`CUT_BYTES`] per sequence number, in the order given.
 ///
 /// # Errors
-/// [`CutError`]
+/// [`CutError`] if the block is malformed or does not contain one of the records.
 pub fn cut_records(block: &[u8], sequences: &[u64]) -> Result<Vec<u8>, CutError> {
     let block = Block::parse(block)?;
     let mut out = Vec::with_capacity(sequences.len() * CUT_BYTES);
@@ -39,11 +43,10 @@ pub fn cut_records(block: &[u8], sequences: &[u64]) -> Result<Vec<u8>, CutError>
     Ok(out)
 }
 
-/// The CONTs behind the records at the sequence numbers, in their order: `RECORD_BYTES` each, as
-/// many as each record's `cont_count` says.
+/// Returns the CONT records that follow the given records, concatenated.
 ///
 /// # Errors
-/// [`CutError`]
+/// [`CutError`] if the block is malformed or does not contain a record or its CONTs.
 pub fn cut_conts(block: &[u8], sequences: &[u64]) -> Result<Vec<u8>, CutError> {
     let block = Block::parse(block)?;
     let mut out = Vec::new();
@@ -61,7 +64,7 @@ pub fn cut_conts(block: &[u8], sequences: &[u64]) -> Result<Vec<u8>, CutError> {
     Ok(out)
 }
 
-/// A block with its envelopes at hand.
+/// A parsed block, indexed for lookup by sequence number.
 struct Block<'a> {
     first: u64,
     record_count: u32,
@@ -79,7 +82,7 @@ impl<'a> Block<'a> {
         })
     }
 
-    /// The envelope that a record is in, and its index in there.
+    /// Returns a record's envelope index and its index within that envelope.
     fn place(&self, sequence: u64) -> Result<(usize, usize), CutError> {
         let place = sequence
             .checked_sub(self.first)

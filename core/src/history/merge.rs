@@ -1,23 +1,23 @@
-//! One run out of several neighbouring ones, in bounded memory.
+//! A streaming k-way merge of sorted runs of history pages.
 //!
-//! The inputs are runs in the order of their sequence numbers, page by page. All of an account's
-//! postings in one input come before those in the next, so merging is putting entries one behind
-//! the other: the smallest account first, of equal ones that of the earlier run.
+//! The inputs are adjacent runs in log order, read one page at a time to bound memory. An account's
+//! postings in one input all precede those in the next, so entries are simply concatenated:
+//! smallest account first, and the earlier run on a tie.
 
 use super::pack::{Packer, Page};
 use super::page::{PageError, PageView};
 use crate::format::Id16;
 
-/// What a merge needs to go on.
+/// The reason why [`Merge::run`] returned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MergeStep {
-    /// The next page of this input, or its end.
+    /// The input with this index needs its next page.
     Feed(usize),
-    /// Nothing; `finish` has the last pages.
+    /// All inputs are exhausted. `finish` returns the last pages.
     Done,
 }
 
-/// A page under way of one input.
+/// The current page of one input and the read position in it.
 #[derive(Default)]
 struct Input {
     page: Vec<u8>,
@@ -25,7 +25,7 @@ struct Input {
 }
 
 impl Input {
-    /// Moves the next entry to `packer`; returns the account of the one behind it on this page.
+    /// Copies the next entry to `packer` and returns the following account, if any.
     fn move_entry(&mut self, packer: &mut Packer) -> Result<Option<Id16>, PageError> {
         let page = PageView::parse(&self.page)?;
         page.each(self.next_entry, |sequence, tag| packer.push(sequence, tag))?;
@@ -35,22 +35,21 @@ impl Input {
     }
 }
 
-/// Account of the next entry of an input, as a number of the same order, and which input: of equal
-/// accounts that of the earlier run comes first.
+/// An input's next account ID and the input's index, which breaks ties.
 type Head = (u128, usize);
 
-/// A merge under way.
+/// Merges several sorted runs of history pages into one.
 pub struct Merge {
     inputs: Vec<Input>,
-    /// Of the inputs that have not ended, but for those that wait for a page.
+    /// The next account of each input that has unread entries.
     heads: Vec<Head>,
-    /// The inputs that wait for a page.
+    /// The inputs that need their next page.
     waiting: Vec<usize>,
     packer: Packer,
 }
 
 impl Merge {
-    /// Of so many runs, the first of which begins at `base`.
+    /// Creates a merge of runs in log order that start at sequence number `base`.
     pub fn new(base: u64, input_count: usize) -> Self {
         Self {
             inputs: (0..input_count).map(|_| Input::default()).collect(),
@@ -60,10 +59,10 @@ impl Merge {
         }
     }
 
-    /// Gives an input its next page, or none once it has ended.
+    /// Supplies the next page of an input, or `None` at the end of that input.
     ///
     /// # Errors
-    /// [`PageError`]
+    /// [`PageError`] if the page is corrupt.
     pub fn feed(&mut self, input: usize, page: Option<Vec<u8>>) -> Result<(), PageError> {
         self.waiting.retain(|&waiting| waiting != input);
         self.heads.retain(|&(_, number)| number != input);
@@ -78,10 +77,10 @@ impl Merge {
         Ok(())
     }
 
-    /// Goes on as far as the pages at hand allow.
+    /// Merges until an input needs another page or all inputs are exhausted.
     ///
     /// # Errors
-    /// [`PageError`]; the merge is then of no more use.
+    /// [`PageError`] if a page is corrupt. The merge cannot continue.
     pub fn run(&mut self) -> Result<MergeStep, PageError> {
         loop {
             if let Some(&waiting) = self.waiting.last() {
@@ -102,12 +101,12 @@ impl Merge {
         }
     }
 
-    /// The pages that are closed, once.
+    /// Removes and returns the output pages completed so far.
     pub fn take_pages(&mut self) -> Vec<Page> {
         self.packer.take_pages()
     }
 
-    /// The last pages.
+    /// Ends the merge and returns the remaining output pages.
     pub fn finish(self) -> Vec<Page> {
         self.packer.finish()
     }

@@ -1,20 +1,19 @@
-//! The history index by account: where an account's records are, as packed postings.
+//! The history index, which finds the records that involve an account.
 //!
-//! A *posting* is (account, sequence number, tag): record `sequence` has to do with the account.
-//! The kernel gathers them while it applies (`kernel/state/gather.rs`), for some hundred thousand
-//! records at a time: a *chunk*. A chunk is packed into a *run* of pages, sorted by account and
-//! then by sequence number; runs of neighbouring chunks are merged into longer ones, so that an
-//! account with few records in a long ledger has them on few pages. Runs are a pure function of the
-//! log and of the size of a chunk.
+//! A *posting* (account, sequence number, tag) says that a record involves an account. The kernel
+//! collects postings as it applies blocks (`kernel/state/gather.rs`), in *chunks* of a few hundred
+//! thousand records. Each chunk is packed into a *run* of pages, sorted by account and then by
+//! sequence number. Adjacent runs are merged, so that a rarely used account spans few pages even in
+//! a long ledger. Runs depend only on the log and the chunk size.
 //!
-//! | file | what |
+//! | file | contents |
 //! |---|---|
-//! | `tag` | what a posting says of its record |
-//! | `chunk` | what the kernel gathered, before it is packed |
-//! | `page`, `pack` | the bytes of a page; pages out of postings in order |
-//! | `merge` | one run out of several |
-//! | `search` | the postings of one account in a range, filtered, from any of these |
-//! | `cut` | records and their CONTs out of a block, by sequence number |
+//! | `tag` | the record kind and status bits of a posting |
+//! | `chunk` | collected postings that are not packed yet |
+//! | `page`, `pack` | the page format and its encoder |
+//! | `merge` | merging runs |
+//! | `search` | filtered range search of one account's postings |
+//! | `extract` | extracting records and their CONTs from a block |
 
 mod chunk;
 mod cut;

@@ -1,30 +1,29 @@
-//! Pages out of postings that come in order.
+//! Encodes sorted history postings as pages.
 //!
-//! A page is closed as soon as its directory and steps have 32 KiB, be it in the middle of an
-//! account, whose entry then goes on on the next page. Where pages end depends on the postings
-//! alone.
+//! A page ends as soon as its directory and entries reach 32 KiB, even in the middle of an account,
+//! which then continues on the next page. Page boundaries depend only on the postings.
 
 use super::page::{put_varint, EACH, ENTRY_BYTES, HEADER_BYTES, UNIFORM, VERSION};
 use crate::format::Id16;
 
-/// Bytes of directory and steps at which a page is closed.
+/// Target size of a page.
 const PAGE_BYTES: usize = 32 * 1024;
 
-/// A page, and the posting it begins with.
+/// An encoded page, keyed by the account and sequence number of its first posting.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Page {
     pub account: Id16,
     pub sequence: u64,
-    /// Postings on it.
+    /// Number of postings on the page.
     pub count: u64,
     pub bytes: Vec<u8>,
 }
 
-/// Makes the pages of one run.
+/// Builds pages from postings sorted by account and then by sequence number.
 pub struct Packer {
     base: u64,
     account: Id16,
-    /// Of the posting before on this page and of this account.
+    /// The previous sequence number, for delta encoding.
     last: u64,
     count: u64,
     first_tag: u8,
@@ -33,14 +32,14 @@ pub struct Packer {
     tags: Vec<u8>,
     directory: Vec<u8>,
     bodies: Vec<u8>,
-    /// What the page under way begins with.
+    /// Account and sequence number of the current page's first posting.
     begins: Option<(Id16, u64)>,
     page_count: u64,
     pages: Vec<Page>,
 }
 
 impl Packer {
-    /// No sequence number will be below `base`.
+    /// Creates a packer for postings with sequence numbers of at least `base`.
     pub fn new(base: u64) -> Self {
         Self {
             base,
@@ -59,7 +58,7 @@ impl Packer {
         }
     }
 
-    /// What is pushed from now on is of this account, not below the one before.
+    /// Sets the account for the following postings. Accounts must not decrease.
     pub fn begin(&mut self, account: Id16) {
         if account != self.account {
             self.end_entry();
@@ -67,7 +66,7 @@ impl Packer {
         }
     }
 
-    /// Adds a posting of the account; sequence numbers ascend.
+    /// Appends a posting for the current account. Sequence numbers must increase.
     #[inline]
     pub fn push(&mut self, sequence: u64, tag: u8) {
         if self.count == 0 {
@@ -91,7 +90,7 @@ impl Packer {
             return;
         }
         self.directory.extend_from_slice(&self.account);
-        // Pages stay far below 4 GiB: a posting adds at most eleven bytes to one below 32 KiB.
+        // The cast is safe: a page ends at most eleven bytes past 32 KiB.
         self.directory
             .extend_from_slice(&(self.bodies.len() as u32).to_le_bytes());
         put_varint(&mut self.bodies, self.count);
@@ -137,12 +136,12 @@ impl Packer {
         });
     }
 
-    /// The pages that are closed, once.
+    /// Removes and returns the pages completed so far.
     pub fn take_pages(&mut self) -> Vec<Page> {
         std::mem::take(&mut self.pages)
     }
 
-    /// The last pages.
+    /// Completes the last page and returns all pages not yet taken.
     pub fn finish(mut self) -> Vec<Page> {
         self.end_page();
         self.pages

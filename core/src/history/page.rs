@@ -1,20 +1,20 @@
-//! A page: postings of some accounts, ascending by account, then by sequence number.
+//! The binary format of a history index page.
 //!
-//! All integers little-endian:
+//! Postings are sorted by account and then by sequence number. Integers are little-endian.
 //!
 //! | offset | size | field |
 //! |---|---|---|
 //! | 0 | 2 | version = 1 |
 //! | 2 | 2 | reserved |
 //! | 4 | 4 | entry count n, at least 1 |
-//! | 8 | 8 | base: no sequence number on the page is below it |
+//! | 8 | 8 | base: a lower bound on the page's sequence numbers |
 //! | 16 | 20 × n | directory: account (16), u32 offset of its body from the start of the page |
-//! | … | … | bodies, back to back, the last one up to the end of the page |
+//! | … | … | the bodies, concatenated up to the end of the page |
 //!
-//! Body: varint count (at least 1); one byte 0 and the tag of all, or one byte 1; varint of the
-//! first sequence number less the base, then varints of each step to the next one (at least 1);
-//! with a 1, as many bytes of tags. Varints are LEB128. A page is the node's own bytes, but disks
-//! rot: nothing here trusts an offset or a count.
+//! A body has a posting count (varint, at least 1); then either byte 0 and one tag shared by all
+//! postings, or byte 1; then delta-encoded sequence numbers (varints, starting from the base, later
+//! deltas at least 1); then, after byte 1, one tag per posting. Varints are LEB128. Disks can
+//! corrupt data, so every offset and count is validated.
 
 use crate::format::{id16_at, u16_at, u32_at, u64_at, Id16};
 
@@ -24,12 +24,12 @@ pub const ENTRY_BYTES: usize = 20;
 pub const UNIFORM: u8 = 0;
 pub const EACH: u8 = 1;
 
-/// A page that is none.
+/// The reason why a history page is corrupt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a page of the history index is damaged: {0}")]
 pub struct PageError(pub &'static str);
 
-/// Appends a LEB128 varint.
+/// Appends `value` as an unsigned LEB128 varint.
 #[inline]
 pub fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     while value >= 0x80 {
@@ -58,7 +58,7 @@ fn take_varint(bytes: &mut &[u8]) -> Result<u64, PageError> {
     }
 }
 
-/// A page whose header and directory were checked.
+/// A zero-copy view of a history page.
 #[derive(Debug, Clone, Copy)]
 pub struct PageView<'a> {
     bytes: &'a [u8],
@@ -66,8 +66,10 @@ pub struct PageView<'a> {
 }
 
 impl<'a> PageView<'a> {
+    /// Validates a page's header and directory size. Entries are checked when read.
+    ///
     /// # Errors
-    /// [`PageError`]
+    /// [`PageError`] if the header or the directory size is invalid.
     pub fn parse(bytes: &'a [u8]) -> Result<Self, PageError> {
         if bytes.len() < HEADER_BYTES {
             return Err(PageError("shorter than its header"));
@@ -84,7 +86,7 @@ impl<'a> PageView<'a> {
         }
     }
 
-    /// Number of accounts.
+    /// Returns the number of entries (one per account) on the page.
     pub fn count(self) -> usize {
         self.count
     }
@@ -93,13 +95,13 @@ impl<'a> PageView<'a> {
         u64_at(self.bytes, 8)
     }
 
-    /// The account of entry `index`, below `count`.
+    /// Returns the account of entry `index`.
     #[inline]
     pub fn account(self, index: usize) -> Id16 {
         id16_at(self.bytes, HEADER_BYTES + index * ENTRY_BYTES)
     }
 
-    /// The entry of an account, if it has one here.
+    /// Returns the index of the account's entry, if the page has one.
     pub fn find(self, account: &Id16) -> Option<usize> {
         let (mut low, mut high) = (0, self.count);
         while low < high {
@@ -120,10 +122,10 @@ impl<'a> PageView<'a> {
         u32_at(self.bytes, HEADER_BYTES + index * ENTRY_BYTES + 16) as usize
     }
 
-    /// Calls with (sequence number, tag) of each posting of entry `index`, ascending.
+    /// Calls `call` with the sequence number and tag of each posting in an entry.
     ///
     /// # Errors
-    /// [`PageError`]; some calls may have been made.
+    /// [`PageError`] if the entry is corrupt. `call` may already have been called.
     pub fn each(self, index: usize, mut call: impl FnMut(u64, u8)) -> Result<(), PageError> {
         let body = self.bytes.get(self.offset(index)..self.offset(index + 1));
         let mut body = body.ok_or(PageError("an entry leaves the page"))?;

@@ -1,4 +1,4 @@
-//! Python face of the history index; documented in `_history.pyi`.
+//! Python bindings for the history index, documented in `_history.pyi`.
 
 use parking_lot::Mutex;
 use pyo3::create_exception;
@@ -12,7 +12,7 @@ use crate::format::u64_at;
 
 create_exception!(tallystick_core, HistoryPageError, PyValueError);
 
-/// Bytes of a set of tags: one bit each.
+/// Size of a tag set: one bit for each of the 256 tags.
 const TAG_SET_BYTES: usize = 32;
 
 impl From<PageError> for PyErr {
@@ -21,10 +21,10 @@ impl From<PageError> for PyErr {
     }
 }
 
-/// `(account ‖ u64 BE sequence number, page, postings on it)` for each page.
+/// Pages as `(key, page, posting count)` tuples.
 pub type KeyedPages<'py> = Vec<(Bound<'py, PyBytes>, Bound<'py, PyBytes>, u64)>;
 
-/// Pages for Python.
+/// Converts pages to Python tuples, each with its 24-byte key.
 pub fn keyed_pages<'py>(py: Python<'py>, pages: &[Page]) -> KeyedPages<'py> {
     let keyed = pages.iter().map(|page| {
         let key = [&page.account[..], &page.sequence.to_be_bytes()].concat();
@@ -90,7 +90,7 @@ pub struct PySearch {
 impl PySearch {
     #[new]
     #[pyo3(signature = (account, low, high, *, newest_first, limit, always, if_listed, listed))]
-    #[allow(clippy::too_many_arguments)] // one for each thing that a search is made of
+    #[allow(clippy::too_many_arguments)] // One argument per search parameter.
     fn new(
         account: PyBackedBytes,
         low: u64,
@@ -164,7 +164,7 @@ impl PySearch {
     }
 }
 
-/// A merge, or nothing once it has finished.
+/// A history merge. `inner` is `None` once the merge has finished.
 #[pyclass(name = "HistoryMerge", module = "tallystick_core", frozen)]
 pub struct PyMerge {
     inner: Mutex<Option<Merge>>,
@@ -250,7 +250,7 @@ fn history_tag_of_kind(kind: u16) -> u8 {
     super::tag::of_kind(kind)
 }
 
-/// Adds this module's classes and functions to the extension module.
+/// Adds the history bindings to the Python module.
 pub fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
     m.add("HistoryPageError", m.py().get_type::<HistoryPageError>())?;
     m.add_class::<PyChunk>()?;

@@ -1,26 +1,26 @@
-//! A search for postings of one account, which goes from source to source.
+//! Searches for one account's history postings.
 //!
-//! Sources (what the kernel gathered, chunks, pages) cover ranges of sequence numbers that do not
-//! overlap. They are searched in the order of the search, and the caller narrows the range as it
-//! goes, so nothing is found twice even if a chunk moves from one source to the next meanwhile.
+//! The sources (the kernel's in-memory postings, chunks and pages) cover disjoint ranges of
+//! sequence numbers. The caller visits them in search order and narrows the range as it goes. No
+//! posting is found twice, even if a chunk moves to another source during the search.
 
 use super::page::{PageError, PageView};
 use super::tag;
 use crate::format::Id16;
 
-/// Which postings are wanted.
+/// A filter that selects postings by tag and sequence number.
 #[derive(Debug, Clone)]
 pub struct Accept {
-    /// By tag: wanted whatever their sequence number.
+    /// The tags that always match.
     pub always: [bool; 256],
-    /// By tag: wanted if their sequence number is one of `listed`.
+    /// The tags that match only if the sequence number is in `listed`.
     pub if_listed: [bool; 256],
-    /// Ascending.
+    /// Sequence numbers, in ascending order.
     pub listed: Vec<u64>,
 }
 
 impl Accept {
-    /// Every posting.
+    /// Returns a filter that matches every posting.
     pub fn all() -> Self {
         Self {
             always: [true; 256],
@@ -36,7 +36,7 @@ impl Accept {
     }
 }
 
-/// A search under way, with what it has found so far.
+/// A query for one account's postings, and the results found so far.
 #[derive(Debug, Clone)]
 pub struct Search {
     account: Id16,
@@ -45,13 +45,13 @@ pub struct Search {
     newest_first: bool,
     limit: usize,
     accept: Accept,
-    /// In the order of the search.
+    /// Sequence numbers of the matches, in search order.
     pub sequences: Vec<u64>,
     pub tags: Vec<u8>,
 }
 
 impl Search {
-    /// For postings with `low <= sequence < high`; ends after `limit` of them.
+    /// Creates a search for up to `limit` postings in `low..high`.
     pub fn new(
         account: Id16,
         (low, high): (u64, u64),
@@ -87,18 +87,18 @@ impl Search {
         self.newest_first
     }
 
-    /// Whether enough was found: sources that come later are not to be searched.
+    /// Returns whether the search has reached its result limit.
     pub fn is_full(&self) -> bool {
         self.sequences.len() >= self.limit
     }
 
-    /// Looks only at sequence numbers in both ranges from now on.
+    /// Intersects the search range with `low..high`.
     pub fn narrow(&mut self, low: u64, high: u64) {
         self.low = self.low.max(low);
         self.high = self.high.min(high);
     }
 
-    /// Adds a posting if it is wanted and there is room. The tag `0` is no posting's.
+    /// Adds a posting to the results if it matches and the limit is not reached.
     #[inline]
     pub fn add(&mut self, sequence: u64, tag: u8) {
         debug_assert_ne!(tag & (tag::KIND_MASK | tag::SWEPT), 0);
@@ -109,10 +109,10 @@ impl Search {
         }
     }
 
-    /// Searches one page.
+    /// Adds the matches found in a page.
     ///
     /// # Errors
-    /// [`PageError`]
+    /// [`PageError`] if the page is corrupt.
     pub fn page(&mut self, page: &[u8]) -> Result<(), PageError> {
         let page = PageView::parse(page)?;
         let Some(entry) = page.find(&self.account) else {

@@ -1,4 +1,4 @@
-//! Packing, merging and searching against plain lists.
+//! Tests for packing, merging and searching history pages.
 
 use std::collections::BTreeMap;
 
@@ -10,20 +10,20 @@ use crate::kernel::Slot;
 
 const FIRST: u64 = 1_000_000;
 
-/// What a run holds: (account, sequence number) and tag.
+/// The expected tag for each (account, sequence number).
 type Postings = BTreeMap<(Id16, u64), u8>;
 
 fn id_of(slot: Slot) -> Id16 {
-    // Another order than that of the slots.
+    // Scramble the IDs so that they sort differently from the slots.
     (u128::from(slot).wrapping_mul(0x9E37_79B9_7F4A_7C15_F39C_0C9D_4B2E_1A87)).to_be_bytes()
 }
 
-/// A chunk of `(slot, step to the next record, tag)`.
+/// Builds a chunk and its expected postings from (slot, offset delta, tag) steps.
 fn chunk(first_sequence: u64, steps: &[(Slot, u32, u8)]) -> (Chunk, Postings) {
     let (mut place, mut expected) = (0, Postings::new());
     let mut postings = Vec::new();
     for &(slot, step, tag) in steps {
-        // A posting has 24 bits for its place.
+        // A posting's record offset has 24 bits.
         place = (place + step).min((1 << 24) - 1);
         postings.push(posting(slot, place, tag));
         *expected
@@ -66,7 +66,7 @@ fn read(pages: &[Page]) -> Postings {
     found
 }
 
-/// All that a search finds in these pages, one after the other in its order.
+/// Searches all pages in the order that the search requires.
 fn search_pages(pages: &[Page], search: &mut Search) {
     let mut pages: Vec<&Page> = pages.iter().collect();
     if search.is_newest_first() {
@@ -116,7 +116,7 @@ proptest! {
         }
         let merged = merge(&runs, FIRST);
         prop_assert_eq!(read(&merged), all.clone());
-        // The bytes depend on the postings alone, not on what they were merged from.
+        // The bytes depend only on the postings, not on the runs that were merged.
         let mut packer = Packer::new(FIRST);
         for (&(account, sequence), &tag) in &all {
             packer.begin(account);
@@ -165,7 +165,7 @@ proptest! {
     fn no_bytes_make_a_page_panic(mut bytes in prop::collection::vec(any::<u8>(), 0..400)) {
         let mut search = Search::new([7; 16], (0, u64::MAX), true, 10, Accept::all());
         let _ = search.page(&bytes);
-        // The same with a header that fits, so that the bodies are reached.
+        // Repeat with a valid header, so that the entry bodies are parsed.
         if bytes.len() > 40 {
             bytes[..8].copy_from_slice(&[1, 0, 0, 0, 1, 0, 0, 0]);
             bytes[16..32].copy_from_slice(&[7; 16]);

@@ -1,22 +1,22 @@
-//! The deterministic kernel: `(state, block) -> (state, results, effects, leaves)`.
+//! The kernel: the ledger's deterministic state machine.
 //!
-//! The rules are those of `semantics.md`, in its order; the bytes are those of
-//! `format.md`. The executable specification in `ledger/tallystick_ledger/spec` is the same
-//! in plain Python, and tests bind the two. Nothing here knows a clock, chance, a thread or I/O.
+//! It computes `(state, block) -> (state, results, effects, leaves)` without clocks, randomness,
+//! threads or I/O. The rules follow `semantics.md`, in the same order, and the encodings follow
+//! `format.md`. Tests compare it with the Python specification in `ledger/tallystick_ledger/spec`.
 //!
-//! Each folder imports only from those above it, and no files import each other in a circle
+//! Each folder imports only from those listed above it, and there are no import cycles
 //! (`tests/project/test_kernel_imports.py`).
 //!
-//! | folder | what | begin with |
+//! | folder | contents | start with |
 //! |---|---|---|
-//! | `rows` | rows, and the tables that hold them | `table`, `account`, `hold` |
-//! | `state` | the state, all changes of it, and what must hold of it | `tables`, `journal` |
-//! | `codec` | rows as bytes and back, and the digest | `encode`, `decode` |
-//! | `rules` | a block, an envelope, a record; one function for each kind | `apply`, `dispatch` |
-//! | `read` | reads, histories, checkpoints, and the Python faces | `rows`, `checkpoint` |
+//! | `rows` | row types and their containers | `table`, `account`, `hold` |
+//! | `state` | the state, its mutations and its invariants | `tables`, `journal` |
+//! | `codec` | row encoding and the state digest | `encode`, `decode` |
+//! | `rules` | execution of blocks, envelopes and each record kind | `apply`, `dispatch` |
+//! | `read` | queries, history, snapshots and Python bindings | `rows`, `checkpoint` |
 //!
-//! A refused record or block is a value. A broken invariant is a panic: it means that this node
-//! can no longer say what the ledger says, and the only honest reaction is to stop.
+//! A rejected record or block is an ordinary return value. A violated invariant panics, because the
+//! node's state can no longer be trusted.
 
 mod codec;
 mod read;

@@ -1,26 +1,26 @@
-//! Which decoded messages reach the Raft core: the checks that need the node's state.
+//! Validates incoming Raft messages against the node's state before raft-rs sees them.
 //!
-//! The core was written for peers that follow the protocol and stops the process (panics) or
-//! believes what it is told when one does not. A node must not be crashed or deceived by a frame,
-//! so everything that an honest peer cannot send is refused here, before the core sees it:
+//! raft-rs assumes that peers follow the protocol, and panics or trusts them if they do not. No
+//! frame may crash or deceive a node, so anything that a correct peer cannot send is rejected here:
 //!
 //! 1. The frame is addressed to this node, and its `from` is the authenticated sender.
-//! 2. One leader per term: a second one is evidence, not an instruction.
-//! 3. Nothing contradicts what is committed: log matching and leader completeness (Raft §5.4).
-//! 4. A heartbeat's commit index is inside the log (it is at most what this node acknowledged).
-//! 5. An acknowledgement is inside the leader's log.
-//! 6. A vote was asked for: the request and the entries below it have been durable.
+//! 2. There is one leader per term. A second one is reported, not followed.
+//! 3. Nothing contradicts committed entries (log matching and leader completeness, Raft §5.4).
+//! 4. A heartbeat's commit index is within the log, as it cannot exceed what this node
+//!    acknowledged.
+//! 5. An acknowledged index is within the leader's log.
+//! 6. A granted vote was requested, so the request and the log before it are already durable.
 //!
-//! What an honest peer can send but has lost its meaning on the way (a late answer, a ReadIndex to
-//! a former leader) is ignored, not refused: a refusal is counted against the peer.
+//! Stale messages from a correct peer (a late response, a ReadIndex sent to a former leader) are
+//! ignored instead, because rejections are counted against the peer.
 //!
-//! **Who may ask is not decided here.** A node that was away does not know who joined meanwhile. It
-//! learns that only from such a node, and the ledger may need its vote for one. So requests count
-//! whoever sends them; the links let in only nodes of this ledger. An answer has to come from a
-//! member, because nobody else was asked.
+//! **Requests are not checked against the membership.** A node that was unreachable may not know
+//! about new members. It can learn of them only from such a member, which may also need its vote.
+//! The transport admits only nodes of this ledger. Responses must come from members, because
+//! requests are sent only to them.
 //!
-//! Rejections are also normalised: the scan for the conflicting term that raft makes entry by
-//! entry is done by term runs, so that no frame costs time proportional to the log.
+//! Append rejections are also normalized. raft-rs scans for the conflicting term entry by entry, so
+//! the scan is done here by term runs, and no frame costs time proportional to the log.
 
 use raft::eraftpb::{Message, MessageType};
 use raft::{Raft, StateRole};
@@ -30,12 +30,12 @@ use super::limits::{MAX_PENDING_READS, MAX_TERM_JUMP};
 use super::reads;
 use super::store::LogStore;
 
-/// What to do with a message.
+/// What to do with a valid message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// Give it to the core.
+    /// Pass the message to raft-rs.
     Step,
-    /// Drop it: honest, but too late or in the wrong place.
+    /// Drop the message silently.
     Ignore,
 }
 
@@ -45,13 +45,14 @@ fn refuse(reason: &'static str, detail: impl Into<String>) -> Admission {
     Err(FrameError::new(reason, detail))
 }
 
-/// Decides about a message from the authenticated peer `sender`.
+/// Decides whether to process a message from `sender`. May adjust its rejection hint.
 ///
-/// `vote_durable` says that this node's term and vote have reached the disk.
+/// `sender` is the authenticated peer. `vote_durable` is whether this node's term and vote are on
+/// disk.
 ///
 /// # Errors
 ///
-/// [`FrameError`] if no honest peer would have sent the message.
+/// [`FrameError`] if a correct peer would never send the message.
 pub fn admit(
     raft: &Raft<LogStore>,
     sender: u64,
@@ -67,7 +68,7 @@ pub fn admit(
         return refuse("term_jump", format!("{} to {}", raft.term, message.term));
     }
     if kind != MsgReadIndex && message.term < raft.term {
-        return Ok(Verdict::Step); // raft drops it, or tells the sender of the newer term
+        return Ok(Verdict::Step); // raft-rs drops it or replies with the newer term.
     }
     match kind {
         MsgAppend => {
@@ -143,7 +144,7 @@ fn check_only_leader(raft: &Raft<LogStore>, message: &Message) -> Admission {
     Ok(Verdict::Step)
 }
 
-/// The leader's log contains every committed entry, with its term.
+/// Checks that an append does not conflict with committed entries.
 fn check_committed(raft: &Raft<LogStore>, message: &Message) -> Admission {
     let log = &raft.raft_log;
     let (commit, commit_term) = log.commit_info();
@@ -182,13 +183,13 @@ fn admit_append_response(raft: &Raft<LogStore>, message: &mut Message) -> Admiss
     }
     let matched = raft.prs().get(message.from).map_or(0, |peer| peer.matched);
     if message.index <= matched {
-        // A late rejection. raft 0.7 would move `next` back below `matched` for it.
+        // A stale rejection. raft-rs 0.7 would move `next` back below `matched`.
         return Ok(Verdict::Ignore);
     }
     if message.log_term > 0 {
         let store = raft.store();
         message.reject_hint = store.conflict_hint(message.reject_hint, message.log_term);
-        message.log_term = 0; // the scan is done
+        message.log_term = 0; // Makes raft-rs skip its own scan.
     }
     message.reject_hint = message.reject_hint.max(matched);
     Ok(Verdict::Step)
@@ -197,7 +198,7 @@ fn admit_append_response(raft: &Raft<LogStore>, message: &mut Message) -> Admiss
 fn admit_vote(raft: &Raft<LogStore>, vote_durable: bool, message: &Message) -> Admission {
     let pre_vote = message.get_msg_type() == MessageType::MsgRequestPreVoteResponse;
     if pre_vote {
-        // A granted pre-vote carries the term that was asked for; a rejection the voter's own.
+        // A granted pre-vote carries the requested term, and a rejection the voter's own term.
         let asked = raft.state == StateRole::PreCandidate && message.term == raft.term + 1;
         return Ok(step_if(message.reject || asked));
     }

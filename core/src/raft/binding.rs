@@ -1,10 +1,9 @@
-//! The Python face of the engine: `RaftCore` and `FrameInfo`.
+//! The Python classes `RaftCore` and `FrameInfo`.
 //!
-//! Payloads are Python `bytes` on both sides. A payload that came from Python is used in place
-//! (`Bytes::from_owner`) and the same object is handed out again, for writing and for applying.
-//! One that came in a frame is copied once into a `bytes` object, when it is first handed out; the
-//! in-memory log then uses that object too, and the frame is freed. Documentation for users is in
-//! `_core.pyi`.
+//! Payloads are Python `bytes` objects. One that comes from Python is used in place
+//! (`Bytes::from_owner`), and the same object is returned for persisting and applying. One that
+//! arrives in a frame is copied into a `bytes` object on first use. The in-memory log then shares
+//! that object, and the frame is freed. See `_core.pyi` for the API documentation.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,12 +21,12 @@ use super::views::{frame_error, refused, PyPeerProgress, PyReady, PyStatus, Raft
 
 type PyEntry<'py> = (u64, u64, Bound<'py, PyBytes>);
 
-/// The payload of a Python object, used in place.
+/// Wraps a Python `bytes` object as `Bytes` without copying it.
 fn borrowed(object: &Bound<'_, PyBytes>) -> Bytes {
     Bytes::from_owner(PyBackedBytes::from(object.clone()))
 }
 
-/// Whether `data` is the memory of `object`, and not merely equal to it.
+/// Returns whether `data` points to exactly the buffer of `object`.
 fn is_memory_of(data: &Bytes, object: &Bound<'_, PyBytes>) -> bool {
     let memory = object.as_bytes();
     std::ptr::eq(data.as_ptr(), memory.as_ptr()) && data.len() == memory.len()
@@ -44,7 +43,7 @@ fn entries_from(rows: &[PyEntry<'_>]) -> Vec<Entry> {
         .collect()
 }
 
-/// A parsed frame.
+/// A parsed Raft message.
 #[pyclass(name = "FrameInfo", module = "tallystick_core")]
 pub struct PyFrame {
     message: Message,
@@ -108,7 +107,7 @@ impl PyFrame {
         self.appended().len()
     }
 
-    /// (index, term, entry type, payload); the payload objects are made once and then reused.
+    /// Returns (index, term, entry type, payload) tuples, copying each payload only once.
     #[getter]
     fn entries<'py>(&mut self, py: Python<'py>) -> PyResult<Bound<'py, PyList>> {
         if self.payloads.is_none() {
@@ -136,7 +135,7 @@ impl PyFrame {
         }
     }
 
-    /// The message, its payloads in the memory of the objects that Python has already seen.
+    /// Returns the message, sharing any payload objects that Python has already seen.
     fn to_message(&self, py: Python<'_>) -> Message {
         let mut message = self.message.clone();
         let payloads = self.payloads.as_deref().unwrap_or_default();
@@ -147,19 +146,21 @@ impl PyFrame {
     }
 }
 
-/// What `step` takes: the bytes of a frame, or one that was parsed before.
+/// The argument of `step`: a parsed frame or raw bytes.
 #[derive(FromPyObject)]
 enum FrameArgument<'py> {
     Parsed(PyRef<'py, PyFrame>),
     Raw(Bound<'py, PyBytes>),
 }
 
-/// The Raft core of one node.
+/// A sans-I/O Raft node.
 #[pyclass(name = "RaftCore", module = "tallystick_core")]
 pub struct PyRaftCore {
     engine: RaftEngine,
-    /// The `bytes` object of each entry in memory, where one exists. Valid for an entry only if
-    /// the entry's data is the object's memory: an index may have been overwritten.
+    /// The Python object behind each cached entry's payload, by log index, to avoid copies.
+    ///
+    /// An index may have been overwritten, so an object is valid only if the entry points to its
+    /// buffer.
     payloads: BTreeMap<u64, Py<PyBytes>>,
 }
 
@@ -188,7 +189,7 @@ impl PyRaftCore {
         PyList::new(py, rows)
     }
 
-    /// Remembers the objects of a stepped frame whose entries are now in the log.
+    /// Keeps the frame's payload objects for the entries that are in the unapplied log.
     fn adopt(&mut self, py: Python<'_>, frame: &PyFrame) {
         let log = &self.engine.raft().raft_log;
         let kept = log.applied + 1..=log.last_index();
@@ -228,7 +229,7 @@ impl PyRaftCore {
         tail, election_tick, heartbeat_tick, max_inflight_msgs, max_size_per_msg,
         max_uncommitted_bytes, cache_bytes = 33_554_432, seed = 0, nonce = 0
     ))]
-    #[allow(clippy::too_many_arguments)] // keyword arguments in Python
+    #[allow(clippy::too_many_arguments)] // They are keyword arguments in Python.
     fn new(
         py: Python<'_>,
         id: u64,
@@ -467,7 +468,7 @@ impl PyRaftCore {
     }
 }
 
-/// Adds the core, the frames and their limits.
+/// Adds the classes and the Raft size limits to the Python module.
 pub fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
     m.add_class::<PyRaftCore>()?;
     m.add_class::<PyFrame>()?;

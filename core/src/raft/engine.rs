@@ -1,26 +1,24 @@
-//! The Raft core of one node: messages in, [`Ready`] work out. No I/O, no clock, no randomness.
+//! A deterministic, sans-I/O Raft node built on raft-rs.
 //!
-//! The caller's loop is: feed (`tick`, `step`, `propose`, `read_index`, `fetched`), then take
-//! [`RaftEngine::ready`] until there is none, then [`RaftEngine::take_wants`]. For each Ready it
+//! The caller provides input (`tick`, `step`, `propose`, `read_index`, `fetched`), calls
+//! [`RaftEngine::ready`] until it returns `None`, then calls [`RaftEngine::take_wants`]. For each
+//! [`Ready`]:
 //!
-//! 1. sends `messages_now` at once (a leader replicates while its own disk still writes, Raft
-//!    thesis §10.2.1);
-//! 2. queues entries and hard state for the disk, in order of `number`;
-//! 3. after the sync that covers it calls `on_persist(number)` and only then sends
-//!    `messages_after_persist` (votes and acknowledgements promise durability);
-//! 4. applies `committed` in order and reports `advance_apply`.
+//! 1. Send `messages_now` immediately. A leader replicates in parallel with its own disk write
+//!    (Raft thesis §10.2.1).
+//! 2. Queue the entries and hard state for writing, in order of `number`.
+//! 3. After they are synced, call `on_persist(number)` and only then send `messages_after_persist`.
+//!    Votes and acknowledgements promise durability.
+//! 4. Apply `committed` in order and call `advance_apply`.
 //!
-//! `ready` moves the entries to the in-memory tail and tells raft so (`advance_append_async`),
-//! so any number of Readies may wait for the disk at the same time.
+//! `ready` moves the entries to the in-memory tail (`advance_append_async`), so any number of
+//! Readies can wait for the disk at once. If a later write overwrites an earlier one,
+//! [`super::writes`] decides what `on_persist` may report.
 //!
-//! When a later write replaces what an earlier one wrote, [`super::writes`] decides what
-//! `on_persist` may report.
+//! **Election timeouts** are drawn from the caller's seed at each term or role change, replacing
+//! raft-rs's random ones, so the same inputs always give the same run.
 //!
-//! **Election timeouts** are drawn from a generator seeded by the caller, once per change of term
-//! or role, over raft's own random ones: two runs with the same inputs are the same.
-//!
-//! **Panics** mean a broken invariant (a lost disk, a bug). The state is then unknown: the process
-//! must exit.
+//! **Panics** indicate a violated invariant (a lost disk or a bug). The process must then exit.
 
 use bytes::Bytes;
 use raft::eraftpb::{ConfState, Entry, HardState, Message, MessageType};
@@ -35,34 +33,34 @@ use super::setup::{invalid, Refusal, Setup};
 use super::store::LogStore;
 use super::writes::Writes;
 
-/// One batch of work. See the module's description for the order of its parts.
+/// A batch of Raft output: state to persist, messages to send, entries to apply.
 #[derive(Debug)]
 pub struct Ready {
-    /// Numbers rise by one; `on_persist` takes them.
+    /// Consecutive batch number, to pass to [`RaftEngine::on_persist`].
     pub number: u64,
-    /// Whether the write needs a sync before `on_persist`. False for a mere commit index: that is
-    /// not worth a write of its own and goes along with the next one.
+    /// Whether the batch must be fsynced before it counts as persisted.
+    ///
+    /// False if only the commit index changed, which can be saved with the next write.
     pub must_sync: bool,
-    /// Term, vote and commit index, if any of them changed.
+    /// The term, vote and commit index, if any of them changed.
     pub hard_state: Option<HardState>,
-    /// Entries to write. If the first index is not above the last one handed out before, the log
-    /// from there on is to be deleted in the same write.
+    /// Entries to append to the log.
     pub entries: Vec<Entry>,
-    /// First index of a void suffix that `entries` replace, if there is one.
+    /// If set, delete the log from this index before appending.
     pub truncate_from: Option<u64>,
-    /// Messages that may leave at once.
+    /// Messages that can be sent before the batch is persisted.
     pub messages_now: Vec<Message>,
-    /// Messages that must wait for `on_persist(number)`.
+    /// Messages to send only after the batch is persisted.
     pub messages_after_persist: Vec<Message>,
-    /// Entries to apply, in order, each exactly once per run of the process.
+    /// Committed entries to apply in order. Each is returned once per process run.
     pub committed: Vec<Entry>,
-    /// (index, context) of reads: answer once `index` is applied.
+    /// (index, context) of each read that can be served once `index` is applied.
     pub read_states: Vec<(u64, Bytes)>,
-    /// (leader, role) if either changed.
+    /// (leader or 0, role), if either changed.
     pub soft_state: Option<(u64, StateRole)>,
 }
 
-/// The core. See the module's description.
+/// One node's Raft state machine.
 pub struct RaftEngine {
     pub(super) raw: RawNode<LogStore>,
     reads: ReadContexts,
@@ -70,7 +68,7 @@ pub struct RaftEngine {
     writes: Writes,
     ready_number: u64,
     persisted_number: u64,
-    /// Number of the last Ready with a new term or vote, and these two.
+    /// Number of the last `Ready` that changed the term or vote.
     vote_number: u64,
     vote_handed_out: (u64, u64),
     commit_handed_out: u64,
@@ -80,7 +78,7 @@ pub struct RaftEngine {
     drawn_for: (u64, StateRole),
 }
 
-/// SplitMix64: one well-mixed word per input (Steele, Lea and Flood, OOPSLA 2014).
+/// The SplitMix64 mixing function (Steele, Lea and Flood, OOPSLA 2014).
 fn mix(mut word: u64) -> u64 {
     word = word.wrapping_add(0x9e37_79b9_7f4a_7c15);
     word = (word ^ (word >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -89,11 +87,11 @@ fn mix(mut word: u64) -> u64 {
 }
 
 impl RaftEngine {
-    /// Starts a core from what the disk holds.
+    /// Creates a node from its persisted state and settings.
     ///
     /// # Errors
     ///
-    /// [`Refusal::Invalid`] if the parts of `setup` contradict each other.
+    /// [`Refusal::Invalid`] if `setup` is inconsistent.
     pub fn new(setup: Setup) -> Result<Self, Refusal> {
         setup.check()?;
         let config = setup.config();
@@ -141,7 +139,9 @@ impl RaftEngine {
         self.raw.raft.set_randomized_election_timeout(base + extra);
     }
 
-    /// To be called after everything that may have changed term or role.
+    /// After a term or role change, redraws the timeout and drops a non-leader's fetches.
+    ///
+    /// Call this after anything that may change the term or role.
     pub(super) fn settle(&mut self) {
         if self.drawn_for != (self.raw.raft.term, self.raw.raft.state) {
             self.draw_timeout();
@@ -151,9 +151,10 @@ impl RaftEngine {
         }
     }
 
-    /// Whether an election may start here now. A learner's would be refused by all others; raft
-    /// itself asks that of the clock only. A lone voter elects itself in one call, and raft wants
-    /// its log to be durable by then.
+    /// Returns whether this node may start an election now.
+    ///
+    /// A learner may not, but raft-rs checks that only on a timeout. A single voter elects itself
+    /// in one call, and raft-rs requires its log to be durable by then.
     fn may_campaign(&self) -> bool {
         let raft = &self.raw.raft;
         let durable = raft.raft_log.persisted == raft.raft_log.last_index();
@@ -165,25 +166,25 @@ impl RaftEngine {
             && self.vote_number <= self.persisted_number
     }
 
-    /// One tick of the logical clock.
+    /// Advances the election and heartbeat timers by one tick.
     pub fn tick(&mut self) {
         if self.is_leader() || self.may_campaign() {
             self.raw.tick();
             self.settle();
         } else {
-            // Time passes all the same: the lease of a silent leader must run out here, or this
-            // node would never vote for its successor.
+            // Time must still advance, so that a silent leader's lease expires. Otherwise this node
+            // would never vote for a successor.
             let raft = &mut self.raw.raft;
             raft.election_elapsed = raft.election_elapsed.saturating_add(1);
         }
     }
 
-    /// Allows or forbids this node to start elections; it votes and follows in any case.
+    /// Sets whether this node may start elections. It can always vote.
     pub fn allow_campaigns(&mut self, allowed: bool) {
         self.campaigns = allowed;
     }
 
-    /// Stops leading, or standing for election, in the same term and with the vote kept.
+    /// Becomes a follower, keeping the current term and vote.
     pub fn step_down(&mut self) {
         if self.raw.raft.state != StateRole::Follower {
             let term = self.raw.raft.term;
@@ -192,11 +193,11 @@ impl RaftEngine {
         }
     }
 
-    /// Takes a decoded message from the authenticated peer `sender`.
+    /// Processes a message from the authenticated peer `sender`.
     ///
     /// # Errors
     ///
-    /// [`FrameError`] if no honest peer would have sent it; nothing has changed then.
+    /// [`FrameError`] if a correct peer would never send it. The state is then unchanged.
     pub fn step(&mut self, sender: u64, mut message: Message) -> Result<(), FrameError> {
         let verdict = admit(&self.raw.raft, sender, self.vote_durable(), &mut message)?;
         let forces_campaign = message.get_msg_type() == MessageType::MsgTimeoutNow;
@@ -208,12 +209,12 @@ impl RaftEngine {
         outcome.map_err(|error| FrameError::new("raft", error.to_string()))
     }
 
-    /// Appends a payload to the leader's log. Returns the entry's (term, index).
+    /// Appends a payload to the leader's log and returns its (term, index).
     ///
     /// # Errors
     ///
-    /// [`Refusal::NotLeader`], [`Refusal::ProposalDropped`], or [`Refusal::Invalid`] for an empty
-    /// payload (these are Raft's own) or one above [`MAX_PAYLOAD_BYTES`].
+    /// [`Refusal::NotLeader`], [`Refusal::ProposalDropped`], or [`Refusal::Invalid`] if the payload
+    /// is empty (reserved for Raft's no-op) or exceeds [`MAX_PAYLOAD_BYTES`].
     pub fn propose(&mut self, payload: Bytes) -> Result<(u64, u64), Refusal> {
         if payload.is_empty() || payload.len() > MAX_PAYLOAD_BYTES {
             return invalid(format!("payload of {} bytes", payload.len()));
@@ -245,13 +246,14 @@ impl RaftEngine {
         }
     }
 
-    /// Asks for a read index. A Ready's `read_states` will hold the answer, or never will: the
-    /// caller repeats what got lost, and asks anew after each change of leader.
+    /// Requests a read index. The result appears in [`Ready::read_states`].
+    ///
+    /// Requests can be lost, so the caller retries after a timeout and after each leader change.
     ///
     /// # Errors
     ///
-    /// [`Refusal::NoLeader`], [`Refusal::ReadNotReady`], or [`Refusal::Invalid`] for a context
-    /// above [`MAX_READ_CONTEXT_BYTES`].
+    /// [`Refusal::NoLeader`], [`Refusal::ReadNotReady`], or [`Refusal::Invalid`] if the context
+    /// exceeds [`MAX_READ_CONTEXT_BYTES`].
     pub fn read_index(&mut self, context: &[u8]) -> Result<(), Refusal> {
         if context.len() > MAX_READ_CONTEXT_BYTES {
             return invalid(format!("read context of {} bytes", context.len()));
@@ -271,8 +273,7 @@ impl RaftEngine {
         Ok(())
     }
 
-    /// Starts to hand leadership to a voter. `status` tells how it goes; raft gives up after an
-    /// election timeout.
+    /// Starts a leadership transfer, which is aborted after one election timeout.
     ///
     /// # Errors
     ///
@@ -284,12 +285,13 @@ impl RaftEngine {
         Ok(())
     }
 
-    /// Asks a voter to stand for election at once, also if it lacks the end of this log. For a
-    /// leader whose last entries nobody takes: a transfer would wait for them.
+    /// Asks voter `to` to start an election immediately, even if its log is behind.
+    ///
+    /// For a leader whose last entries no follower accepts. A normal transfer would wait for them.
     ///
     /// # Errors
     ///
-    /// As [`RaftEngine::transfer_leader`].
+    /// As for [`RaftEngine::transfer_leader`].
     pub fn nominate(&mut self, to: u64) -> Result<(), Refusal> {
         self.require_successor(to)?;
         self.raw.raft.send_timeout_now(to);
@@ -304,26 +306,25 @@ impl RaftEngine {
         Ok(())
     }
 
-    /// Starts a (pre-)election now.
+    /// Starts an election without waiting for the timeout, if this node may campaign.
     pub fn campaign(&mut self) {
         if self.may_campaign() {
-            // Raft answers Ok or panics for a campaign.
+            // raft-rs never returns an error for a campaign.
             let _ = self.raw.campaign();
             self.settle();
         }
     }
 
-    /// Tells raft that messages to `id` were lost, so that it probes where the follower stands.
+    /// Reports lost messages to a peer, which switches it to probe mode.
     pub fn report_unreachable(&mut self, id: u64) {
         self.raw.report_unreachable(id);
     }
 
-    /// Whether [`RaftEngine::ready`] would return work.
     pub fn has_ready(&self) -> bool {
         self.raw.has_ready()
     }
 
-    /// The next batch of work, if there is any.
+    /// Returns the next batch of Raft output, or `None` if there is none.
     pub fn ready(&mut self) -> Option<Ready> {
         if !self.raw.has_ready() {
             return None;
@@ -372,11 +373,11 @@ impl RaftEngine {
         }
     }
 
-    /// Reports that everything of the Readies up to `number` is durable.
+    /// Reports that all batches up to `number` are durable.
     ///
     /// # Errors
     ///
-    /// [`Refusal::Invalid`] for a number that was never handed out or goes back.
+    /// [`Refusal::Invalid`] if `number` decreases or was never returned by `ready`.
     pub fn on_persist(&mut self, number: u64) -> Result<(), Refusal> {
         if number < self.persisted_number || number > self.ready_number {
             return invalid(format!(
@@ -395,7 +396,7 @@ impl RaftEngine {
     ///
     /// # Errors
     ///
-    /// [`Refusal::Invalid`] if `index` goes back or was not handed out as committed.
+    /// [`Refusal::Invalid`] if `index` decreases or was not returned as committed.
     pub fn advance_apply(&mut self, index: u64) -> Result<(), Refusal> {
         let applied = self.raw.raft.raft_log.applied;
         if index < applied || index > self.commit_handed_out {
@@ -408,19 +409,20 @@ impl RaftEngine {
         Ok(())
     }
 
-    /// Frees entries at or below `index` that are applied, but keeps `cache_bytes` of the newest.
-    /// Returns the first index that is still in memory.
+    /// Evicts applied entries up to `index` and returns the first index still in memory.
+    ///
+    /// The newest `cache_bytes` of entries are kept.
     pub fn trim(&mut self, index: u64) -> u64 {
         let limit = index.min(self.raw.raft.raft_log.applied);
         let keep = self.cache_bytes;
         self.raw.mut_store().trim(limit, keep)
     }
 
-    /// Sets the election timeout that is valid until the next change of term or role.
+    /// Overrides the election timeout until the term or role next changes.
     ///
     /// # Errors
     ///
-    /// [`Refusal::Invalid`] outside `[election_tick, 2 * election_tick)`.
+    /// [`Refusal::Invalid`] if `ticks` is outside `[election_tick, 2 * election_tick)`.
     pub fn set_election_timeout(&mut self, ticks: usize) -> Result<(), Refusal> {
         let base = self.raw.raft.election_timeout();
         if !(base..2 * base).contains(&ticks) {
@@ -430,7 +432,7 @@ impl RaftEngine {
         Ok(())
     }
 
-    /// Term of the entry at `index`; `None` beyond the log.
+    /// Returns the term of the entry at `index`, or `None` past the end of the log.
     pub fn term_at(&self, index: u64) -> Option<u64> {
         let log = &self.raw.raft.raft_log;
         if index > log.last_index() {
@@ -439,17 +441,15 @@ impl RaftEngine {
         log.term(index).ok()
     }
 
-    /// Whether this node leads in its term.
     pub fn is_leader(&self) -> bool {
         self.raw.raft.state == StateRole::Leader
     }
 
-    /// The raft state machine, for status and tests.
+    /// Returns the underlying raft-rs state for inspection.
     pub fn raft(&self) -> &raft::Raft<LogStore> {
         &self.raw.raft
     }
 
-    /// The in-memory log, for status and for [`LogStore::rehome`].
     pub fn store_mut(&mut self) -> &mut LogStore {
         self.raw.mut_store()
     }

@@ -55,7 +55,7 @@ fn append(from: u64, term: u64, previous: (u64, u64), entries: Vec<Entry>, commi
     append
 }
 
-/// Takes all Readies; returns the number of the last and whether messages wait for it.
+/// Takes all Readies. Returns the last number, deferred messages and committed entries.
 fn drain(engine: &mut RaftEngine) -> (u64, Vec<Message>, Vec<Entry>) {
     let (mut number, mut waiting, mut committed) = (0, Vec::new(), Vec::new());
     while let Some(ready) = engine.ready() {
@@ -111,7 +111,7 @@ fn an_overwritten_write_that_comes_back_counts_only_when_it_is_back_on_disk() {
     persist_all(&mut engine);
     assert_eq!(engine.raft().raft_log.persisted, 1);
 
-    // A: (2, term 1) is on its way to disk; B: (2, term 2) replaces it; A comes back, committed.
+    // A (2, term 1) is being written, B (2, term 2) overwrites it, then A returns, committed.
     engine
         .step(2, append(2, 1, (1, 1), vec![entry(2, 1)], 1))
         .unwrap();
@@ -146,7 +146,7 @@ fn a_vote_that_nobody_asked_for_elects_nobody() {
     let vote = message(MessageType::MsgRequestVoteResponse, 2, 1);
     assert_eq!(reason(&mut engine, 2, vote.clone()), "unasked_vote");
     let (number, waiting, _) = drain(&mut engine);
-    assert_eq!(waiting.len(), 2); // the requests, not released yet
+    assert_eq!(waiting.len(), 2); // the vote requests, not sent yet
     assert_eq!(reason(&mut engine, 2, vote.clone()), "unasked_vote");
     engine.on_persist(number).unwrap();
     engine.step(2, vote).unwrap();
@@ -194,7 +194,7 @@ fn the_sender_must_be_who_it_says() {
     assert_eq!((engine.raft().term, engine.raft().leader_id), (0, 0));
 }
 
-/// A leader in term 1 whose follower 2 has acknowledged `acked` of `count` proposals.
+/// Returns a leader with `count` proposals, of which node 2 has acknowledged `acked`.
 fn leader_with(count: u64, acked: u64) -> RaftEngine {
     let mut engine = leader();
     for _ in 0..count {
@@ -202,7 +202,7 @@ fn leader_with(count: u64, acked: u64) -> RaftEngine {
     }
     persist_all(&mut engine);
     let mut ack = message(MessageType::MsgAppendResponse, 2, 1);
-    ack.index = 1 + acked; // the leader's own first entry is at 1
+    ack.index = 1 + acked; // the leader's no-op is at index 1
     engine.step(2, ack).unwrap();
     persist_all(&mut engine);
     engine
@@ -221,7 +221,7 @@ fn rejection(index: u64, hint: u64, hint_term: u64) -> Message {
 fn a_rejection_never_moves_a_follower_below_what_it_acknowledged() {
     let mut engine = leader_with(5, 3);
     let next = |engine: &RaftEngine| engine.raft().prs().get(2).unwrap().next_idx;
-    engine.report_unreachable(2); // back to probing, where raft trusts every rejection
+    engine.report_unreachable(2); // back to probe mode, where raft-rs trusts every rejection
     assert_eq!(next(&engine), 5);
     engine.step(2, rejection(4, 2, 1)).unwrap();
     assert_eq!(next(&engine), 5); // stale: 4 was acknowledged
@@ -244,8 +244,8 @@ fn a_follower_below_memory_is_fed_from_disk_and_a_failed_read_is_asked_again() {
     engine.raw.raft.mut_prs().get_mut(3).unwrap().next_idx = 1;
     let first = ask(&mut engine);
     assert_eq!(first, [(Want { low: 1, high: 8 }, 3)]);
-    assert_eq!(ask(&mut engine), []); // open
-    engine.fetched(1, Vec::new()).unwrap(); // the disk could not read it
+    assert_eq!(ask(&mut engine), []); // the request is still open
+    engine.fetched(1, Vec::new()).unwrap(); // the disk read failed
     assert_eq!(ask(&mut engine), first);
 
     let wrong = vec![entry(1, 2)];
@@ -319,8 +319,9 @@ fn setups_that_contradict_themselves_are_refused() {
         |s| s.applied = 1,
         |s| s.max_size_per_msg = 4 << 20,
         |s| s.heartbeat_tick = 10,
-        |s| (s.term_runs, s.last_index, s.applied) = (vec![(1, 1)], 1, 1), // term forgotten
-        |s| (s.term, s.term_runs, s.last_index) = (1, vec![(1, 1)], 1),    // no tail
+        // term is below the log's
+        |s| (s.term_runs, s.last_index, s.applied) = (vec![(1, 1)], 1, 1),
+        |s| (s.term, s.term_runs, s.last_index) = (1, vec![(1, 1)], 1), // no tail
     ];
     for (case, breaks) in broken.iter().enumerate() {
         let mut bad = setup(1);
@@ -343,7 +344,7 @@ const KINDS: [MessageType; 11] = [
     MessageType::MsgRequestPreVoteResponse,
 ];
 
-/// A frame with small, plausible numbers: far more dangerous than random bytes.
+/// Generates messages with small, plausible values, which get further than random bytes.
 fn hostile_frame() -> impl Strategy<Value = Message> {
     let words = (0..8u64, 0..8u64, 0..8u64, 0..8u64, 0..8u64, 0..8u64);
     let entries = proptest::collection::vec((1..8u64, 0..3u8), 0..4);
@@ -390,7 +391,7 @@ enum Event {
     Propose,
     Read,
     Transfer(u64),
-    /// A node, and whether it is gone, follows or votes.
+    /// Changes a node's role: 0 removes it, 1 makes it a learner, 2 a voter.
     Member(u64, u8),
     Unreachable(u64),
     Ready,
@@ -420,7 +421,7 @@ fn event() -> impl Strategy<Value = Event> {
     ]
 }
 
-/// A node as its shell sees it: what was handed out and what of it is done.
+/// A minimal driver that persists and applies an engine's output.
 struct Host {
     engine: RaftEngine,
     handed_out: u64,
@@ -433,7 +434,7 @@ impl Host {
     fn run(&mut self, event: Event) {
         match event {
             Event::Frame(frame) => {
-                // Over the wire, as a real peer would have to do it.
+                // Round-trip through the wire format, as a real peer's message would.
                 let mut bytes = vec![0; super::super::frame::encoded_len(&frame)];
                 super::super::frame::encode_into(&frame, &mut bytes);
                 if let Ok(parsed) = super::super::frame::decode(&bytes.into()) {
@@ -497,8 +498,7 @@ impl Host {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(8 * ProptestConfig::default().cases))]
 
-    /// Whatever peers send, and however slow the disk is, nothing panics, and what has been handed
-    /// out as committed never changes.
+    /// No sequence of messages and local events causes a panic or changes committed entries.
     #[test]
     fn no_sequence_of_frames_stops_the_core(
         leads in proptest::option::of(0..5u64),

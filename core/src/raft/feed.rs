@@ -1,9 +1,9 @@
-//! Feeding followers that lag behind what is in memory.
+//! Catches up lagging followers with log entries that the caller reads from disk.
 //!
-//! Raft asks for a range below the tail, gets "temporarily unavailable", and asks again with every
-//! heartbeat answer and proposal. The store keeps one want per place; the shell reads it from disk
-//! once, and the answer serves every follower that stands in the range. The entries live in the
-//! store's slot for this one call: they are immutable history, not part of the tail.
+//! When raft-rs needs entries below the in-memory tail, it gets "temporarily unavailable" and
+//! retries on every heartbeat response and proposal. The store records one request (a *want*) per
+//! start index. The caller reads the range from disk once, and the result serves every follower in
+//! that range. The entries are held only for that call and never join the tail.
 
 use raft::eraftpb::{Entry, EntryType};
 
@@ -13,8 +13,9 @@ use super::setup::{invalid, Refusal};
 use super::store::Want;
 
 impl RaftEngine {
-    /// Ranges that lagging followers need from disk, each with one follower that waits for it.
-    /// Each is returned once and stays open until [`RaftEngine::fetched`] answers it.
+    /// Returns the new disk read requests, each with the ID of one waiting follower.
+    ///
+    /// Each is returned once and stays open until [`RaftEngine::fetched`] is called for it.
     pub fn take_wants(&mut self) -> Vec<(Want, u64)> {
         let wants = self.raw.mut_store().take_wants();
         let peers = self.raw.raft.prs();
@@ -25,12 +26,13 @@ impl RaftEngine {
         wants.into_iter().map(|w| (w, waiting(w.low))).collect()
     }
 
-    /// Answers the want at `low` with entries read from disk; with none if they could not be read.
-    /// Feeds every follower that stands in the range, as far as its window allows.
+    /// Sends entries read from disk to the followers that need them.
+    ///
+    /// `low` identifies the request. Pass no entries if the read failed.
     ///
     /// # Errors
     ///
-    /// [`Refusal::Invalid`] if the entries are not the log's entries from `low` on, or exceed
+    /// [`Refusal::Invalid`] if the entries do not match the log from `low`, or exceed
     /// [`FETCH_BYTES`].
     pub fn fetched(&mut self, low: u64, entries: Vec<Entry>) -> Result<(), Refusal> {
         self.raw.mut_store().close_want(low);
@@ -74,7 +76,7 @@ impl RaftEngine {
         ids
     }
 
-    /// Sends what is in memory or in the slot until the window is full or the disk is needed.
+    /// Sends appends to a follower until it is paused, caught up or needs another read.
     fn feed(&mut self, id: u64) {
         let last = self.raw.raft.raft_log.last_index();
         while let Some(peer) = self.raw.raft.prs().get(id) {
@@ -85,7 +87,7 @@ impl RaftEngine {
             self.raw.raft.send_append(id);
             let moved = self.raw.raft.prs().get(id).map(|peer| peer.next_idx);
             if moved == Some(next) {
-                return; // a want was noted, or a probe is on its way
+                return; // a disk read was requested, or a probe is in flight
             }
         }
     }

@@ -1,8 +1,8 @@
-//! Frames: what one node sends to another.
+//! The wire encoding of Raft messages.
 //!
-//! A frame is one Raft message in a fixed layout of our own. Raft's protobuf is not used on the
-//! wire: a fixed layout has exactly one encoding for each message, no optional or unknown fields,
-//! and its parser is short enough to be read in one sitting. All integers are little-endian.
+//! A *frame* is one Raft message in a fixed layout. Unlike raft-rs's protobuf, it has exactly one
+//! encoding per message, no optional or unknown fields, and a parser short enough to audit. All
+//! integers are little-endian.
 //!
 //! ```text
 //! offset size
@@ -22,17 +22,15 @@
 //!     72    8  reject hint
 //!     80    c  context
 //!   80+c  16n  entry table: u64 term, u32 payload length, u8 entry type, 3 bytes zero
-//!           …  payloads, back to back, nothing after the last one
+//!           …  payloads, concatenated, with no trailing bytes
 //! ```
 //!
-//! An entry's index is not on the wire: entry `i` of an append has `index + 1 + i`, so a frame
-//! with a gap cannot be written down. Only appends carry entries. A ReadIndex and its answer carry
-//! the read context in `context`.
+//! Only appends carry entries. Entry `i` implicitly has index `index + 1 + i`, so a gap cannot be
+//! encoded. A ReadIndex and its response carry the read context in `context`.
 //!
-//! Decoding never copies payloads: each is a slice of the received [`Bytes`]. It is total: any
-//! byte string gives a message or a [`FrameError`]. It checks everything that the bytes alone can
-//! tell, including that the type is one that may come from the network; what depends on the
-//! node's state is checked by [`super::admit`].
+//! Decoded payloads are slices of the received [`Bytes`], not copies. Any input yields a message or
+//! a [`FrameError`], never a panic. Decoding runs all stateless checks, including that peers may
+//! send the message type. [`super::admit`] runs the checks that need the node's state.
 
 use bytes::Bytes;
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
@@ -44,16 +42,16 @@ const HEADER_BYTES: usize = 80;
 const ENTRY_HEADER_BYTES: usize = 16;
 const FLAG_REJECT: u8 = 1;
 
-/// Context by which raft marks votes of a leadership transfer; they override the lease check.
+/// Marks a vote request from a leadership transfer, which overrides the leader lease.
 const CAMPAIGN_TRANSFER: &[u8] = b"CampaignTransfer";
 
-/// Why a frame was refused. `reason` is stable and meant for counters and alarms.
+/// The reason why a frame was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}: {detail}")]
 pub struct FrameError {
-    /// Short machine-readable reason.
+    /// A stable label for metrics and alarms.
     pub reason: &'static str,
-    /// What was found, for people.
+    /// Human-readable explanation.
     pub detail: String,
 }
 
@@ -70,9 +68,10 @@ fn refuse<T>(reason: &'static str, detail: impl Into<String>) -> Result<T, Frame
     Err(FrameError::new(reason, detail))
 }
 
-/// The message types that may travel between nodes. Everything else is local to a node
-/// (proposals, campaigns, reports), is replaced by something safer (a transfer is requested by an
-/// operator, not by a peer), or does not exist here (snapshots).
+/// Returns the message type with this number, if peers are allowed to send it.
+///
+/// The other types are local to a node (proposals, campaigns, reports), restricted to operators
+/// (leadership transfer) or unused (snapshots).
 fn network_type(number: u8) -> Option<MessageType> {
     use MessageType::*;
     [
@@ -92,8 +91,9 @@ fn network_type(number: u8) -> Option<MessageType> {
     .find(|kind| *kind as i32 == i32::from(number))
 }
 
-/// Whether messages of this type belong on the bulk stream; all others are for the control
-/// stream, so that an append of a megabyte never delays a vote or a heartbeat.
+/// Returns whether a message type belongs on the bulk (replication) stream.
+///
+/// Other types use the control stream, so that a large append never delays a vote or heartbeat.
 pub fn is_bulk(kind: MessageType) -> bool {
     matches!(
         kind,
@@ -108,7 +108,7 @@ fn is_read(kind: MessageType) -> bool {
     )
 }
 
-/// The context that goes on the wire: raft keeps that of a read in a pseudo entry.
+/// Returns a message's context. raft-rs keeps a read's context in its first entry.
 fn wire_context(message: &Message) -> &[u8] {
     if is_read(message.get_msg_type()) {
         message.entries.first().map_or(&[], |entry| &entry.data)
@@ -125,7 +125,7 @@ fn wire_entries(message: &Message) -> &[Entry] {
     }
 }
 
-/// Exact size of the frame that [`encode_into`] writes for this message.
+/// Returns the size of a message's frame in bytes.
 pub fn encoded_len(message: &Message) -> usize {
     let entries = wire_entries(message);
     HEADER_BYTES
@@ -134,12 +134,12 @@ pub fn encoded_len(message: &Message) -> usize {
         + entries.iter().map(|entry| entry.data.len()).sum::<usize>()
 }
 
-/// Writes the frame of a message that the Raft core produced.
+/// Encodes a message into `out`, which must be [`encoded_len`] bytes long.
 ///
 /// # Panics
 ///
-/// If `out` is not exactly [`encoded_len`] bytes, or if that exceeds [`MAX_FRAME_BYTES`]. The
-/// limits on payloads and on `max_size_per_msg` exclude the latter.
+/// If `out` has the wrong length or exceeds [`MAX_FRAME_BYTES`]. The limits on payloads and on
+/// `max_size_per_msg` rule out the latter.
 pub fn encode_into(message: &Message, out: &mut [u8]) {
     assert!(out.len() <= MAX_FRAME_BYTES, "frame of {} bytes", out.len());
     let context = wire_context(message);
@@ -190,12 +190,12 @@ impl Writer<'_> {
     }
 }
 
-/// Reads a frame. Payloads are slices of `frame`, not copies.
+/// Decodes and validates a frame without copying its payloads.
 ///
 /// # Errors
 ///
-/// [`FrameError`] for every byte string that [`encode_into`] would not write for a message that
-/// may come from the network.
+/// [`FrameError`] unless the bytes are the [`encode_into`] output for a message that peers may
+/// send.
 pub fn decode(frame: &Bytes) -> Result<Message, FrameError> {
     if frame.len() > MAX_FRAME_BYTES {
         return refuse("oversized", format!("{} bytes", frame.len()));
@@ -262,7 +262,7 @@ fn set_context(message: &mut Message, context: Bytes) {
     }
 }
 
-/// Checks all fields that need no look at the variable part.
+/// Validates the header fields that can be checked without the node's state.
 fn check_header(
     message: &Message,
     context_len: usize,
@@ -287,8 +287,8 @@ fn check_header(
             format!("from {} to {}", message.from, message.to),
         );
     }
-    // Raft treats term 0 as "local message" and would skip every term check. Only a forwarded
-    // ReadIndex travels without a term.
+    // raft-rs treats term 0 as a local message and skips all term checks. Only a forwarded
+    // ReadIndex has no term.
     if (message.term == 0) != (kind == MsgReadIndex) {
         return refuse("term", format!("term {} for {kind:?}", message.term));
     }
@@ -306,7 +306,7 @@ fn check_header(
     }
     let names_entry = matches!(kind, MsgAppend | MsgRequestVote | MsgRequestPreVote);
     if names_entry && (message.index == 0) != (message.log_term == 0) {
-        // Raft answers term 0 for indexes beyond its log, so this would match a hole.
+        // raft-rs reports term 0 for indexes past its log, so this would match a missing entry.
         return refuse(
             "log_term",
             format!("index {} log term {}", message.index, message.log_term),

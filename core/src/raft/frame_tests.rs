@@ -34,12 +34,12 @@ fn reason(frame: &[u8]) -> &'static str {
     decode(&Bytes::copy_from_slice(frame)).unwrap_err().reason
 }
 
-/// A valid frame of an append with two payloads.
+/// Returns a valid append frame with two entries.
 fn sample() -> Vec<u8> {
     encode(&append(3, 7, 2, &[b"first", b"second"])).to_vec()
 }
 
-/// The sample with one byte replaced.
+/// Returns the sample frame with one byte changed.
 fn with(at: usize, byte: u8) -> Vec<u8> {
     let mut frame = sample();
     frame[at] = byte;
@@ -159,7 +159,7 @@ fn an_oversized_frame_is_refused_before_it_is_read() {
 
 #[test]
 fn the_largest_append_of_tiny_entries_fits_a_frame() {
-    // Raft packs by protobuf size. Without payload, in term 1, entries are as small as they get.
+    // raft-rs batches entries by protobuf size. The smallest have no payload and term 1.
     let mut packed = 0;
     let fitting = (1..).take_while(|index| {
         let smallest = Entry {
@@ -192,7 +192,7 @@ proptest! {
         prop_assert_eq!(decode(&encode(&message)).unwrap(), message);
     }
 
-    /// Every byte string is either refused or the only encoding of what it decodes to.
+    /// Any frame that decodes is re-encoded to the same bytes.
     #[test]
     fn the_encoding_is_canonical(
         edits in proptest::collection::vec((0..160usize, any::<u8>()), 1..6),

@@ -1,12 +1,12 @@
-//! Who votes and who only follows, on a ledger that runs.
+//! Applies Raft membership changes, one node at a time.
 //!
-//! The configuration is a record in a block, not one of Raft's typed entries. When a node has
-//! applied such a block, it says here who belongs to the ledger from then on, and only afterwards
-//! that the block is applied. One node differs at most: a learner is new, a learner votes from now
-//! on, or a node is gone. So two configurations that follow each other have no separate majorities.
+//! Membership is stored as a record in a block, not as a Raft configuration entry. After applying
+//! such a block, the caller passes in the new membership and only then reports the block as
+//! applied. Each change adds a learner, promotes a learner or removes a node, so the majorities of
+//! consecutive memberships always overlap.
 //!
-//! What keeps two configurations that do *not* follow each other from meeting are rules about the
-//! log, which the caller keeps: see `tallystick_node/consensus/membership.py`.
+//! The caller must keep non-consecutive memberships from being active at the same time. See
+//! `tallystick_node/consensus/membership.py`.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ use raft::eraftpb::{ConfChange, ConfChangeType};
 use super::engine::RaftEngine;
 use super::setup::{invalid, Refusal};
 
-/// What leads from one configuration to the next; `None` if they are the same.
+/// Returns the single-node change between two `[voters, learners]` sets, if any.
 fn change(
     before: [&BTreeSet<u64>; 2],
     after: [&BTreeSet<u64>; 2],
@@ -49,7 +49,7 @@ fn change(
 }
 
 impl RaftEngine {
-    /// Voters and learners, each in order.
+    /// Returns `[voters, learners]`.
     pub fn members(&self) -> [BTreeSet<u64>; 2] {
         let conf = self.raft().prs().conf();
         [
@@ -58,16 +58,18 @@ impl RaftEngine {
         ]
     }
 
-    /// Says who belongs to the ledger from a block on that has been applied. Call it before
-    /// [`RaftEngine::advance_apply`] covers that block. Members that are the same change nothing.
+    /// Applies a committed membership change.
     ///
-    /// A leader first tells everybody that the change is committed: afterwards nothing reaches a
-    /// node that is gone. If it does not vote any more itself, it stops leading.
+    /// Call this after applying the block with the change and before [`RaftEngine::advance_apply`]
+    /// covers it. An unchanged membership is a no-op.
+    ///
+    /// A leader first broadcasts the commit, because a removed node receives nothing afterwards. It
+    /// steps down if it is no longer a voter.
     ///
     /// # Errors
     ///
-    /// [`Refusal::Invalid`] if more than one node changes, a voter becomes a learner, or a node
-    /// votes that was no learner. Nothing has changed then.
+    /// [`Refusal::Invalid`] if more than one node changes, a voter becomes a learner, or a new
+    /// voter was not a learner. The membership is then unchanged.
     pub fn apply_members(
         &mut self,
         voters: &BTreeSet<u64>,
@@ -81,7 +83,8 @@ impl RaftEngine {
             self.raw.raft.bcast_append();
         }
         if !voters.contains(&self.raft().id) {
-            self.step_down(); // raft would look for its own progress when the next write is done
+            // raft-rs would look up its own removed progress after the next write.
+            self.step_down();
         }
         let outcome = self.raw.apply_conf_change(&change);
         self.settle();

@@ -1,13 +1,13 @@
-//! Raft, bound to Python: bytes in, bytes out.
+//! Raft consensus: a deterministic, sans-I/O wrapper around raft-rs.
 //!
-//! * [`frame`]: the wire format between nodes and its strict parser.
-//! * [`admit`]: which messages may reach the core, given the node's state.
-//! * [`store`]: the part of the log that Raft must be able to read at once.
-//! * [`setup`]: what a core starts with, and its refusals.
-//! * [`engine`]: the core itself, in plain Rust; the loop it wants is described there.
-//! * [`members`]: nodes that join, vote and leave.
-//! * [`writes`]: which completed writes raft may be told about.
-//! * `binding`, `views`: the Python face of the core, and the objects it hands out.
+//! * [`frame`]: the wire format and its strict parser.
+//! * [`admit`]: validation of incoming messages against the node's state.
+//! * [`store`]: the part of the log that raft-rs reads synchronously.
+//! * [`setup`]: startup settings and the error type.
+//! * [`engine`]: the state machine in plain Rust, and the loop that drives it.
+//! * [`members`]: membership changes.
+//! * [`writes`]: tracking of in-flight log writes.
+//! * `binding`, `python_types`: the Python classes and exceptions.
 
 pub mod admit;
 #[cfg(feature = "python")]
@@ -27,7 +27,7 @@ pub mod writes;
 #[cfg(feature = "python")]
 use pyo3::prelude::*;
 
-/// Adds this module's classes and exceptions to the extension module.
+/// Adds the Raft bindings to the Python module.
 #[cfg(feature = "python")]
 pub fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
     views::register(m)?;

@@ -1,16 +1,15 @@
-//! Read contexts on the wire.
+//! Makes ReadIndex contexts unique across nodes, restarts and requests.
 //!
-//! Raft finds the reads that a heartbeat round confirms by their context, and forgets a second
-//! read with the context of a pending one. So contexts must never repeat, not even those of two
-//! nodes, or of a node before and after a restart: the answer to the old read would be taken for
-//! that of the new one, and it is older than the new one was asked. Each context is therefore
-//! wrapped: `u64 node id | u64 nonce of the process | u64 counter | the caller's context`.
+//! raft-rs identifies pending reads by context and drops a second read with the same one. If a
+//! context were repeated, even by another node or after a restart, a new read could get an older
+//! read's stale index. Each context is therefore wrapped as `u64 node ID | u64 process nonce | u64
+//! counter | caller's context`.
 
 use bytes::Bytes;
 
 const PREFIX_BYTES: usize = 24;
 
-/// Makes and recognises the read contexts of one process.
+/// Adds and strips the unique prefix of this node's ReadIndex contexts.
 #[derive(Debug)]
 pub struct ReadContexts {
     id: u64,
@@ -18,14 +17,14 @@ pub struct ReadContexts {
     count: u64,
 }
 
-/// The node that a wrapped context belongs to; `None` if it is too short to be one.
+/// Returns the ID of the node that created a wrapped context.
 pub fn owner(wrapped: &[u8]) -> Option<u64> {
     let word = wrapped.get(..PREFIX_BYTES)?.get(..8)?;
     Some(u64::from_le_bytes(word.try_into().ok()?))
 }
 
 impl ReadContexts {
-    /// `nonce` must differ between two runs of the same node.
+    /// Creates the wrapper for node `id`. `nonce` must be unique to this process.
     pub fn new(id: u64, nonce: u64) -> Self {
         Self {
             id,
@@ -34,7 +33,7 @@ impl ReadContexts {
         }
     }
 
-    /// A context that was never used before.
+    /// Prefixes the caller's context with the node ID, nonce and a counter.
     pub fn wrap(&mut self, context: &[u8]) -> Vec<u8> {
         let mut wrapped = Vec::with_capacity(PREFIX_BYTES + context.len());
         for word in [self.id, self.nonce, self.count] {
@@ -45,7 +44,7 @@ impl ReadContexts {
         wrapped
     }
 
-    /// The caller's context, if this process wrapped it.
+    /// Returns the caller's context, or `None` if it is from another node or process.
     pub fn unwrap(&self, wrapped: Vec<u8>) -> Option<Bytes> {
         let run = [self.id.to_le_bytes(), self.nonce.to_le_bytes()].concat();
         let mine = wrapped.len() >= PREFIX_BYTES && wrapped.starts_with(&run);

@@ -1,68 +1,70 @@
-//! What a core is started with, and the reasons for which it refuses a request.
+//! The Raft engine's startup settings and its error type.
 
 use raft::eraftpb::Entry;
 use raft::{Config, ReadOnlyOption};
 
 use super::limits::*;
 
-/// Everything a core is made from. Terms and indexes are those found on disk.
+/// The persisted state and settings from which a Raft node starts.
 #[derive(Debug, Clone)]
 pub struct Setup {
-    /// This node; never 0.
+    /// This node's nonzero Raft ID.
     pub id: u64,
-    /// Voting members as of the applied index. This node need not be among the members: one that is
-    /// new has not heard of itself, and one that is gone may still have to vote.
+    /// IDs of the voting members as of `applied`.
+    ///
+    /// This node need not be a member: a new node may not have seen its own addition yet, and a
+    /// removed node may still have to vote.
     pub voters: Vec<u64>,
-    /// Members that replicate and do not vote.
+    /// IDs of the non-voting members.
     pub learners: Vec<u64>,
     /// Persisted term.
     pub term: u64,
-    /// Persisted vote in that term; 0 if none.
+    /// Persisted vote in `term`, or 0.
     pub vote: u64,
-    /// Persisted commit index. Raised to `applied`: what was applied was committed.
+    /// Persisted commit index. Raised to `applied` if lower.
     pub commit: u64,
     /// Index of the last applied entry.
     pub applied: u64,
-    /// (first index, term) of each term in the log.
+    /// (first index, term) of each term in the log, ascending.
     pub term_runs: Vec<(u64, u64)>,
-    /// Index of the last entry in the log.
+    /// Index of the last entry, or 0 for an empty log.
     pub last_index: u64,
-    /// Entries of at least (applied, last_index].
+    /// The end of the log, including at least all entries above `applied`.
     pub tail: Vec<Entry>,
-    /// Ticks without a leader before an election; the timeout is drawn from [t, 2t).
+    /// Minimum election timeout `t` in ticks. The actual timeout is drawn from `t..2t`.
     pub election_tick: usize,
     /// Ticks between heartbeats.
     pub heartbeat_tick: usize,
-    /// Appends on their way to one follower.
+    /// Maximum number of unacknowledged appends per follower.
     pub max_inflight_msgs: usize,
-    /// Bytes of entries in one append.
+    /// Maximum bytes of entries per append.
     pub max_size_per_msg: u64,
-    /// Bytes of proposals not committed yet, beyond which proposals are dropped.
+    /// Limit on uncommitted bytes above which proposals are dropped.
     pub max_uncommitted_bytes: u64,
-    /// Bytes of applied entries that stay in memory for slightly slow followers.
+    /// Bytes of applied entries kept in memory for slightly lagging followers.
     pub cache_bytes: u64,
-    /// Seed of the election timeouts.
+    /// Seed for the election timeouts, mixed with `id`.
     pub seed: u64,
-    /// Different in each run of the process; keeps answers to old reads from matching new ones.
+    /// A number unique to this process run, so that old read responses never match.
     pub nonce: u64,
 }
 
-/// Why a request was not accepted. All are expected; the caller tells its client what to do.
+/// The reason why the engine rejected a call. These are expected errors.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// Only a leader can do this; the field is the leader if known, else 0.
+    /// This node is not the leader. Holds the leader's ID, or 0 if unknown.
     #[error("this node is not the leader (leader: {0})")]
     NotLeader(u64),
-    /// The proposal was not appended; nothing happened.
+    /// The proposal was not appended.
     #[error("proposal dropped: {0}")]
     ProposalDropped(&'static str),
-    /// No leader is known, so nobody can answer a read.
+    /// No leader is known.
     #[error("no leader is known")]
     NoLeader,
-    /// The leader cannot answer reads yet (nothing committed in its own term) or has too many.
+    /// The leader has not committed in its term yet, or has too many pending reads.
     #[error("reads are not possible yet: {0}")]
     ReadNotReady(&'static str),
-    /// The caller's argument makes no sense in this state.
+    /// An argument is invalid in the current state.
     #[error("{0}")]
     Invalid(String),
 }
@@ -72,7 +74,7 @@ pub(super) fn invalid<T>(text: impl Into<String>) -> Result<T, Refusal> {
 }
 
 impl Setup {
-    /// Checks what can be checked without building anything.
+    /// Checks that the settings are within limits and consistent with the log.
     pub(super) fn check(&self) -> Result<(), Refusal> {
         let mut members: Vec<u64> = self.voters.iter().chain(&self.learners).copied().collect();
         members.sort_unstable();
@@ -114,7 +116,7 @@ impl Setup {
         Ok(())
     }
 
-    /// Raft's own configuration; the choices that are not the caller's are made here.
+    /// Returns the raft-rs configuration.
     pub(super) fn config(&self) -> Config {
         Config {
             id: self.id,
@@ -126,8 +128,8 @@ impl Setup {
             check_quorum: true,
             pre_vote: true,
             read_only_option: ReadOnlyOption::Safe,
-            // The next append or heartbeat carries it: by itself, the news of each small payment
-            // would cost all nodes as much as the payment.
+            // The next append or heartbeat carries the commit index. A separate broadcast would
+            // cost as much as replicating a small payment.
             skip_bcast_commit: true,
             max_uncommitted_size: self.max_uncommitted_bytes,
             max_committed_size_per_ready: MAX_COMMITTED_BYTES_PER_READY,

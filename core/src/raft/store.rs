@@ -1,16 +1,15 @@
-//! What Raft may ask of the log without waiting: everything here is in memory.
+//! The in-memory log storage behind raft-rs: all terms, but only recent entries.
 //!
-//! The log on disk belongs to the node's shell. This store keeps what Raft needs at once:
+//! The caller owns the log on disk. This store keeps what raft-rs needs synchronously:
 //!
-//! * the *runs*: first index of each term in the log. They grow only at elections, so the term of
-//!   every index since the ledger began fits in a few hundred bytes.
-//! * the *tail*: the entries from some index up to the last one.
-//!   **Invariant: the tail covers (applied, last].** Raft reads that range synchronously (Readies,
-//!   campaigns); everything below is committed and applied, hence immutable and on disk.
-//! * the *wants*: ranges below the tail that Raft would like to send to a lagging follower. The
-//!   shell reads them from disk and answers through a side slot that lives for one call only.
+//! * *runs*: the first index of each term. They grow only at elections, so the term of every index
+//!   fits in a few hundred bytes.
+//! * the *tail*: the most recent entries. **Invariant: the tail covers (applied, last].** raft-rs
+//!   reads that range synchronously. Earlier entries are applied, immutable and on disk.
+//! * *wants*: ranges below the tail that a lagging follower needs. The caller reads them from disk
+//!   and supplies them through a temporary slot.
 //!
-//! The log is the ledger and never compacted: the first index is always 1, and there are no Raft
+//! The log is the ledger and is never compacted. The first index is always 1, and there are no Raft
 //! snapshots.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -20,45 +19,45 @@ use parking_lot::Mutex;
 use raft::eraftpb::{ConfState, Entry, HardState, Snapshot};
 use raft::{Error, GetEntriesContext, RaftState, Result, Storage, StorageError};
 
-/// A range of the log that a lagging follower needs and that only the disk has.
+/// A range of log entries that must be read from disk for a lagging follower.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Want {
     /// First index to read.
     pub low: u64,
-    /// Read up to this index, exclusive; fewer entries are fine.
+    /// Exclusive end of the range. Returning fewer entries is allowed.
     pub high: u64,
 }
 
 #[derive(Debug, Default)]
 struct Wants {
-    /// Ranges asked of the shell and not answered yet: low to high.
+    /// Unanswered disk reads, as `low` to `high`.
     open: BTreeMap<u64, u64>,
-    /// Lows in `open` that the shell has not collected yet.
+    /// The `low` of each read that `take_wants` has not returned yet.
     fresh: Vec<u64>,
 }
 
-/// The in-memory side of the log. See the module's description.
+/// An implementation of raft-rs's `Storage` that does no I/O.
 #[derive(Debug)]
 pub struct LogStore {
     hard_state: HardState,
     conf_state: ConfState,
-    /// (first index, term), both strictly increasing.
+    /// (first index, term) of each term in the log.
     runs: Vec<(u64, u64)>,
     last_index: u64,
     tail: VecDeque<Entry>,
     tail_bytes: u64,
-    /// Entries read back from disk; filled for the duration of one `fetched` call.
+    /// Entries read from disk, held only while they are sent to followers.
     slot: Vec<Entry>,
-    /// Behind a lock because raft asks through `&self`; never contended.
+    /// Behind a mutex because `Storage::entries` takes `&self`. Never contended.
     wants: Mutex<Wants>,
 }
 
-/// Approximate memory of an entry, and its share of a message's size limit.
+/// Returns an entry's size for budgeting: its payload plus a fixed overhead.
 fn entry_cost(entry: &Entry) -> u64 {
     entry.data.len() as u64 + 24
 }
 
-/// The longest prefix of `entries` within `max` bytes, but at least one entry.
+/// Clones entries up to a total cost of `max`, but always at least one.
 fn take_limited<'a>(entries: impl Iterator<Item = &'a Entry>, max: Option<u64>) -> Vec<Entry> {
     let mut used = 0u64;
     let mut taken = Vec::new();
@@ -73,7 +72,7 @@ fn take_limited<'a>(entries: impl Iterator<Item = &'a Entry>, max: Option<u64>) 
 }
 
 impl LogStore {
-    /// A store for a log that ends at `last_index` and whose entries `tail` are in memory.
+    /// Creates a store from the log's term runs and its most recent entries.
     ///
     /// # Errors
     ///
@@ -119,7 +118,7 @@ impl LogStore {
         Ok(store)
     }
 
-    /// Term of the entry at `index`; `Some(0)` for index 0, `None` beyond the log.
+    /// Returns the term at `index`: 0 for index 0, `None` past the end of the log.
     pub fn term_of(&self, index: u64) -> Option<u64> {
         if index == 0 {
             return Some(0);
@@ -131,8 +130,9 @@ impl LogStore {
         Some(self.runs[after - 1].1)
     }
 
-    /// Largest index at most `index` whose term is at most `term`. The same answer as raft's
-    /// `find_conflict_by_term`, found by runs and not entry by entry.
+    /// Returns the highest index up to `index` whose term is at most `term`.
+    ///
+    /// Equivalent to raft-rs's `find_conflict_by_term`, but searches runs instead of entries.
     pub fn conflict_hint(&self, index: u64, term: u64) -> u64 {
         let index = index.min(self.last_index);
         let beyond = self.runs.partition_point(|run| run.1 <= term);
@@ -142,31 +142,31 @@ impl LogStore {
         }
     }
 
-    /// The runs, to be kept with the log on disk.
+    /// Returns (first index, term) for each term in the log.
     pub fn runs(&self) -> &[(u64, u64)] {
         &self.runs
     }
 
-    /// Index of the last entry.
+    /// Returns the last log index.
     pub fn last(&self) -> u64 {
         self.last_index
     }
 
-    /// First index whose entry is in memory; `last + 1` if none is.
+    /// Returns the first index in memory, or `last() + 1` if there is none.
     pub fn tail_first(&self) -> u64 {
         self.last_index + 1 - self.tail.len() as u64
     }
 
-    /// Approximate memory of the entries in the tail.
+    /// Returns the total cost of the entries in memory, in bytes.
     pub fn tail_bytes(&self) -> u64 {
         self.tail_bytes
     }
 
-    /// Adds entries at the end, or in place of an uncommitted suffix that they conflict with.
+    /// Appends entries, replacing any existing ones from their first index.
     ///
     /// # Panics
     ///
-    /// If the entries would leave a hole or reach below the tail: broken invariants.
+    /// If the entries would leave a gap or start below the tail.
     pub fn append(&mut self, entries: &[Entry]) {
         let Some(first) = entries.first().map(|entry| entry.index) else {
             return;
@@ -195,8 +195,7 @@ impl LogStore {
         }
     }
 
-    /// Replaces the memory behind an entry's payload by an equal copy, so that the received frame
-    /// it was a slice of can be freed.
+    /// Replaces an entry's payload with an equal buffer, so that the old one can be freed.
     pub fn rehome(&mut self, index: u64, payload: Bytes) {
         let first = self.tail_first();
         if let Some(entry) = index
@@ -208,10 +207,9 @@ impl LogStore {
         }
     }
 
-    /// Drops entries from the front of the tail while they are at or below `index` and the tail
-    /// is larger than `keep_bytes`. Returns the new first index of the tail.
+    /// Evicts entries up to `index` while over `keep_bytes`. Returns the first index kept.
     ///
-    /// The caller sees to it that `index` is not above the applied index.
+    /// `index` must not exceed the applied index.
     pub fn trim(&mut self, index: u64, keep_bytes: u64) -> u64 {
         while self.tail_bytes > keep_bytes {
             match self.tail.front() {
@@ -225,8 +223,9 @@ impl LogStore {
         self.tail_first()
     }
 
-    /// Wants that were not handed out before. Each stays open, and is not handed out again, until
-    /// [`LogStore::close_want`].
+    /// Returns the disk reads requested since the last call.
+    ///
+    /// Each stays open, and is not returned again, until [`LogStore::close_want`].
     pub fn take_wants(&mut self) -> Vec<Want> {
         let wants = self.wants.get_mut();
         let fresh = std::mem::take(&mut wants.fresh);
@@ -236,24 +235,24 @@ impl LogStore {
             .collect()
     }
 
-    /// Number of wants that the shell has not answered.
+    /// Returns the number of unanswered disk reads.
     pub fn open_wants(&self) -> usize {
         self.wants.lock().open.len()
     }
 
-    /// Marks a want as answered; a later one for the same place is handed out again.
+    /// Marks the disk read that starts at `low` as answered.
     pub fn close_want(&mut self, low: u64) {
         let wants = self.wants.get_mut();
         wants.open.remove(&low);
         wants.fresh.retain(|fresh| *fresh != low);
     }
 
-    /// Forgets all wants: this node no longer feeds anybody.
+    /// Drops all unanswered disk reads.
     pub fn clear_wants(&mut self) {
         *self.wants.get_mut() = Wants::default();
     }
 
-    /// Sets or clears the entries that answer reads below the tail.
+    /// Makes entries read from disk available to raft-rs, replacing any earlier ones.
     pub fn set_slot(&mut self, entries: Vec<Entry>) {
         self.slot = entries;
     }
@@ -289,7 +288,7 @@ impl Storage for LogStore {
             return Ok(take_limited(self.tail.range(range), max_size));
         }
         if !context.can_async() {
-            // Cannot happen while the tail covers (applied, last]; raft panics on it.
+            // Unreachable while the tail covers (applied, last]. raft-rs panics on this error.
             return Err(Error::Store(StorageError::Unavailable));
         }
         let slot_first = self.slot.first().map_or(u64::MAX, |entry| entry.index);

@@ -22,7 +22,7 @@ fn empty() -> LogStore {
     .unwrap()
 }
 
-/// A store whose log has the given terms, everything in memory.
+/// Returns a store with one entry for each of the given terms.
 fn with_terms(terms: &[u64]) -> LogStore {
     let mut store = empty();
     let entries: Vec<Entry> = (1..).zip(terms).map(|(i, term)| entry(i, *term)).collect();
@@ -127,7 +127,7 @@ fn a_hole_in_the_log_stops_the_process() {
     with_terms(&[1, 1]).append(&[entry(4, 1)]);
 }
 
-/// The log as a plain list, to compare with.
+/// Reference implementation of `conflict_hint` that scans entry by entry.
 fn naive_hint(terms: &[u64], index: u64, term: u64) -> u64 {
     let mut at = index.min(terms.len() as u64);
     while at > 0 && terms[at as usize - 1] > term {
@@ -137,7 +137,7 @@ fn naive_hint(terms: &[u64], index: u64, term: u64) -> u64 {
 }
 
 proptest! {
-    /// Appends, overwrites and trims keep terms, tail and sizes equal to those of a plain list.
+    /// Compares the store with a plain list of terms under appends and trims.
     #[test]
     fn the_store_is_a_list(
         steps in proptest::collection::vec((0..6u64, 1..4usize, 0..3u64, 0..8u64), 1..20),

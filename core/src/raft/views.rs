@@ -1,4 +1,4 @@
-//! The immutable objects and the exceptions that the binding hands to Python.
+//! Python exceptions, enums and result classes of the Raft binding.
 
 use pyo3::create_exception;
 use pyo3::exceptions::{PyException, PyValueError};
@@ -17,7 +17,7 @@ create_exception!(tallystick_core, NoLeader, RaftRefused);
 create_exception!(tallystick_core, ProposalDropped, RaftRefused);
 create_exception!(tallystick_core, ReadNotReady, RaftRefused);
 
-/// `RaftFrameError` with its `reason`.
+/// Converts a frame error into a `RaftFrameError` with its `reason` attribute.
 pub fn frame_error(py: Python<'_>, error: &FrameError) -> PyErr {
     let raised = RaftFrameError::new_err(error.to_string());
     match raised.value(py).setattr("reason", error.reason) {
@@ -26,7 +26,7 @@ pub fn frame_error(py: Python<'_>, error: &FrameError) -> PyErr {
     }
 }
 
-/// The exception for a refusal; `NotLeader` gets its `leader`.
+/// Converts a refusal into the matching Python exception.
 pub fn refused(py: Python<'_>, refusal: &Refusal) -> PyErr {
     let text = refusal.to_string();
     match refusal {
@@ -120,7 +120,7 @@ pub enum RaftMessageType {
 }
 
 impl RaftMessageType {
-    /// The Python name of a type that the frame parser lets through.
+    /// Converts a raft-rs message type. Fails for types that are never sent to peers.
     pub fn of(kind: MessageType) -> PyResult<Self> {
         Ok(match kind {
             MessageType::MsgAppend => Self::Append,
@@ -188,7 +188,6 @@ pub struct PyStatus {
     pub peers: Vec<PyPeerProgress>,
 }
 
-/// Adds all classes and exceptions of this file.
 pub fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
     let py = m.py();
     m.add("RaftFrameError", py.get_type::<RaftFrameError>())?;

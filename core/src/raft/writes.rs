@@ -1,11 +1,10 @@
-//! Which completed writes may be reported to raft while others are outstanding.
+//! Tracks in-flight log writes, so that overwritten entries never count as durable.
 //!
-//! Readies reach the disk in order, but several may be on their way, and a later one may replace
-//! entries of an earlier one. Raft identifies a completed write by its last (index, term). That is
-//! not enough: the same entry may have come, been overwritten and come back (A, B, A). When the
-//! first A completes, raft would take it for the last one, and apply or acknowledge an entry that
-//! the disk is about to lose to B. So a write is reported only when no outstanding write is going
-//! to replace any of it.
+//! Writes complete in order, but several can be in flight, and a later one may overwrite an earlier
+//! one. raft-rs identifies a completed write by its last (index, term), which has an ABA problem:
+//! an entry can be written, overwritten and written again. When the first A completes, raft-rs
+//! would apply or acknowledge an entry that B is about to overwrite on disk. A write is therefore
+//! reported only once no outstanding write will overwrite any of it.
 
 use std::collections::VecDeque;
 
@@ -16,12 +15,12 @@ struct Write {
     last: u64,
 }
 
-/// The writes of entries that raft has not been told about, in order of their Ready numbers.
+/// The log writes that have not been reported to raft-rs yet, oldest first.
 #[derive(Debug, Default)]
 pub struct Writes(VecDeque<Write>);
 
 impl Writes {
-    /// Notes that Ready `number` writes the entries `first` to `last`.
+    /// Records that batch `number` writes the entries from `first` to `last`.
     pub fn begin(&mut self, number: u64, first: u64, last: u64) {
         self.0.push_back(Write {
             number,
@@ -30,8 +29,7 @@ impl Writes {
         });
     }
 
-    /// Notes that all writes up to Ready `number` are durable. Returns the number that raft may
-    /// be told, if any, and forgets the writes up to it.
+    /// Marks batches up to `number` durable. Returns the batch that is safe to report.
     pub fn finish(&mut self, number: u64) -> Option<u64> {
         let done = self.0.partition_point(|write| write.number <= number);
         let count = self.reportable(done);
@@ -43,7 +41,7 @@ impl Writes {
         }
     }
 
-    /// How many of the first `done` writes no later write that is still outstanding replaces.
+    /// Returns how many of the `done` oldest writes no later write overwrites.
     fn reportable(&self, done: usize) -> usize {
         (1..=done)
             .rev()

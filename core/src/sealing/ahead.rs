@@ -1,10 +1,10 @@
-//! Sealing on another processor, while the caller makes the next envelopes.
+//! Signs envelopes on a background thread while the caller builds the next ones.
 //!
-//! The helper is a thread that stays between batches, because a waiting thread is woken in a tenth
-//! of a millisecond, and a new one may wait for its maker's processor instead.
+//! The thread persists between batches: waking it takes about 0.1 ms, whereas a new thread may have
+//! to wait for its creator's CPU.
 //!
-//! Nobody ever waits for the helper, nor for a lock that it takes: whoever wants the results seals
-//! what is missing. So it does no harm if it is slow, cannot be started, or was lost in a fork.
+//! The caller never waits for the thread or its lock, and signs any unfinished envelopes itself. It
+//! is therefore harmless if the thread is slow, fails to start or is lost in a fork.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -14,19 +14,16 @@ use std::thread::{self, Thread};
 use super::{seal, Key, Sealed, Terms};
 use crate::format::Id16;
 
-/// The arguments of [`seal`], owned.
+/// A request to build and sign one envelope.
 pub struct Order {
-    /// Who signs.
     pub key: Arc<Key>,
-    /// As in [`Terms`].
     pub ledger_id: [u8; 32],
-    /// As in [`Terms`].
     pub envelope_id: Id16,
-    /// As in [`Terms`].
+    /// The last log time at which the envelope may be executed.
     pub valid_until_ns: u64,
-    /// As in [`Terms`].
+    /// Whether the records must all succeed or all fail.
     pub atomic: bool,
-    /// What is signed.
+    /// The encoded records, concatenated.
     pub records: Vec<u8>,
 }
 
@@ -42,14 +39,14 @@ impl Order {
     }
 }
 
-/// Orders that the helper and the caller share.
+/// Signing requests that the background thread and the caller work through together.
 pub struct Batch {
     orders: Vec<(Order, OnceLock<Option<Sealed>>)>,
     taken: AtomicUsize,
 }
 
 impl Batch {
-    /// What [`seal`] returns for each order, and its records.
+    /// Signs whatever is unfinished and returns each signed header with its records.
     pub fn finish(&self) -> Vec<(Option<Sealed>, &[u8])> {
         self.work();
         let orders = self.orders.iter();
@@ -68,16 +65,16 @@ impl Batch {
         }
     }
 
-    /// Seals those that nobody has taken yet.
+    /// Claims and signs requests until none are left.
     fn work(&self) {
         while let Some((order, done)) = self.orders.get(self.taken.fetch_add(1, Ordering::Relaxed))
         {
-            let _ = done.set(order.seal()); // each is taken once
+            let _ = done.set(order.seal()); // Each request is claimed only once.
         }
     }
 }
 
-/// A thread that seals, for as long as this lives.
+/// A background signing thread, which stops when this value is dropped.
 pub struct Helper {
     shared: Arc<Shared>,
     thread: Option<Thread>,
@@ -90,7 +87,7 @@ struct Shared {
 }
 
 impl Helper {
-    /// Starts it, if the system allows one more thread.
+    /// Starts the thread. If that fails, [`Batch::finish`] does all the signing.
     pub fn start() -> Self {
         let shared = Arc::<Shared>::default();
         let same = Arc::clone(&shared);
@@ -100,11 +97,11 @@ impl Helper {
         Self { shared, thread }
     }
 
-    /// Has it begin with these orders.
+    /// Queues a batch for the thread without blocking.
     pub fn begin(&self, orders: Vec<Order>) -> Arc<Batch> {
         let batch = Arc::new(Batch::new(orders));
         if let Ok(mut batches) = self.shared.batches.try_lock() {
-            // Without the thread, nobody else takes them out.
+            // Without the thread, nothing else removes finished batches.
             while batches.front().is_some_and(|it| it.strong_count() == 0) {
                 batches.pop_front();
             }
@@ -175,7 +172,7 @@ mod tests {
     #[test]
     fn the_helper_seals_and_ends_with_its_owner() {
         let helper = Helper::start();
-        // One that comes while the helper looks for work is not handed over.
+        // A batch submitted while the thread holds the lock is not queued, so submit several.
         let is_sealed = |batch: &Arc<Batch>| batch.orders.iter().all(|it| it.1.get().is_some());
         let batches = [(); 20].map(|()| helper.begin(orders()));
         while !batches.iter().any(is_sealed) {

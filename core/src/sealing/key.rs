@@ -1,13 +1,14 @@
-//! A key that signs, in the quickest way that this build and this processor have.
+//! An Ed25519 signing key with an optional faster x86-64 implementation.
 //!
-//! Ed25519 signatures are deterministic (RFC 8032), so all ways give the same bytes. Nothing here
-//! verifies: which signatures a ledger takes never depends on a build or a processor.
+//! Ed25519 signatures are deterministic (RFC 8032), so both implementations give the same bytes.
+//! This module never verifies, so which signatures a ledger accepts does not depend on the build or
+//! CPU.
 
 use ed25519_zebra::{SigningKey, VerificationKeyBytes};
 
 use crate::format::limits::SIGNATURE_BYTES;
 
-/// A secret key with what each signature needs of it.
+/// An Ed25519 signing key.
 pub struct Key {
     portable: SigningKey,
     #[cfg(all(feature = "quick-signing", target_arch = "x86_64"))]
@@ -15,7 +16,7 @@ pub struct Key {
 }
 
 impl Key {
-    /// The key of a seed.
+    /// Derives the key from its 32-byte secret seed.
     pub fn new(seed: [u8; 32]) -> Self {
         Self {
             portable: SigningKey::from(seed),
@@ -24,12 +25,12 @@ impl Key {
         }
     }
 
-    /// The public key.
+    /// Returns the public key.
     pub fn public(&self) -> [u8; 32] {
         VerificationKeyBytes::from(&self.portable).into()
     }
 
-    /// R and S.
+    /// Returns the Ed25519 signature of `message`.
     pub fn sign(&self, message: &[u8]) -> [u8; SIGNATURE_BYTES] {
         #[cfg(all(feature = "quick-signing", target_arch = "x86_64"))]
         if let Some(quick) = &self.quick {
@@ -39,7 +40,7 @@ impl Key {
     }
 }
 
-/// None on a processor that lacks one of the instructions which `graviola` takes for granted.
+/// Returns a graviola key if the CPU has the instructions that graviola needs.
 #[cfg(all(feature = "quick-signing", target_arch = "x86_64"))]
 fn quick_key(seed: &[u8; 32]) -> Option<graviola::signing::eddsa::Ed25519SigningKey> {
     macro_rules! has {

@@ -1,7 +1,7 @@
-//! The other side of verification: an envelope's header, signed (format.md sections 2 and 5).
+//! Builds and signs envelopes for clients (format.md sections 2 and 5).
 //!
-//! Clients seal thousands of envelopes of one record a second. Each costs its signature here, and
-//! in Python twice as much again for putting the bytes together.
+//! Clients sign thousands of one-record envelopes per second. Assembling them in Python would add
+//! twice the cost of the signature.
 
 pub mod ahead;
 mod key;
@@ -18,23 +18,22 @@ use crate::format::limits::{
 use crate::format::{write_envelope_header, HeaderFields, Id16};
 use crate::tree;
 
-/// What a header says besides its records and their signer.
+/// The header fields that the caller chooses for an envelope.
 #[derive(Debug, Clone, Copy)]
 pub struct Terms<'a> {
-    /// The ledger that it is for.
     pub ledger_id: &'a [u8; 32],
-    /// Made by the client, used once for ever.
+    /// A client-generated ID that is never reused.
     pub envelope_id: &'a Id16,
-    /// From then on it is not executed any more.
+    /// The last log time at which the envelope may be executed.
     pub valid_until_ns: u64,
-    /// All records, or none.
+    /// Whether the records must all succeed or all fail.
     pub atomic: bool,
 }
 
-/// What stands before the records of an envelope: header and signature.
+/// An envelope's header and signature, which precede its records.
 pub type Sealed = [u8; HEADER_BYTES + SIGNATURE_BYTES];
 
-/// Signs records. `None` unless these are 1 to 8,190 whole ones.
+/// Builds and signs an envelope header. Returns `None` unless given 1 to 8,190 records.
 pub fn seal(key: &Key, terms: Terms<'_>, records: &[u8]) -> Option<Sealed> {
     let count = records.len() / RECORD_BYTES;
     if records.len() % RECORD_BYTES != 0 || !(1..=MAX_RECORDS).contains(&count) {

@@ -1,4 +1,4 @@
-//! Python face of sealing; documented in `_sealing.pyi`.
+//! Python bindings for envelope signing, documented in `_sealing.pyi`.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use super::{Key, Sealed, Terms};
 use crate::threads::run_tasks;
 use crate::verify::exactly;
 
-/// Key, ledger id, envelope id, end of its life, records, and whether it is atomic.
+/// A `Sealer` followed by the arguments of its `seal` method.
 type Wanted = (
     Py<Sealer>,
     PyBackedBytes,
@@ -22,7 +22,7 @@ type Wanted = (
     bool,
 );
 
-/// A key with what each signature needs of it.
+/// An Ed25519 signing key that builds signed envelopes.
 #[pyclass(frozen, module = "tallystick_core")]
 struct Sealer {
     key: Arc<Key>,
@@ -104,7 +104,7 @@ fn seal_all(
         .collect()
 }
 
-/// A thread that seals beside its owner.
+/// A background thread that builds and signs envelopes.
 #[pyclass(frozen, module = "tallystick_core")]
 struct SealingThread {
     helper: Helper,
@@ -135,7 +135,7 @@ impl SealingThread {
     }
 }
 
-/// Envelopes that are being sealed beside the caller.
+/// A batch of envelopes being signed in the background.
 #[pyclass(frozen, module = "tallystick_core")]
 struct Sealing {
     batch: Arc<Batch>,
@@ -151,7 +151,7 @@ impl Sealing {
     }
 }
 
-/// Adds this module's classes and function to the extension module.
+/// Adds the signing bindings to the Python module.
 pub fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
     m.add_class::<Sealer>()?;
     m.add_class::<Sealing>()?;

@@ -1,57 +1,57 @@
-//! The right edge of a growing tree: enough to append and to tell the root, nothing more.
+//! The right edge of an append-only Merkle tree.
 //!
-//! A tree of `n` leaves is a row of full subtrees, one for each set bit of `n`, largest first.
-//! Their roots are the frontier; appending merges equal neighbours as a binary counter carries.
+//! A tree of `n` leaves consists of one complete subtree for each set bit of `n`, largest first.
+//! Their roots form the *frontier*. Appending merges equal-sized neighbours, like the carry in a
+//! binary counter.
 
 use super::hash::{empty_root, fold_level, node_hash};
 use crate::format::Hash32;
 
-/// Subtrees of 256, 65,536, … leaves are kept by whoever proves something out of the tree.
+/// Subtrees of 256, 65,536, … leaves are reported, to be stored for building proofs.
 const LEVEL_BITS: u32 = 8;
 
-/// A full subtree of 256^`level` leaves.
+/// A complete subtree of `256^level` leaves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Subtree {
     /// At least 1.
     pub level: u8,
-    /// How many of its size stand before it.
+    /// Position among the subtrees of this level, from 0.
     pub index: u64,
     pub root: Hash32,
 }
 
-/// Frontier of a log tree.
+/// The subtree roots needed to append to a Merkle tree and compute its root.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Frontier {
     size: u64,
-    /// Roots of the full subtrees, largest first; as many as `size` has set bits.
+    /// One root for each set bit of `size`, largest subtree first.
     roots: Vec<Hash32>,
 }
 
 impl Frontier {
-    /// Of the empty tree.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// From its parts, as [`Self::size`] and [`Self::roots`] gave them; None if they do not fit.
+    /// Restores a frontier. Returns `None` unless there is one root per set bit of `size`.
     pub fn from_parts(size: u64, roots: Vec<Hash32>) -> Option<Self> {
         (roots.len() == size.count_ones() as usize).then_some(Self { size, roots })
     }
 
-    /// Leaves so far.
+    /// Returns the number of leaves.
     pub fn size(&self) -> u64 {
         self.size
     }
 
-    /// Roots of the full subtrees, largest first.
+    /// Returns the subtree roots, largest first.
     pub fn roots(&self) -> &[Hash32] {
         &self.roots
     }
 
-    /// Adds leaves by their hashes; `completed` gets the subtrees of some level that end in them.
+    /// Appends leaf hashes and adds each subtree that they complete to `completed`.
     pub fn extend(&mut self, leaf_hashes: Vec<Hash32>, completed: &mut Vec<Subtree>) {
         let count = leaf_hashes.len() as u64;
-        // The new full subtrees of a height, in order, and those that stay without a neighbour.
+        // `nodes` holds the new complete subtrees at this height; `single` those left unpaired.
         let (mut nodes, mut single) = (leaf_hashes, Vec::new());
         for height in 0..u64::BITS {
             if nodes.is_empty() {
@@ -75,7 +75,7 @@ impl Frontier {
         self.size += count;
     }
 
-    /// Root of the tree so far.
+    /// Returns the root of the whole tree.
     pub fn root(&self) -> Hash32 {
         let mut from_right = self.roots.iter().rev();
         let Some(&last) = from_right.next() else {

@@ -1,32 +1,32 @@
-//! Leaf and node hashes, many at a time.
+//! Leaf and node hashing for RFC 6962 Merkle trees.
 //!
-//! All leaves of a tree have one size, so the padded blocks are laid out once and only the data
-//! is replaced from leaf to leaf. A group of leaves is hashed side by side (`lanes.rs`): its blocks
-//! are written before any is compressed, so that no load waits for a store just made.
+//! All leaves of a tree have the same size, so the padded SHA-256 blocks are prepared once and only
+//! the data is replaced. Leaves are hashed in parallel groups (`lanes.rs`). All blocks of a group
+//! are written before any is compressed, which avoids store-forwarding stalls.
 
 use sha2::{Digest, Sha256};
 
 use super::lanes::{Block, Hasher, BLOCK_BYTES, LANES};
 use crate::format::{sha256, Hash32};
 
-/// What a leaf hashes first.
+/// Domain separator for leaves.
 const LEAF_PREFIX: &[u8] = &[0];
-/// What an inner node hashes first.
+/// Domain separator for inner nodes.
 const NODE_PREFIX: &[u8] = &[1];
-/// So few are not worth laying out blocks for.
+/// Up to this many messages are hashed one at a time instead of in parallel lanes.
 const FEW: usize = 4;
 
-/// Messages of one length behind a short prefix, padded, ready for new data.
+/// Reusable, pre-padded SHA-256 blocks for hashing many messages of equal length.
 pub(super) struct Padded {
     hasher: Hasher,
-    /// By position in the message, then by lane.
+    /// For each block position in a message, one block per lane.
     blocks: Vec<[Block; LANES]>,
     prefix_bytes: usize,
     data_bytes: usize,
 }
 
 impl Padded {
-    /// For messages of `prefix ‖ data_bytes`.
+    /// Prepares the padding for messages of `prefix` followed by `data_bytes` of data.
     pub fn new(hasher: Hasher, prefix: &[u8], data_bytes: usize) -> Self {
         let message_bytes = prefix.len() + data_bytes;
         let count = (message_bytes + 1 + 8).div_ceil(BLOCK_BYTES);
@@ -43,7 +43,7 @@ impl Padded {
         }
     }
 
-    /// Hashes of up to `LANES` messages whose data, of the promised length, are back to back.
+    /// Hashes up to `LANES` concatenated messages. Returns the hashes and their count.
     pub fn hash(&mut self, data: &[u8]) -> ([Hash32; LANES], usize) {
         let used = data.len() / self.data_bytes.max(1);
         let (mut start, mut offset) = (0, self.prefix_bytes);
@@ -60,7 +60,7 @@ impl Padded {
     }
 }
 
-/// Hash of one leaf.
+/// Returns `H(0x00 ‖ leaf)`.
 pub fn leaf_hash(leaf: &[u8]) -> Hash32 {
     Sha256::new()
         .chain_update(LEAF_PREFIX)
@@ -69,7 +69,7 @@ pub fn leaf_hash(leaf: &[u8]) -> Hash32 {
         .into()
 }
 
-/// Hashes of equal-size leaves, back to back.
+/// Returns the leaf hash of each `leaf_bytes` chunk of `data`.
 pub fn leaf_hashes(data: &[u8], leaf_bytes: usize) -> Vec<Hash32> {
     if data.len() <= FEW * leaf_bytes {
         return data.chunks_exact(leaf_bytes).map(leaf_hash).collect();
@@ -77,7 +77,7 @@ pub fn leaf_hashes(data: &[u8], leaf_bytes: usize) -> Vec<Hash32> {
     side_by_side(LEAF_PREFIX, data, leaf_bytes)
 }
 
-/// SHA-256 of equal-size messages, back to back.
+/// Returns the unprefixed SHA-256 hash of each `message_bytes` chunk of `data`.
 pub fn plain_hashes(data: &[u8], message_bytes: usize) -> Vec<Hash32> {
     if data.len() <= FEW * message_bytes {
         return data.chunks_exact(message_bytes).map(sha256).collect();
@@ -95,7 +95,7 @@ fn side_by_side(prefix: &[u8], data: &[u8], data_bytes: usize) -> Vec<Hash32> {
     hashes
 }
 
-/// Hash of an inner node.
+/// Returns `H(0x01 ‖ left ‖ right)`.
 pub fn node_hash(left: &Hash32, right: &Hash32) -> Hash32 {
     Sha256::new()
         .chain_update(NODE_PREFIX)
@@ -105,12 +105,12 @@ pub fn node_hash(left: &Hash32, right: &Hash32) -> Hash32 {
         .into()
 }
 
-/// Root of the tree over nothing.
+/// Returns the root of the empty tree, `H("")`.
 pub fn empty_root() -> Hash32 {
     sha256(b"")
 }
 
-/// Replaces a level by the one above it.
+/// Replaces a tree level with the one above it. An odd last node moves up unchanged.
 pub(super) fn fold_level(level: &mut Vec<Hash32>) {
     let pairs = level.len() / 2;
     if pairs <= FEW {
@@ -128,12 +128,12 @@ pub(super) fn fold_level(level: &mut Vec<Hash32>) {
     }
 }
 
-/// Replaces the first `pairs` hashes by those over neighbours.
+/// Hashes the first `pairs` pairs of `level` in place, using parallel lanes.
 fn fold_pairs(level: &mut [Hash32], pairs: usize) {
     let mut padded = Padded::new(Hasher::fastest(), NODE_PREFIX, 64);
     let mut done = 0;
     while done < pairs {
-        // A group is read before its results are written, and these never pass what is unread.
+        // In-place is safe: a group is read before it is written, and writes never overtake reads.
         let group = &level[2 * done..2 * pairs.min(done + LANES)];
         let (lanes, used) = padded.hash(group.as_flattened());
         level[done..done + used].copy_from_slice(&lanes[..used]);

@@ -1,19 +1,18 @@
-//! SHA-256 of eight messages at a time (FIPS 180-4 section 6.2), by what the processor does best.
+//! Multi-buffer SHA-256, which hashes eight messages at once (FIPS 180-4 section 6.2).
 //!
-//! The steps of one message need each other's results, those of different messages do not. A
-//! processor with SHA instructions compresses one block after another and overlaps neighbours: that
-//! is the crate `sha2`. Without them, each lane of an AVX2 register holds a word of another
-//! message, and an instruction advances all eight. Both give the same hashes.
+//! The rounds of one message depend on each other, but different messages are independent. With SHA
+//! instructions, the `sha2` crate compresses one block at a time and the CPU overlaps them. Without
+//! them, each lane of an AVX2 register holds a word of a different message. Both give the same
+//! hashes.
 //!
-//! AVX-512 hashes sixteen, half as fast again, but slows the processor down for what follows, such
-//! as signatures: nodes did fewer payments with it.
+//! AVX-512 hashes sixteen messages 1.5 times as fast, but throttles the CPU for the signature
+//! checks that follow, which lowered payment throughput.
 //!
-//! This is the only module with `unsafe`. Functions that are compiled for instructions which not
-//! every processor has are unsafe to call, and [`Hasher::hash`] asks the processor first. No
-//! pointer is involved.
+//! This is the only module with `unsafe`. It is needed to call AVX2 functions, and [`Hasher::hash`]
+//! checks CPU support first. No raw pointers are used.
 //!
-//! The inner loops are `while` loops: what `make build` compiles does not inline iterators, and a
-//! call for each word would cost more than the hashing.
+//! The inner loops use `while` because `make build` does not inline iterators, and a call per word
+//! would cost more than the hashing.
 
 #![allow(unsafe_code)]
 
@@ -27,10 +26,10 @@ use crate::format::Hash32;
 pub const BLOCK_BYTES: usize = 64;
 pub type Block = [u8; BLOCK_BYTES];
 
-/// Messages that are hashed side by side.
+/// Number of messages hashed in parallel.
 pub const LANES: usize = 8;
 
-/// Initial hash value of SHA-256 (FIPS 180-4 section 5.3.3).
+/// The SHA-256 initial hash value (FIPS 180-4 section 5.3.3).
 const INITIAL: [u32; 8] = [
     0x6a09_e667,
     0xbb67_ae85,
@@ -42,16 +41,16 @@ const INITIAL: [u32; 8] = [
     0x5be0_cd19,
 ];
 
-/// What hashes a group of messages.
+/// A SHA-256 implementation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Hasher {
-    /// One block after another, by the crate `sha2`: any processor.
+    /// One message at a time with the `sha2` crate, which uses SHA instructions if present.
     Serial,
     Avx2,
 }
 
 impl Hasher {
-    /// The fastest that this machine has.
+    /// Returns the fastest implementation for this CPU.
     pub fn fastest() -> Self {
         if !has_sha_instructions() && Self::Avx2.is_present() {
             Self::Avx2
@@ -60,7 +59,7 @@ impl Hasher {
         }
     }
 
-    /// Whether this machine can do it.
+    /// Returns whether this CPU supports the implementation.
     pub fn is_present(self) -> bool {
         #[cfg(target_arch = "x86_64")]
         return self == Self::Serial || is_x86_feature_detected!("avx2");
@@ -68,7 +67,7 @@ impl Hasher {
         return self == Self::Serial;
     }
 
-    /// Messages that it takes through one step together.
+    /// Returns the number of messages that it hashes in parallel.
     pub fn width(self) -> usize {
         match self {
             Self::Serial => 1,
@@ -76,13 +75,13 @@ impl Hasher {
         }
     }
 
-    /// Hashes of the first `used` of `LANES` padded messages of one length; the rest means nothing.
+    /// Hashes padded messages, one per lane. Only the first `used` results are meaningful.
     ///
-    /// `message` has their blocks by position, then by lane.
+    /// `message` is indexed by block position and then by lane.
     pub fn hash(self, message: &[[Block; LANES]], used: usize) -> [Hash32; LANES] {
         #[cfg(target_arch = "x86_64")]
         if self == Self::Avx2 && self.is_present() {
-            // SAFETY: the processor has the instructions, says `is_present`.
+            // SAFETY: `is_present` has confirmed that the CPU supports AVX2.
             return unsafe { avx2::hash(message) };
         }
         let mut states = [INITIAL; LANES];
@@ -95,7 +94,7 @@ impl Hasher {
     }
 }
 
-/// Whether the crate `sha2` uses instructions made for SHA-256.
+/// Returns whether the CPU has SHA instructions. Assumed true except on x86-64.
 fn has_sha_instructions() -> bool {
     #[cfg(target_arch = "x86_64")]
     return is_x86_feature_detected!("sha");
@@ -110,11 +109,11 @@ fn to_bytes(state: [u32; 8]) -> Hash32 {
         bytes[at] = state[at].to_be_bytes();
         at += 1;
     }
-    // SAFETY: both are 32 bytes.
+    // SAFETY: both types are 32 bytes.
     unsafe { transmute(bytes) }
 }
 
-/// Constants of the 64 rounds (FIPS 180-4 section 4.2.2).
+/// The SHA-256 round constants (FIPS 180-4 section 4.2.2).
 #[cfg(target_arch = "x86_64")]
 #[rustfmt::skip]
 const ROUND: [u32; 64] = [
@@ -145,7 +144,7 @@ mod avx2 {
         };
     }
 
-    /// The words of a row of blocks, by position and then by lane.
+    /// Transposes the blocks into big-endian words, indexed by position and then lane.
     #[inline(always)]
     fn by_position(blocks: &[Block; LANES]) -> [[u32; LANES]; 16] {
         let mut words = [[0; LANES]; 16];
@@ -163,7 +162,7 @@ mod avx2 {
         words
     }
 
-    /// Hashes of all messages.
+    /// Hashes eight padded messages in parallel.
     #[target_feature(enable = "avx2")]
     pub unsafe fn hash(message: &[[Block; LANES]]) -> [Hash32; LANES] {
         let mut state = [splat(0); 8];
@@ -172,7 +171,7 @@ mod avx2 {
         }
         for blocks in message {
             let words = by_position(blocks);
-            // SAFETY: both are 16 times `LANES` words, and any bits are a word.
+            // SAFETY: both types are 16 * `LANES` words, and any bit pattern is valid.
             let mut words: [Vector; 16] = unsafe { transmute(words) };
             let [mut a, mut b, mut c, mut d, mut e, mut f, mut g, mut h] = state;
             let mut t = 0;
@@ -199,7 +198,7 @@ mod avx2 {
                 *vector = add(*vector, word);
             }
         }
-        // SAFETY: both are 8 times `LANES` words.
+        // SAFETY: both types are 8 * `LANES` words.
         let state: [[u32; LANES]; 8] = unsafe { transmute(state) };
         let mut hashes = [[0; 32]; LANES];
         for (lane, hash) in hashes.iter_mut().enumerate() {

@@ -1,12 +1,12 @@
-//! RFC 6962 section 2.1 Merkle trees over SHA-256.
+//! SHA-256 Merkle trees (RFC 6962 section 2.1).
 //!
-//! A leaf hashes as `H(0x00 ‖ leaf)`, an inner node as `H(0x01 ‖ left ‖ right)`, the split is the
-//! largest power of two below the count. Built level by level, that split means: pair neighbours
-//! from the left, an odd last node moves up as it is.
+//! A leaf hashes as `H(0x00 ‖ leaf)` and an inner node as `H(0x01 ‖ left ‖ right)`. A tree splits
+//! at the largest power of two below its leaf count. Bottom-up, this means pairing neighbours from
+//! the left and moving an odd last node up unchanged.
 //!
-//! [`root`] hashes equal-size leaves (records, results, effects, log leaves) fast; [`Frontier`]
-//! grows the log tree leaf by leaf in O(log n) memory; [`LeafStack`] can also take the last leaf
-//! away; [`inclusion_paths`] and [`verify_inclusion`] are the proofs of RFC 9162 section 2.1.3.
+//! [`root`] hashes equal-sized leaves (records, results, effects, log leaves). [`Frontier`] grows
+//! the log's tree in O(log n) memory. [`LeafStack`] can also remove the last leaf.
+//! [`inclusion_paths`] and [`verify_inclusion`] implement the proofs of RFC 9162 section 2.1.3.
 
 mod frontier;
 mod hash;
@@ -29,23 +29,22 @@ use crate::format::Hash32;
 use crate::threads::run_tasks;
 use hash::fold_level;
 
-/// Leaves of a subtree that one thread hashes at a time: a power of two, so that the subtrees'
-/// roots are nodes of the whole tree.
+/// Leaves per thread task. A power of two, so each task's root is a node of the tree.
 const SUBTREE_LEAVES: usize = 1_024;
 
-/// Leaves that this machine hashes side by side; 1 if one after another is faster.
+/// Returns how many leaves this CPU hashes in parallel, or 1 if serial is faster.
 pub fn lanes() -> usize {
     lanes::Hasher::fastest().width()
 }
 
-/// Root over equal-size leaves that stand back to back.
+/// Returns the Merkle root of `data`, split into leaves of `leaf_bytes` each.
 ///
-/// `leaf_bytes` must not be zero; an odd tail shorter than a leaf is not looked at.
+/// `leaf_bytes` must be nonzero. A trailing partial leaf is ignored.
 pub fn root(data: &[u8], leaf_bytes: usize) -> Hash32 {
     root_of_hashes(leaf_hashes(data, leaf_bytes))
 }
 
-/// Root over data of any length, cut into leaves; the last one may be shorter.
+/// Returns the Merkle root of `data`, whose last leaf may be shorter.
 pub fn root_of_cut(data: &[u8], leaf_bytes: usize) -> Hash32 {
     let mut hashes = leaf_hashes(data, leaf_bytes);
     let tail = data.chunks_exact(leaf_bytes).remainder();
@@ -55,7 +54,7 @@ pub fn root_of_cut(data: &[u8], leaf_bytes: usize) -> Hash32 {
     root_of_hashes(hashes)
 }
 
-/// As [`root`], on up to `threads` threads when there is enough to do.
+/// Computes [`root`] on up to `threads` threads.
 pub fn root_threaded(data: &[u8], leaf_bytes: usize, threads: usize) -> Hash32 {
     let chunks: Vec<&[u8]> = data.chunks(SUBTREE_LEAVES * leaf_bytes).collect();
     if threads <= 1 || chunks.len() <= 1 {
@@ -66,7 +65,7 @@ pub fn root_threaded(data: &[u8], leaf_bytes: usize, threads: usize) -> Hash32 {
     }))
 }
 
-/// As [`root`], of many trees: their leaves are hashed side by side, which pays for small ones.
+/// Returns the root of each tree, hashing the leaves of all trees as one batch.
 pub fn roots(trees: &[&[u8]], leaf_bytes: usize) -> Vec<Hash32> {
     if let [tree] = trees {
         return vec![root(tree, leaf_bytes)];
@@ -79,8 +78,7 @@ pub fn roots(trees: &[&[u8]], leaf_bytes: usize) -> Vec<Hash32> {
         .collect()
 }
 
-/// Roots of full subtrees that stand side by side in `level`, `width` hashes each: a
-/// power of two.
+/// Returns the root of each consecutive group of `width` hashes (a power of two).
 pub fn subtree_roots(mut level: Vec<Hash32>, width: usize) -> Vec<Hash32> {
     for _ in 0..width.trailing_zeros() {
         fold_level(&mut level);
@@ -88,7 +86,9 @@ pub fn subtree_roots(mut level: Vec<Hash32>, width: usize) -> Vec<Hash32> {
     level
 }
 
-/// Root over leaf hashes (or over the roots of equal, full subtrees and a smaller last one).
+/// Returns the root of the tree with these leaf hashes.
+///
+/// Also accepts the roots of equal-sized complete subtrees, of which the last may be smaller.
 pub fn root_of_hashes(mut level: Vec<Hash32>) -> Hash32 {
     while level.len() > 1 {
         fold_level(&mut level);

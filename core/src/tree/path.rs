@@ -1,11 +1,11 @@
-//! Inclusion proofs (RFC 9162 sections 2.1.3.1 and 2.1.3.2).
+//! Merkle inclusion proofs (RFC 9162 sections 2.1.3.1 and 2.1.3.2).
 
 use super::hash::{fold_level, node_hash};
 use crate::format::Hash32;
 
-/// The paths from some leaves to the root over `level`, each with its nearest sibling first.
+/// Returns the inclusion proof for each index, or `None` if one is out of range.
 ///
-/// None when one of `indices` is outside.
+/// `level` holds the leaf hashes. Each proof starts with the nearest sibling.
 pub fn inclusion_paths(mut level: Vec<Hash32>, indices: &[usize]) -> Option<Vec<Vec<Hash32>>> {
     if indices.iter().any(|&index| index >= level.len()) {
         return None;
@@ -23,7 +23,7 @@ pub fn inclusion_paths(mut level: Vec<Hash32>, indices: &[usize]) -> Option<Vec<
     Some(paths)
 }
 
-/// Whether `path` leads from the leaf hash at `index` to `root` in a tree of `size` leaves.
+/// Returns whether `path` proves that a leaf is at `index` in the tree with `root`.
 pub fn verify_inclusion(
     leaf_hash: &Hash32,
     index: u64,

@@ -1,4 +1,4 @@
-//! Python face of the tree; documented in `_tree.pyi`.
+//! Python bindings for Merkle trees, documented in `_tree.pyi`.
 
 use pyo3::exceptions::{PyIndexError, PyValueError};
 use pyo3::prelude::*;
@@ -106,7 +106,7 @@ fn tree_lanes() -> usize {
     super::lanes()
 }
 
-/// Adds this module's functions to the extension module.
+/// Adds the tree functions to the Python module.
 pub fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
     m.add_function(wrap_pyfunction!(short_sha256, m)?)?;
     m.add_function(wrap_pyfunction!(tree_lanes, m)?)?;

@@ -1,24 +1,24 @@
-//! A tree that grows and shrinks at its end, and knows its root at any time.
+//! An incremental Merkle tree whose last leaf can be removed again.
 //!
-//! It keeps the roots of all full subtrees, so that a change touches one node of each level at most
-//! and the root takes one hash a level, however many leaves there are. Asked again, it takes none.
+//! It stores the roots of all complete subtrees, so a change and a root computation each take at
+//! most one hash per level. The root is cached.
 
 use std::sync::OnceLock;
 
 use super::hash::{empty_root, node_hash};
 use crate::format::Hash32;
 
-/// A tree over leaves that are hashed already.
+/// A Merkle tree that supports pushing and popping leaves in O(log n).
 #[derive(Debug, Clone, Default)]
 pub struct LeafStack {
-    /// The full subtrees of 1, 2, 4, … leaves, in order.
+    /// The roots of all complete subtrees, by height.
     levels: Vec<Vec<Hash32>>,
-    /// The root of these leaves, once it was asked for.
+    /// The cached root, cleared by every change.
     root: OnceLock<Hash32>,
 }
 
 impl LeafStack {
-    /// Adds a leaf at the end.
+    /// Appends a leaf hash.
     pub fn push(&mut self, leaf: Hash32) {
         self.root.take();
         let mut node = leaf;
@@ -36,7 +36,7 @@ impl LeafStack {
         }
     }
 
-    /// Takes the last leaf away, if there is one.
+    /// Removes the last leaf, if there is one.
     pub fn pop(&mut self) {
         self.root.take();
         for nodes in &mut self.levels {
@@ -48,7 +48,6 @@ impl LeafStack {
         }
     }
 
-    /// The root over all leaves.
     pub fn root(&self) -> Hash32 {
         *self.root.get_or_init(|| self.fold())
     }

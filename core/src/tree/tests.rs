@@ -5,7 +5,7 @@ use super::lanes::{Hasher, LANES};
 use super::*;
 use crate::format::{sha256, Hash32};
 
-/// The definition of RFC 6962 section 2.1, word for word.
+/// Computes the root by the recursive definition in RFC 6962 section 2.1.
 fn by_definition(leaves: &[&[u8]]) -> Hash32 {
     match leaves {
         [] => sha256(b""),
@@ -99,7 +99,7 @@ proptest! {
 fn every_hasher_of_this_machine_is_sha_256() {
     let hashers = [Hasher::Serial, Hasher::Avx2];
     for hasher in hashers.into_iter().filter(|each| each.is_present()) {
-        // Leaves have 16, 128 and 344 bytes, nodes 64; the others end around a block's end.
+        // Covers the real sizes (16, 64, 128, 344) and lengths around SHA-256 block boundaries.
         for data_bytes in (1..=130).chain([344, 1_000]) {
             let data = data(LANES * data_bytes);
             let mut padded = Padded::new(hasher, &[7], data_bytes);

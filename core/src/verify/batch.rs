@@ -1,21 +1,22 @@
-//! Many Ed25519 signatures at once, with an answer for each (format.md section 2, ZIP-215).
+//! Batch verification of Ed25519 signatures that identifies each invalid one.
 //!
-//! For signatures (R_i, S_i) by keys A_i over messages M_i, with k_i = SHA-512(R_i ‖ A_i ‖ M_i),
-//! random 128-bit z_i and all groups taken together by distinct key, one equation is checked:
+//! Follows format.md section 2 and ZIP 215. For signatures (R_i, S_i) by keys A_i over messages
+//! M_i, with k_i = SHA-512(R_i ‖ A_i ‖ M_i), random 128-bit z_i, and terms grouped by key, it
+//! checks one equation:
 //!
 //! ```text
 //! [8] ( Σ z_i R_i  +  Σ_keys [Σ z_i k_i] A  −  [Σ z_i S_i] B )  =  0
 //! ```
 //!
-//! If all signatures are good it holds. If one is bad it holds with probability 2^-128 at most,
-//! as long as nobody who makes signatures can foresee the z_i: they come from ChaCha20 under a
-//! seed of the caller, who must draw a new secret one for each call. The single rule is cofactored
-//! too, so batch and single agree on every input.
+//! The equation holds if all signatures are valid, and otherwise with probability at most 2^-128,
+//! provided that signers cannot predict the z_i. They come from ChaCha20 with a secret seed that
+//! the caller must renew for each call. Single verification is also cofactored, so both agree on
+//! every input.
 //!
-//! A batch that fails is searched: it is cut into sixteen parts, each a batch of its own, and so on
-//! down to a few signatures that are checked one by one. One bad signature among n costs about one
-//! more batch; if all are bad, each has been in three batches at most before it is checked alone.
-//! What is costly per signature (hash, decompression of R and A) is done once in any case.
+//! A failed batch is split recursively into sixteen smaller batches, down to a few signatures that
+//! are checked individually. One invalid signature costs about one extra batch. If all are invalid,
+//! each is in at most three batches before its individual check. Hashing and point decompression
+//! happen only once per signature.
 
 use curve25519_dalek::edwards::{CompressedEdwardsY, EdwardsPoint};
 use curve25519_dalek::scalar::Scalar;
@@ -29,56 +30,58 @@ use super::key::point_is_canonical;
 use super::keycache::decompress_cached;
 use crate::threads::run_tasks;
 
-/// Signatures of one batch at most. A larger one saves little per signature; this one covers a
-/// block of one-record envelopes, so that each key of a block is taken once.
+/// Maximum number of signatures in one batch equation.
+///
+/// Larger batches save little. This size covers a full block of one-record envelopes, so each key
+/// in a block is processed once.
 const CHUNK_ITEMS: usize = 4_096;
-/// Fewer than this are not worth a thread of their own.
+/// Minimum number of signatures worth giving to a separate thread.
 const MIN_CHUNK_ITEMS: usize = 32;
-/// Into how many parts a batch is cut when it fails.
+/// Number of parts that a failed batch is split into.
 const SEARCH_PARTS: usize = 16;
-/// Smallest part: a batch of so many costs about as much as three signatures alone.
+/// Minimum size of a split batch. It costs about as much as three single checks.
 const MIN_PART_ITEMS: usize = 8;
-/// A batch of at most so many that fails is checked one by one.
+/// A failed batch of at most this size is verified one signature at a time.
 const SINGLES_AT_MOST: usize = 16;
 
-/// One signature to check. The signed message is `prefix ‖ body`.
+/// A signature to verify. The signed message is `prefix ‖ body`.
 #[derive(Debug, Clone, Copy)]
 pub struct Item<'a> {
-    /// The key that is said to have signed.
+    /// The public key.
     pub key: &'a [u8; 32],
-    /// R and S.
+    /// The signature, `R ‖ S`.
     pub signature: &'a [u8; 64],
-    /// Start of the message.
+    /// The domain separator at the start of the message.
     pub prefix: &'a [u8],
-    /// Rest of the message.
+    /// The rest of the message.
     pub body: &'a [u8],
 }
 
-/// Where the z of a batch come from.
+/// The source of the random coefficients in batch verification.
 #[derive(Debug, Clone, Copy)]
 pub struct Seed<'a> {
-    /// Unknown to everybody who makes signatures; new for each call from outside.
+    /// 32 bytes that signers cannot predict, fresh for each external call.
     pub secret: &'a [u8; 32],
-    /// Tells apart batches under one secret.
+    /// Selects an independent random stream.
     pub lane: Lane,
 }
 
-/// What a batch is about.
+/// The purpose of a batch. Each purpose gets an independent random stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u32)]
 pub enum Lane {
-    /// Envelope headers: their keys come again, and are remembered.
+    /// Envelope header signatures. Their keys recur and are cached.
     Headers = 0,
-    /// Proofs of possession: each key comes once.
+    /// Proofs of possession. Each key occurs once and is not cached.
     Possessions = 1,
-    /// Vouchers: the keys of channels come again, and are remembered.
+    /// Voucher signatures. Channel keys recur and are cached.
     Vouchers = 2,
-    /// Keys to register, whose order is looked at.
+    /// Prime-order checks of new keys.
     Orders = 3,
 }
 
 impl Seed<'_> {
-    /// The random bytes of one chunk of a batch: there are far fewer than 2^32.
+    /// Returns the random generator for one chunk of the batch.
     pub(super) fn random(self, chunk: usize) -> ChaCha20Rng {
         let mut random = ChaCha20Rng::from_seed(*self.secret);
         random.set_stream(((self.lane as u64) << 32) | chunk as u64);
@@ -86,11 +89,11 @@ impl Seed<'_> {
     }
 }
 
-/// What an item needs to enter equations.
+/// A decoded signature with its challenge `k` and random coefficient `z`.
 struct Prepared {
     /// Index of the item in its chunk.
     item: usize,
-    /// Index of the key in the chunk's table.
+    /// Index of the public key in the [`KeyTable`].
     key: usize,
     r: EdwardsPoint,
     s: Scalar,
@@ -98,9 +101,10 @@ struct Prepared {
     z: Scalar,
 }
 
-/// Whether each item is good by section 2: canonical R and S, and the equation.
+/// Returns whether each signature is valid, using up to `threads` threads.
 ///
-/// The answer does not depend on `threads`.
+/// A valid signature has canonical R and S and satisfies the equation of format.md section 2. The
+/// result does not depend on `threads`.
 pub fn verify_batch(items: &[Item<'_>], seed: Seed<'_>, threads: usize) -> Vec<bool> {
     let per_thread = items.len().div_ceil(threads.max(1));
     let size = per_thread.clamp(MIN_CHUNK_ITEMS, CHUNK_ITEMS);
@@ -111,7 +115,7 @@ pub fn verify_batch(items: &[Item<'_>], seed: Seed<'_>, threads: usize) -> Vec<b
     parts.concat()
 }
 
-/// As [`verify_batch`] for one signature, without randomness.
+/// Verifies one signature under the same rules as [`verify_batch`].
 pub fn verify_strict(item: &Item<'_>) -> bool {
     let mut keys = KeyTable::default();
     match prepare(0, item, &mut keys, Scalar::ONE) {
@@ -145,7 +149,7 @@ fn random_z(random: &mut ChaCha20Rng) -> Scalar {
     Scalar::from(u128::from_le_bytes(bytes))
 }
 
-/// None for what is bad by itself: S or R not canonical, R or the key not a point.
+/// Decodes a signature. Returns `None` if R or S is non-canonical or a point is invalid.
 fn prepare(index: usize, item: &Item<'_>, keys: &mut KeyTable, z: Scalar) -> Option<Prepared> {
     let (r_bytes, rest) = item.signature.split_first_chunk::<32>()?;
     let s_bytes = rest.first_chunk::<32>()?;
@@ -170,17 +174,17 @@ fn prepare(index: usize, item: &Item<'_>, keys: &mut KeyTable, z: Scalar) -> Opt
     })
 }
 
-/// The distinct keys of a chunk, decompressed once.
+/// The distinct public keys of a chunk, each decompressed once.
 #[derive(Default)]
 struct KeyTable {
-    /// Whether they are signers' keys, worth remembering from call to call.
+    /// Whether to use the process-wide key cache.
     cached: bool,
     indexes: HashMap<[u8; 32], Option<usize>>,
     points: Vec<EdwardsPoint>,
 }
 
 impl KeyTable {
-    /// Where the key stands; None if it is no point.
+    /// Returns the key's index in `points`, or `None` if it is not a curve point.
     fn index_of(&mut self, key: &[u8; 32]) -> Option<usize> {
         if let Some(&known) = self.indexes.get(key) {
             return known;
@@ -199,15 +203,17 @@ impl KeyTable {
     }
 }
 
-/// The search for bad signatures in a batch.
+/// Finds the valid signatures in a chunk by recursively splitting failed batches.
 struct Search<'a> {
     keys: &'a KeyTable,
-    /// By index of the item.
+    /// Whether each item has been found valid.
     good: &'a mut [bool],
 }
 
 impl Search<'_> {
-    /// Marks the good ones of `group`, and says whether all are. `known_bad`: at least one is bad.
+    /// Marks the valid signatures in `group` and returns whether all are valid.
+    ///
+    /// `known_bad` means that at least one is known to be invalid.
     fn judge(&mut self, group: &[Prepared], known_bad: bool) -> bool {
         if group.len() <= 1 {
             return self.judge_singles(group);
@@ -225,7 +231,7 @@ impl Search<'_> {
         let last = group.len().div_ceil(size) - 1;
         let mut all = true;
         for (index, part) in group.chunks(size).enumerate() {
-            // If all others are good, the bad one is in the last part.
+            // If all other parts are valid, the invalid signature must be in the last one.
             all &= self.judge(part, all && index == last);
         }
         all
@@ -242,7 +248,7 @@ impl Search<'_> {
     }
 }
 
-/// The batch equation over a group.
+/// Checks the cofactored batch equation `8 (Σ z·R + Σ z·k·A − (Σ z·s)·B) = 0`.
 fn batch_holds(group: &[Prepared], keys: &KeyTable) -> bool {
     let mut key_scalars = vec![Scalar::ZERO; keys.points.len()];
     let mut base_scalar = Scalar::ZERO;
@@ -250,7 +256,7 @@ fn batch_holds(group: &[Prepared], keys: &KeyTable) -> bool {
         key_scalars[prepared.key] += prepared.z * prepared.k;
         base_scalar -= prepared.z * prepared.s;
     }
-    // Collected: multiplication wants iterators that know their exact length.
+    // Collected because multiscalar multiplication needs exact-size iterators.
     let used: Vec<usize> = (0..keys.points.len())
         .filter(|&key| key_scalars[key] != Scalar::ZERO)
         .collect();
@@ -263,7 +269,7 @@ fn batch_holds(group: &[Prepared], keys: &KeyTable) -> bool {
     sum.mul_by_cofactor().is_identity()
 }
 
-/// The equation of one signature: `[8](R + [k]A − [S]B) = 0`.
+/// Checks the cofactored equation `8 (R + k·A − s·B) = 0` for one signature.
 fn single_holds(prepared: &Prepared, keys: &KeyTable) -> bool {
     let minus_key = -keys.points[prepared.key];
     let expected =
@@ -277,7 +283,7 @@ mod tests {
 
     use super::*;
 
-    /// Good signatures, each by a key and with an R that carry torsion.
+    /// Returns `count` valid signatures whose keys and R have small-order components.
     fn signed(count: u64) -> (Vec<Prepared>, KeyTable) {
         let mut keys = KeyTable::default();
         let mut random = ChaCha20Rng::from_seed([3; 32]);
@@ -300,7 +306,7 @@ mod tests {
         (prepared, keys)
     }
 
-    /// `verify_batch` would hide a batch equation that never holds: it only gets slower.
+    /// Tests the equation directly: if it never held, `verify_batch` would only be slower.
     #[test]
     fn the_batch_equation_holds_for_good_and_only_for_good() {
         for count in [1, 2, 30, 250] {

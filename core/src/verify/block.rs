@@ -1,49 +1,47 @@
-//! All that a node checks of a block before it appends it (format.md section 8): bytes only,
-//! never state, so that a node that lags refuses no good block.
+//! Stateless validation of a block before it is appended (format.md section 8).
+//!
+//! Because it uses no ledger state, a lagging node never rejects a valid block.
 
 use super::envelopes::verify_envelopes;
 use super::InForce;
 use crate::format::limits::ID_FUTURE_TOLERANCE_NS;
 use crate::format::{check_grid_shape, BlockView, Code, EnvelopeView, Hash32, Refusal};
 
-/// What a block must fit: its ledger and the block before it.
+/// The ledger settings and log position that a block is checked against.
 #[derive(Debug, Clone, Copy)]
 pub struct BlockContext<'a> {
-    /// The ledger.
     pub ledger_id: &'a Hash32,
-    /// The genesis' `max_lifetime_ns`.
+    /// Maximum envelope lifetime, from the genesis.
     pub max_lifetime_ns: u64,
-    /// Sequence number that it must start with.
+    /// The sequence number that the block must start with.
     pub next_sequence: u64,
-    /// Smallest timestamp that it may have.
+    /// The earliest timestamp that the block may have.
     pub min_timestamp_ns: u64,
-    /// The rules before it.
+    /// The previous block's rules version and the operators who can approve an upgrade.
     pub rules: InForce<'a>,
 }
 
-/// A block that holds, and what the next one must fit.
+/// The counts of a valid block and the log position after it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CheckedBlock {
-    /// Records, CONTs counted.
+    /// Number of records, including CONT records.
     pub record_count: u32,
-    /// Envelopes.
     pub envelope_count: u32,
-    /// Sequence number that the next block starts with.
+    /// The first sequence number of the next block.
     pub next_sequence: u64,
-    /// Smallest timestamp of the next block.
+    /// The earliest timestamp that the next block may have.
     pub min_next_timestamp_ns: u64,
-    /// Signatures checked: headers and possessions.
+    /// Number of signatures verified, including proofs of possession.
     pub signatures: u64,
 }
 
-/// Checks a block.
+/// Validates a block's structure, log position, timestamps and signatures.
 ///
-/// `secret`: as for [`verify_envelopes`].
+/// `secret` is as for [`verify_envelopes`].
 ///
 /// # Errors
-/// A code below 64 and what is wrong, naming the envelope: `MALFORMED` (layout, place in the
-/// log), `WRONG_LEDGER`, `BAD_ID_TIME`, `ID_IN_FUTURE`, `BAD_SIGNATURE`, `BAD_ROOT`, `BAD_KEY`,
-/// `BAD_POSSESSION`.
+/// `MALFORMED` (layout or log position), `WRONG_LEDGER`, `BAD_ID_TIME`, `ID_IN_FUTURE`,
+/// `BAD_SIGNATURE`, `BAD_ROOT`, `BAD_KEY` or `BAD_POSSESSION`. The detail identifies the envelope.
 pub fn check_block(
     block: &[u8],
     context: &BlockContext<'_>,
@@ -87,7 +85,7 @@ pub fn check_block(
             return Err(at_envelope(index, refusal));
         }
     }
-    // BlockView has refused a block whose numbers leave 64 bits.
+    // `BlockView` has already ruled out overflow.
     let overflow = || Refusal::malformed("sequence number or timestamp leaves 64 bits");
     Ok(CheckedBlock {
         record_count: header.record_count(),

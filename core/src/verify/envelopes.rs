@@ -1,13 +1,13 @@
-//! What an envelope's bytes must prove beyond their shape, for many envelopes at once.
+//! Verifies the signatures, hashes and new keys of a batch of envelopes.
 //!
-//! Cheap before costly, and nothing costly for those who have not shown a good signature:
+//! Each step runs only on the envelopes that passed the previous one, so no expensive work is done
+//! without a valid signature:
 //!
-//! 1. the header signatures of all envelopes, in batches;
-//! 2. for those that hold: records root, then the hash of each head over its CONT records;
-//! 3. for those that hold: the keys to register (encoding, order) and their proofs of possession,
-//!    again in batches over all envelopes.
+//! 1. Header signatures, in batches.
+//! 2. The records' Merkle root, then each head's hash of its CONT records.
+//! 3. New keys (encoding and group order) and their proofs of possession, batched across envelopes.
 //!
-//! The shape (boundary, header fields, grid) has been checked before: see `format`.
+//! The envelopes' structure must already have been validated (see `format`).
 
 use rand_core::RngCore;
 
@@ -19,23 +19,24 @@ use crate::format::{cont_hash, Code, EnvelopeView, Hash32, Heads, Possession, Re
 use crate::threads::run_tasks;
 use crate::tree;
 
-/// Records that make a task of their own; an envelope with twice as many is hashed by all threads.
+/// Records per hashing task. An envelope with twice as many is split across threads.
 const TASK_RECORDS: u32 = 1_024;
-/// Keys that are worth a task of their own.
+/// Minimum number of keys worth checking on a separate thread.
 const TASK_KEYS: usize = 16;
 
-/// What became of each envelope.
+/// The results of [`verify_envelopes`].
 #[derive(Debug)]
 pub struct Verdicts {
-    /// Why an envelope fails; None for those that hold. As many as there were envelopes.
+    /// For each envelope, the reason for rejection, or `None` if it is valid.
     pub refusals: Vec<Option<Refusal>>,
-    /// Signatures whose equation was checked: headers and possessions.
+    /// Number of signatures checked, including proofs of possession.
     pub signatures: u64,
 }
 
-/// Checks envelopes whose shape and grid hold.
+/// Verifies header signatures, then record hashes, then newly registered keys.
 ///
-/// `secret`: 32 random bytes for the batches, unknown outside and new for each call.
+/// The envelopes' structure must already be valid. `secret` seeds the batch verification and must
+/// be unpredictable and fresh for each call.
 pub fn verify_envelopes(
     envelopes: &[EnvelopeView<'_>],
     ledger_id: &Hash32,
@@ -76,7 +77,7 @@ fn check_headers(
         .collect()
 }
 
-/// Roots and CONT hashes of the envelopes not refused so far.
+/// Checks the Merkle roots and CONT hashes of the envelopes not yet rejected.
 fn check_contents(
     envelopes: &[EnvelopeView<'_>],
     refusals: &mut [Option<Refusal>],
@@ -106,7 +107,7 @@ fn check_contents(
     }
 }
 
-/// Cuts `indexes` into runs of about `TASK_RECORDS` records.
+/// Splits `indexes` into consecutive groups of about [`TASK_RECORDS`] records.
 fn group_by_records<'a>(envelopes: &[EnvelopeView<'_>], indexes: &'a [usize]) -> Vec<&'a [usize]> {
     let mut groups = Vec::new();
     let (mut start, mut records) = (0, 0);
@@ -123,7 +124,7 @@ fn group_by_records<'a>(envelopes: &[EnvelopeView<'_>], indexes: &'a [usize]) ->
     groups
 }
 
-/// `root`: that of the envelope's records.
+/// Checks an envelope's header against the computed `root`, and its CONT hashes.
 fn check_content(envelope: EnvelopeView<'_>, root: &Hash32) -> Result<(), Refusal> {
     if root != envelope.header().records_root() {
         return Err(Refusal::new(
@@ -140,16 +141,16 @@ fn check_content(envelope: EnvelopeView<'_>, root: &Hash32) -> Result<(), Refusa
     Ok(())
 }
 
-/// A key that an envelope registers.
+/// A key that a record registers, with the record's position.
 struct Registration<'a> {
     envelope: usize,
     record: u32,
     possession: Possession<'a>,
 }
 
-/// Keys and possessions of the envelopes not refused so far; how many proofs were checked.
+/// Checks new keys and their proofs of possession. Returns the number of proofs checked.
 ///
-/// The keys of an envelope come before its proofs, the first record that fails names it.
+/// All of an envelope's keys are checked before its proofs, and the first failure is reported.
 fn check_registrations(
     envelopes: &[EnvelopeView<'_>],
     refusals: &mut [Option<Refusal>],
@@ -212,7 +213,7 @@ fn acceptable(registrations: &[Registration<'_>], random: &mut impl RngCore) -> 
     points.iter().map(is_good).collect()
 }
 
-/// Refuses the envelopes of what failed, each for its first record that did.
+/// Rejects each envelope at its first failed registration, unless already rejected.
 fn refuse_first(
     registrations: &[Registration<'_>],
     holds: &[bool],

@@ -1,9 +1,9 @@
-//! Which encodings of points and scalars the ledger takes.
+//! Validation of Ed25519 public keys and point encodings.
 
 use curve25519_dalek::edwards::{CompressedEdwardsY, EdwardsPoint};
 use curve25519_dalek::traits::IsIdentity;
 
-/// p = 2^255 - 19, little-endian.
+/// The field prime 2^255 - 19, little-endian.
 const P: [u8; 32] = {
     let mut p = [0xff; 32];
     p[0] = 0xed;
@@ -11,8 +11,9 @@ const P: [u8; 32] = {
     p
 };
 
-/// Whether 32 bytes are the one canonical encoding of what they encode, should that be a point:
-/// y below p, and no sign bit on the two points whose x is zero (y = 1 and y = -1).
+/// Returns whether a point encoding is canonical, without checking the curve equation.
+///
+/// Canonical means that y is below p, and that the sign bit is clear when x is zero (y = 1 or -1).
 pub fn point_is_canonical(encoding: &[u8; 32]) -> bool {
     let mut y = *encoding;
     y[31] &= 0x7f;
@@ -25,14 +26,16 @@ pub fn point_is_canonical(encoding: &[u8; 32]) -> bool {
     below_p && !(sign && (y == one || y == minus_one))
 }
 
-/// Whether a key may be registered: canonically encoded, a point, of prime order (so neither the
-/// identity nor with a torsion component).
+/// Returns whether a key can be registered: canonical and of prime order.
+///
+/// Prime order excludes the identity and any point with a torsion component.
 pub fn key_is_acceptable(key: &[u8; 32]) -> bool {
     point_of(key).is_some_and(|point| point.is_torsion_free())
 }
 
-/// The point of a key, unless that is the identity or not canonically encoded. Its order is not
-/// looked at.
+/// Decompresses a canonical key. Returns `None` if it is invalid or the identity.
+///
+/// The point's order is not checked.
 pub(super) fn point_of(key: &[u8; 32]) -> Option<EdwardsPoint> {
     if !point_is_canonical(key) {
         return None;

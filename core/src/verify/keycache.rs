@@ -1,9 +1,8 @@
-//! Decompressed keys of signers that come again.
+//! A process-wide cache of decompressed public keys.
 //!
-//! Decompressing a key costs about a quarter of checking a signature of a signer who appears once
-//! in a batch. What is kept is a pure function of the key, so the cache shows in time only, never
-//! in an answer. Only encodings that are points are kept, and only keys of envelope headers and of
-//! channels come here: those are registered.
+//! For a signer that appears once in a batch, decompressing the key is about a quarter of the
+//! verification cost. The cache affects only speed, never results. It holds only valid points, and
+//! only keys from envelope headers and channels, which are registered.
 
 use std::sync::LazyLock;
 
@@ -11,13 +10,12 @@ use curve25519_dalek::edwards::{CompressedEdwardsY, EdwardsPoint};
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 
-/// Keys of one generation; two are kept, about 7 MiB each.
+/// Maximum number of keys in each of the cache's two generations (about 7 MiB each).
 const GENERATION_KEYS: usize = 32_768;
 
 static CACHE: LazyLock<Mutex<Generations>> = LazyLock::new(Mutex::default);
 
-/// Keys used lately, and those of the time before: what is not asked for during one whole
-/// generation is forgotten.
+/// A two-generation cache that evicts keys unused for a whole generation.
 #[derive(Default)]
 struct Generations {
     young: HashMap<[u8; 32], EdwardsPoint>,
@@ -42,7 +40,7 @@ impl Generations {
     }
 }
 
-/// The point of a key, from the cache or into it; None if it is none.
+/// Decompresses a key through the cache. Returns `None` if it is not a curve point.
 pub(super) fn decompress_cached(key: &[u8; 32]) -> Option<EdwardsPoint> {
     if let Some(point) = CACHE.lock().get(key) {
         return Some(point);

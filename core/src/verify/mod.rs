@@ -1,9 +1,9 @@
-//! Proof from bytes alone: signatures, roots, CONT hashes, possessions, and a block as a whole.
+//! Stateless verification of signatures, envelopes and blocks.
 //!
-//! Signatures follow format.md section 2. [`verify_zip215`] is its bare equation;
-//! [`verify_batch`] and [`verify_strict`] ask for canonical encodings on top, as everybody does
-//! who accepts new bytes. [`verify_envelopes`] puts the checks of an envelope in their order and
-//! [`check_block`] those of a block.
+//! Signatures follow format.md section 2. [`verify_zip215`] checks only the equation.
+//! [`verify_batch`] and [`verify_strict`] also require canonical encodings, as any code that
+//! accepts new input should. [`verify_envelopes`] and [`check_block`] run all checks for envelopes
+//! and for a block.
 
 mod batch;
 mod block;

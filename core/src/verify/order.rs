@@ -1,30 +1,30 @@
-//! Whether many points are of prime order, for a tenth of what asking each of them costs.
+//! Batch check that curve points are in the prime-order subgroup.
 //!
-//! Each point is the sum of one of prime order and one of the eight of small order. To find out
-//! whether the latter is zero takes a multiplication by the group's order. Of many points it is
-//! asked of sums over random subsets instead: if a point has such a part, then of two subsets that
-//! differ in that point only at least one sum has one, too. So a bad point escapes [`ROUNDS`]
-//! subsets with probability 2^-64 at most, as long as nobody who makes keys can foresee them. A sum
-//! of good points is always good.
+//! It costs a tenth of checking each point. Every point is the sum of a prime-order part and a
+//! small-order part, and testing whether the latter is zero takes a multiplication by the group
+//! order. This module tests the sums of random subsets instead. If a point is bad, then of two
+//! subsets that differ only in that point, at least one has a bad sum. A bad point therefore
+//! escapes [`ROUNDS`] subsets with probability at most 2^-64, provided that the subsets are
+//! unpredictable. Sums of good points are always good.
 //!
-//! Subsets' sums come from tables over a few points at a time.
+//! Subset sums are looked up in tables that cover a few points each.
 
 use curve25519_dalek::edwards::EdwardsPoint;
 use curve25519_dalek::traits::Identity;
 use rand_core::RngCore;
 
-/// Random subsets.
+/// Number of random subsets to test. Each misses a bad point with probability 1/2.
 const ROUNDS: usize = 64;
-/// Points that share a table; 2^6 sums and 64 rounds cost about the same.
+/// Points per subset-sum table. Building 2^6 sums costs about as much as 64 rounds.
 const TABLE_POINTS: usize = 6;
-/// Fewer are asked one by one: each batch ends with `ROUNDS` multiplications.
+/// Fewer points are checked individually, as a batch costs `ROUNDS` multiplications.
 const MIN_BATCH: usize = 160;
-/// Into how many parts a batch is cut that has a bad point.
+/// Number of parts that a failed batch is split into.
 const SEARCH_PARTS: usize = 8;
 
-/// For each point whether it has no part of small order.
+/// Returns whether each point is free of a small-order component.
 ///
-/// `random`: unknown to everybody who makes keys.
+/// `random` must be unpredictable to whoever chose the points.
 pub(super) fn have_prime_order(points: &[EdwardsPoint], random: &mut impl RngCore) -> Vec<bool> {
     if points.len() < MIN_BATCH {
         points.iter().map(EdwardsPoint::is_torsion_free).collect()

@@ -1,4 +1,4 @@
-//! Python face of verification and of block headers; documented in `_verify.pyi`.
+//! Python bindings for verification, documented in `_verify.pyi`.
 
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
@@ -9,7 +9,7 @@ use super::{BlockContext, CheckedBlock, InForce};
 use crate::format::limits::{BLOCK_HEADER_BYTES, MAX_ENVELOPE_BYTES, RULES_VERSION};
 use crate::format::{self, write_block_header, Refusal};
 
-/// An array of bytes from Python; `what` names it in the error for another length.
+/// Converts bytes to an array of length `N`, or raises `ValueError` naming `what`.
 pub(crate) fn exactly<const N: usize>(bytes: &[u8], what: &str) -> PyResult<[u8; N]> {
     bytes
         .try_into()
@@ -33,7 +33,7 @@ fn key_is_acceptable(public_key: PyBackedBytes) -> bool {
     <&[u8; 32]>::try_from(&public_key[..]).is_ok_and(super::key_is_acceptable)
 }
 
-/// What [`super::check_block`] found.
+/// The result of `check_block`.
 #[pyclass(frozen, get_all, module = "tallystick_core")]
 struct BlockCheck {
     code: u16,
@@ -75,7 +75,7 @@ impl From<Result<CheckedBlock, Refusal>> for BlockCheck {
     block, *, ledger_id, max_lifetime_ns, next_sequence, min_timestamp_ns, seed, threads = 1,
     rules_version = RULES_VERSION, operators = Vec::new(), operator_quorum = 1
 ))]
-// One argument for each fact that a block is checked against; Python passes them by name.
+// Python passes these as keyword arguments.
 #[allow(clippy::too_many_arguments)]
 fn check_block(
     py: Python<'_>,
@@ -112,7 +112,7 @@ fn check_block(
         .into())
 }
 
-/// The fields of a block's header.
+/// The parsed header of a block.
 #[pyclass(frozen, get_all, module = "tallystick_core")]
 struct BlockHeader {
     rules_version: u16,
@@ -142,7 +142,7 @@ fn block_header(block: PyBackedBytes) -> PyResult<BlockHeader> {
     bodies, *, timestamp_ns, first_sequence, envelope_count, record_count,
     rules_version = RULES_VERSION
 ))]
-// As check_block.
+// Python passes these as keyword arguments.
 #[allow(clippy::too_many_arguments)]
 fn build_block<'py>(
     py: Python<'py>,
@@ -178,7 +178,7 @@ fn build_block<'py>(
     })
 }
 
-/// Adds this module's functions and classes to the extension module.
+/// Adds the verification bindings to the Python module.
 pub fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
     m.add_class::<BlockCheck>()?;
     m.add_class::<BlockHeader>()?;

@@ -1,10 +1,11 @@
-//! One signature by the bare equation of ZIP-215, as in format.md section 2.
+//! Verification of a single signature under ZIP 215 (format.md section 2).
 
 use ed25519_zebra::{Signature, VerificationKey};
 
-/// Whether the signature holds: cofactored, any encoding of A and R that decompresses, S canonical.
+/// Returns whether a signature is valid under ZIP 215.
 ///
-/// Those who accept new bytes ask for canonical encodings on top: [`super::verify_strict`].
+/// Uses the cofactored equation, accepts any A and R that decompress, and requires a canonical S.
+/// For new input, use [`super::verify_strict`], which also requires a canonical R.
 pub fn verify_zip215(key: &[u8; 32], message: &[u8], signature: &[u8; 64]) -> bool {
     VerificationKey::try_from(*key)
         .is_ok_and(|key| key.verify(&Signature::from(*signature), message).is_ok())

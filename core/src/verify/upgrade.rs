@@ -1,30 +1,30 @@
-//! Whether a block may change its ledger over to newer rules (format.md section 8).
+//! Checks that a block's rules version is current or approved (format.md section 8).
 
 use super::{verify_strict, Item};
 use crate::format::{
     approval_bytes, read_upgrade, Approval, BlockView, EnvelopeView, Hash32, Heads, Key32, THIRD,
 };
 
-/// The rules that the block before followed, and who may change them.
+/// The current rules version and the operators who can approve the next one.
 #[derive(Debug, Clone, Copy)]
 pub struct InForce<'a> {
-    /// Their version.
+    /// Rules version of the previous block.
     pub version: u16,
-    /// Keys of the operators of the genesis.
+    /// The genesis operators' keys.
     pub operators: &'a [Key32],
-    /// How many of them have to approve.
+    /// Number of approvals that an upgrade needs.
     pub quorum: u32,
 }
 
 impl InForce<'_> {
-    /// Of a ledger that never changes over.
+    /// Rules version 1 with no operators, so that no upgrade is allowed.
     pub const FIRST: Self = Self {
         version: 1,
         operators: &[],
         quorum: 1,
     };
 
-    /// Whether a block follows these rules, or changes the ledger over to the next.
+    /// Returns whether a block keeps the rules version or starts with an approved upgrade.
     pub fn allow(&self, block: BlockView<'_>, ledger_id: &Hash32) -> bool {
         let version = block.header().rules_version();
         let mut envelopes = block.envelopes();
@@ -35,7 +35,7 @@ impl InForce<'_> {
                     .is_some_and(|first| self.are_replaced_by(first.view, ledger_id)))
     }
 
-    /// Whether an envelope begins with an UPGRADE to the next version that the operators approve.
+    /// Returns whether an envelope starts with an approved UPGRADE to the next version.
     pub fn are_replaced_by(&self, envelope: EnvelopeView<'_>, ledger_id: &Hash32) -> bool {
         let Some((_, head, conts)) = Heads::new(envelope).next() else {
             return false;
@@ -54,7 +54,8 @@ impl InForce<'_> {
             self.operators.contains(approval.key) && verify_strict(&item)
         };
         let good = approvals.iter().filter(is_good).count();
-        // Since version 3 the state decides who is in office: others may have joined.
+        // From version 3, approvals may also come from operators added later, which only the state
+        // knows.
         version == self.version + 1
             && good >= self.quorum as usize
             && (version >= THIRD || good == approvals.len())

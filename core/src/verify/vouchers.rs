@@ -1,27 +1,28 @@
-//! The signatures inside of VOUCHER records, by the keys of their channels.
+//! Verification of voucher signatures.
 //!
-//! They are judged when a block is applied, where every node must come to the same answer and
-//! nobody draws random numbers. The secret of their batch is therefore a hash over everything in
-//! it (as Fiat and Shamir make challenges): whoever wants a bad voucher to pass must try some
-//! 2^128 batches, no fewer than to forge a signature, and a batch has one answer on all nodes.
+//! Vouchers are verified while a block is applied, where every node must get the same result
+//! without using randomness. The batch seed is therefore a hash of the whole batch (Fiat-Shamir).
+//! Getting an invalid voucher accepted takes about 2^128 attempts, no fewer than forging a
+//! signature.
 
 use sha2::{Digest, Sha256};
 
 use super::batch::{verify_batch, verify_strict, Item, Lane, Seed};
 use crate::format::{Hash32, Key32, Voucher, VOUCHER_PREFIX};
 
-/// What stands before the items in the hash that seeds their batch. Never signed, never stored.
+/// Domain separator for the hash that seeds a voucher batch.
 const SEED_PREFIX: &[u8] = b"tallystick/voucher-batch/v1\0";
 
-/// A voucher with the key of its channel.
+/// A voucher and the channel key that must have signed it.
 #[derive(Debug, Clone, Copy)]
 pub struct KeyedVoucher<'a> {
     pub key: Key32,
     pub voucher: Voucher<'a>,
 }
 
-/// Whether each voucher was signed by the key of its channel. The answer does not depend on
-/// `threads`, and is that of [`verify_voucher`].
+/// Batch-verifies vouchers and returns whether each signature is valid.
+///
+/// The results match [`verify_voucher`] and do not depend on `threads`.
 pub fn verify_vouchers(
     vouchers: &[KeyedVoucher<'_>],
     ledger_id: &Hash32,
@@ -50,7 +51,7 @@ pub fn verify_vouchers(
     verify_batch(&items, seed, threads)
 }
 
-/// Whether one voucher was signed by the key of its channel.
+/// Returns whether one voucher's signature is valid.
 pub fn verify_voucher(keyed: &KeyedVoucher<'_>, ledger_id: &Hash32) -> bool {
     verify_strict(&item(keyed, &keyed.voucher.body(ledger_id)))
 }

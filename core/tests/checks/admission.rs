@@ -6,7 +6,7 @@ use tallystick_core::format::{kind, Code, EnvelopeHeader, EnvelopeView, Id16, Ke
 
 use crate::support::*;
 
-/// What a kernel would know. The principal of key `n` is `[n; 16]`.
+/// Stands in for the kernel's state. The principal of key `n` is `[n; 16]`.
 #[derive(Default)]
 struct Known {
     signers: HashMap<Key32, Id16>,
@@ -246,7 +246,7 @@ fn bad_ones_leave_their_neighbours_alone() {
         .collect();
     for threads in [1, 3] {
         let mut admission = admit(&[first.clone(), second.clone()], &known);
-        // 8 headers; proofs: 2 and 1, none where a key is refused.
+        // 8 headers, plus 2 and 1 proofs. A rejected key's proof is not verified.
         assert_eq!(admission.verify(&SECRET, threads), 8 + 3);
         let all = [codes(&admission, 0), codes(&admission, 1)].concat();
         assert_eq!(all, cases.iter().map(|(code, _)| *code).collect::<Vec<_>>());
@@ -300,7 +300,7 @@ fn a_lost_boundary_ends_the_message_and_no_other() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// Whatever is done to a message: no panic, and what is OK is as its signer made it.
+    /// No mutation of a message causes a panic, and every OK envelope is unmodified.
     #[test]
     fn mutated_messages_are_survived(
         edits in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..12),

@@ -47,7 +47,7 @@ fn batch(signed: &[Signed], secret: &[u8; 32], threads: usize) -> Vec<bool> {
     both[0].clone()
 }
 
-/// A signature whose key and R carry torsion of choice: `S B = R + k A` holds up to the cofactor.
+/// Builds a signature with chosen torsion in key and R: `S B = R + k A` holds up to the cofactor.
 fn with_torsion(n: u64, key_torsion: usize, r_torsion: usize) -> Signed {
     let secret = Scalar::from(n + 11);
     let nonce = Scalar::from(7 * n + 5);
@@ -76,7 +76,7 @@ fn with_torsion(n: u64, key_torsion: usize, r_torsion: usize) -> Signed {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(40))]
 
-    /// Exactly the bad ones are found, however many, wherever, with whatever seed and threads.
+    /// Exactly the bad signatures are found, for any count, position, seed and number of threads.
     #[test]
     fn exactly_the_bad_ones_are_found(
         count in 0_usize..150,
@@ -98,7 +98,7 @@ proptest! {
         }
     }
 
-    /// The cofactored equation does not see torsion, alone or in a batch with good neighbours.
+    /// The cofactored equation ignores torsion, both alone and in a batch of valid signatures.
     #[test]
     fn batch_and_single_agree_on_torsion(
         kinds in proptest::collection::vec((0_usize..8, 0_usize..8), 1..20),
@@ -129,7 +129,7 @@ fn a_flood_of_bad_ones_is_judged_one_by_one() {
         .all(|(index, &good)| good == (index % 2 == 1)));
 }
 
-/// Without random factors these two would cancel out: one S is too large by what the other lacks.
+/// Without random factors, the errors in these two S values would cancel out.
 #[test]
 fn errors_do_not_cancel_out() {
     let mut pair = [Signed::honest(1, 1), Signed::honest(2, 1)];
@@ -173,7 +173,7 @@ fn encodings_of_r_and_s_must_be_canonical() {
         assert!(!verify_strict(&one.item()));
         assert_eq!(batch(&[one, zero_s(identity)], &SECRET, 1), [false, true]);
     }
-    // S + L satisfies the equation and is refused by every rule.
+    // S + L satisfies the equation, but every rule rejects it.
     let mut one = Signed::honest(1, 1);
     let order: [u8; 16] = 0x14de_f9de_a2f7_9cd6_5812_631a_5cf5_d3ed_u128.to_le_bytes();
     let mut carry = 0_u16;
@@ -202,7 +202,7 @@ fn keys_of_small_or_mixed_order_are_not_acceptable() {
 }
 
 proptest! {
-    /// The check on bytes is the definition: what decompresses must compress to the same bytes.
+    /// The byte check matches the definition: a decompressed point must compress to the same bytes.
     #[test]
     fn canonical_means_it_survives_a_round_trip(
         mut bytes in any::<[u8; 32]>(),

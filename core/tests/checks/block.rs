@@ -171,7 +171,7 @@ fn each_way_to_be_wrong_has_its_code() {
     );
 }
 
-/// Contents are checked in groups; a bad root is found at the edges of each.
+/// Contents are checked in groups. A bad root is detected at every group boundary.
 #[test]
 fn a_bad_root_is_found_wherever_it_stands() {
     let envelopes: Vec<Vec<u8>> = (0..2_600).map(|n| small_envelope(n, 1)).collect();
@@ -235,7 +235,7 @@ fn every_changed_byte_and_every_cut_is_noticed() {
         let mut changed = block.clone();
         changed[at] ^= 0x10;
         let result = check(&changed);
-        // A later timestamp is a good block of another time.
+        // A block with a later timestamp is still valid.
         assert!(result.is_err() || (8..16).contains(&at), "byte {at}");
     }
     assert!(check(&[&block[..], &[0]].concat()).is_err());

@@ -171,7 +171,7 @@ fn id_time_is_checked_at_its_edges() {
     assert!(!envelope(ms, NOW_NS - 1));
     assert!(envelope(ms, NOW_NS + LIFETIME_NS));
     assert!(!envelope(ms, NOW_NS + LIFETIME_NS + 1));
-    // The time of an id may leave 64 bits; no valid_until can follow it there.
+    // An id's time can overflow 64 bits, where no valid_until can match it.
     assert!(!envelope((1 << 48) - 1, u64::MAX));
     assert!(envelope(u64::MAX / 1_000_000, u64::MAX));
 }
@@ -230,7 +230,7 @@ fn the_grid_is_checked() {
 }
 
 proptest! {
-    /// Nothing that can be sent makes a parser panic or an iterator run away.
+    /// No input makes a parser panic or an iterator loop forever.
     #[test]
     fn no_bytes_make_a_parser_panic(
         mut bytes in proptest::collection::vec(any::<u8>(), 0..2_000),

@@ -1,4 +1,4 @@
-//! Blocks that do not fit are refused whole; those that do say where everything went.
+//! Invalid blocks are rejected as a whole; valid blocks report the position of every record.
 
 use tallystick_core::format::limits::RECORDS_OFFSET;
 use tallystick_core::format::{kind, Code};
@@ -15,7 +15,7 @@ fn a_block_that_does_not_fit_changes_nothing() {
     ledger.now_ns = ledger.kernel.status().min_next_timestamp_ns;
     let block = ledger.block(&[envelope]);
     let records = BODY + RECORDS_OFFSET;
-    // Offset of a byte, what it becomes, and why that is wrong.
+    // Byte offset, new value, and why it is invalid.
     let spoilt: [(usize, u8, &str); 11] = [
         (0, b'X', "magic of the block"),
         (6, 2, "rules version"),
@@ -101,7 +101,7 @@ fn envelopes_report_place_code_principal_and_leaf() {
 #[test]
 fn the_tree_is_that_over_all_leaves() {
     let mut ledger = Ledger::from_genesis(&crate::support::genesis_bytes());
-    // Leaves before the test began are inside the frontier only: start from a ledger's first block.
+    // Earlier leaves exist only in the frontier, so start from the ledger's first block.
     let mut hashes = Vec::new();
     let mut fresh = tallystick_core::kernel::Kernel::new(ledger.genesis.clone());
     std::mem::swap(&mut fresh, &mut ledger.kernel);

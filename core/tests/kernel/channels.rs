@@ -1,4 +1,4 @@
-//! Extended holds, channels and their vouchers: what is paid, what comes back, and when.
+//! Extended holds, channels and vouchers: payments, returned funds and their timing.
 
 use tallystick_core::format::{u128_at, u16_at, u32_at, u64_at, Code, Id16};
 use tallystick_core::kernel::{CheckedVouchers, Kernel};
@@ -8,7 +8,7 @@ use crate::support::{genesis_bytes, public_key, signing_key, SECOND_NS};
 
 const CAUSE_VOUCHER: u16 = 4;
 const CAUSE_CLOSE: u16 = 5;
-/// Bound of sweeps and prunes in one block.
+/// Maximum number of sweeps and prunes per block.
 const BLOCK_BOUND: usize = 10_000;
 
 /// Cause, record index and amount of each effect.
@@ -59,7 +59,7 @@ fn a_channel_pays_cumulatively_and_gives_its_rest_back() {
     let paid = [(CAUSE_VOUCHER, 0, 100), (CAUSE_VOUCHER, 3, 300)];
     assert_eq!(effects(&applied.effects), paid);
     assert_eq!(row(&ledger, &channel), (400, 400, 500, 0, 1, 0));
-    // The rest of the same voucher, once there is a deposit for it.
+    // Redeems the rest of the same voucher after a top-up.
     ledger.ok(&alice, top_up(&channel, 250));
     ledger.ok(&bob, ledger.voucher(&channel, 500));
     assert_eq!(row(&ledger, &channel), (650, 500, 500, 0, 1, 0));
@@ -98,7 +98,7 @@ fn the_payer_closes_after_the_challenge_period() {
     assert_eq!(row(&ledger, &channel), (400, 10, 10, 0, 3, closes));
     assert_eq!(ledger.kernel.status().next_expiry_ns, 0);
     whole(&ledger);
-    // Forgotten after its retention, not a nanosecond sooner.
+    // Pruned exactly at the end of its retention period.
     let retention = ledger.genesis.hold_retention_ns;
     for (after, expected) in [(0, 1), (1, 0)] {
         ledger.now_ns = closes + retention + after;
@@ -215,7 +215,7 @@ fn an_atomic_envelope_that_fails_takes_channels_and_extensions_back() {
         assert_eq!(ledger.lasting_rows(), before);
         whole(&ledger);
     }
-    // All of it is still possible, also one after the other.
+    // All of these still succeed, even in sequence.
     for (person, records) in [(alice, by_alice), (bob, by_bob)] {
         let codes = ledger.atomic_codes(&person.key, &records[..5]);
         assert_eq!(codes, [Code::Ok; 5]);
@@ -256,7 +256,7 @@ fn an_extended_hold_holds_more_for_longer() {
     let late = ledger.code(&alice.key, extend(&hold, 1, 0));
     assert_eq!(late, Code::HoldExpired);
     whole(&ledger);
-    // Its longest life counts from its RESERVE, and may be used up to the end.
+    // The maximum lifetime counts from the RESERVE, and can be used in full.
     let hold = ledger.hold(1, 10 * SECOND_NS);
     let made = ledger.now_ns;
     ledger.wait(2 * SECOND_NS);
@@ -272,7 +272,7 @@ fn the_batch_answers_what_each_voucher_answers_alone() {
     let (alice, bob) = (ledger.alice, ledger.bob);
     let old: Vec<Id16> = (0..3).map(|_| ledger.channel(100, SECOND_NS)).collect();
     let key = ledger.channel_key();
-    // A channel that is opened in the block itself: no batch knows it.
+    // A channel opened in the same block is unknown to batch verification.
     let open = channel(
         &alice.account,
         &bob.account,
@@ -363,7 +363,7 @@ fn revoking_its_key_stops_new_channels_but_no_voucher() {
     let old = ledger.channel(100, SECOND_NS);
     let open = channel(&alice.account, &bob.account, 1, SECOND_NS, &public);
     ledger.ok(&alice, open);
-    // The key ends itself; it may sign nothing else.
+    // The key may revoke itself, but sign nothing else.
     assert_eq!(ledger.code(&public, open), Code::ScopeDenied);
     let revoke = key(REVOKE, &public, &alice.principal, 0, 0);
     assert_eq!(ledger.code(&public, revoke), Code::Ok);
@@ -403,7 +403,7 @@ fn who_may_add_and_revoke_the_keys_of_the_new_scopes() {
             .row(table::KEY, &next)
             .expect("it is registered");
         assert_eq!(u16_at(&row, 48), u16::from(scope));
-        // Whoever may add it may revoke it.
+        // A key that may add it may also revoke it.
         ledger.ok(&person, key(REVOKE, &next, &person.principal, 0, 0));
         assert_eq!(ledger.code(&next, tick()), Code::KeyRevoked);
     }
@@ -435,7 +435,7 @@ fn who_may_close_goes_by_side_and_scope() {
     ] {
         assert_eq!(ledger.code(&key, close), code);
     }
-    // Between two accounts of one owner: the payee's right wins, whatever the scope.
+    // With one owner for both accounts, the payee's right takes precedence for any scope.
     let (alice, usd) = (ledger.alice, ledger.usd);
     let own = ledger.new_account(&alice, &usd);
     let signer = public_key(&ledger.channel_key());

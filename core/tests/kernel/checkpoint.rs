@@ -1,4 +1,4 @@
-//! A checkpoint is the kernel, and nothing else is a checkpoint.
+//! A snapshot restores the kernel exactly, and invalid snapshots are rejected.
 
 use tallystick_core::format::{sha256, Code};
 use tallystick_core::kernel::{checkpoint_info, Kernel};
@@ -121,7 +121,7 @@ fn hostile_rows_under_a_right_hash_never_panic_and_never_break_an_invariant() {
     for length in 32..bytes.len() {
         restore(bytes[..length].to_vec());
     }
-    // Whole rows left out, doubled or swapped: every 8 bytes, by 8 to 144 bytes.
+    // Omit, duplicate or swap whole rows: spans of 8 to 144 bytes, at every 8th byte.
     for at in (0..bytes.len() - 200).step_by(8) {
         for length in [8, 24, 40, 64, 80, 88, 96, 120, 144, 168] {
             let (head, tail) = (&bytes[..at], &bytes[at + length..]);

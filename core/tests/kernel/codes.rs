@@ -1,4 +1,4 @@
-//! Every result code of the format, given for its reason by the shortest scenario.
+//! A minimal scenario for every result code of the format.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use tallystick_core::format::{kind, Code};
 use crate::ledger::*;
 use crate::support::{public_key, signing_key, SECOND_NS};
 
-/// A scenario on a fresh ledger; the last of the codes is the one expected.
+/// A scenario on a fresh ledger. The last code is the expected one.
 type Scenario = fn(&mut Ledger) -> Vec<Code>;
 
 fn one(ledger: &mut Ledger, key: &[u8; 32], record: Record) -> Vec<Code> {
@@ -43,14 +43,14 @@ fn as_alice_all(ledger: &mut Ledger, records: &[Record]) -> Vec<Code> {
     ledger.codes(&key, records)
 }
 
-/// A transfer of Alice's to Bob, by its sequence number.
+/// Transfers from Alice to Bob, and returns the sequence number.
 fn paid(ledger: &mut Ledger, amount: u128) -> u64 {
     let record = pay(ledger, amount);
     as_alice(ledger, record);
     ledger.last_sequence()
 }
 
-/// As `paid`, of 10, of which Alice disputes 5 for the next minute.
+/// Like `paid` for 10, after which Alice disputes 5 with a one-minute deadline.
 fn disputed(ledger: &mut Ledger) -> u64 {
     let paid = paid(ledger, 10);
     let deadline_ns = ledger.now_ns + 60 * SECOND_NS;
@@ -358,11 +358,11 @@ fn every_result_code_is_given() {
         assert_eq!(ledger.kernel.verify_invariants(), Vec::<String>::new());
         given.insert(*expected);
     }
-    // Since version 2 of the rules: `tests/vectors/execution.json` gives them.
+    // Since rules version 2. Covered by `tests/vectors/execution.json`.
     given.extend([Code::RulesState, Code::NotAdmitted]);
-    // Since version 3: `tests/differential/rules/test_netting_bounds.py` gives it.
+    // Since version 3. Covered by `tests/differential/rules/test_netting_bounds.py`.
     given.insert(Code::NettingFull);
-    // Likewise: `tests/vectors/execution.json` gives them.
+    // Also covered by `tests/vectors/execution.json`.
     given.extend([Code::NodeNotFound, Code::NodeExists, Code::NodeState]);
     given.extend([Code::NodeUnproved, Code::AuthorityState]);
     let results = Code::ALL.iter().filter(|code| !code.is_refusal());

@@ -1,4 +1,4 @@
-//! Holds that charge on debt, and the claims that this leaves: each code, an undo, a restart.
+//! Holds that overrun into debt, and the resulting claims: result codes, rollback, restart.
 
 use tallystick_core::format::{kind, Code, Id16, ZERO_ID};
 use tallystick_core::kernel::Kernel;
@@ -22,7 +22,7 @@ fn waive(claim: &Id16) -> Record {
     record(kind::PAY_CLAIM, &[(6, &[2]), (8, claim)])
 }
 
-/// Alice owes Bob 29: she had all of her 100 on hold, and signed for 50 more.
+/// Makes Alice owe Bob 29. Her whole balance of 100 was on hold, with a debt limit of 50.
 fn claim(ledger: &mut Ledger) -> (Shop, Id16, Id16) {
     let shop = Shop::new(ledger);
     let card = shop.open(ledger);
@@ -118,7 +118,7 @@ fn an_undone_debt_and_an_undone_payment_leave_nothing() {
     assert_eq!(ledger.kernel.verify_invariants(), Vec::<String>::new());
 }
 
-/// What Alice's one limit has counted.
+/// Returns the amount counted against Alice's only limit.
 fn counted(ledger: &Ledger) -> u128 {
     let row = ledger.listed(table::LIMIT, ledger.alice.principal, &[]);
     u128::from_le_bytes(row[88..104].try_into().expect("16 bytes"))

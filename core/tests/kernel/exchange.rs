@@ -1,4 +1,4 @@
-//! Exchange quotes: their code, an undo, a restart, and how they are forgotten.
+//! Exchange quotes: result code, rollback, restart and pruning.
 
 use ed25519_zebra::SigningKey;
 use sha2::{Digest, Sha256};
@@ -14,7 +14,7 @@ const ADD: u8 = 1;
 const SPEND: u8 = 2;
 const STOCK: u128 = 100;
 
-/// Bob gives 3 tokens for each 2 of Alice's money.
+/// Bob offers 3 tokens for every 2 units of Alice's money.
 struct Desk {
     signer: SigningKey,
     stock: Id16,
@@ -38,7 +38,7 @@ impl Desk {
         }
     }
 
-    /// A quote, and its id.
+    /// Returns a quote and its id.
     fn quote(&self, ledger: &Ledger, cap: u128, life_ns: u64) -> (Id16, Vec<u8>) {
         let body = [
             &public_key(&self.signer)[..],

@@ -1,4 +1,4 @@
-//! Grants: each of their codes, shares that are paid and freed, an undo, a restart, forgetting.
+//! Grants: result codes, paid and released shares, rollback, restart and pruning.
 
 use tallystick_core::format::{kind, Code, Id16, ZERO_ID};
 use tallystick_core::kernel::Kernel;
@@ -12,7 +12,7 @@ const END: u8 = 2;
 const GRANT_ROW_BYTES: usize = 200;
 const DAY_NS: u64 = 86_400 * SECOND_NS;
 
-/// A ledger's every kind of row of grants: a list, a live grant with shares, one that is over.
+/// Creates every kind of grant row: a list, a live grant with shares, and an ended grant.
 pub fn populate(ledger: &mut Ledger) {
     let (pool, _) = granted(ledger, 100, 400_000);
     let (bank, alice, bob) = (ledger.bank, ledger.alice, ledger.bob);
@@ -38,7 +38,7 @@ pub fn populate(ledger: &mut Ledger) {
     ledger.ok(&bank, relation(&alice.principal, &operator, STATE));
 }
 
-/// Of the bank's pool to Alice: amount, ratio in parts per million.
+/// Builds a grant from the bank's pool to Alice. The ratio is in parts per million.
 fn grant(ledger: &Ledger, pool: &Id16, amount: u128, ratio: u32) -> Vec<Record> {
     terms(ledger, pool, amount, ratio, [ZERO_ID; 5])
 }
@@ -72,7 +72,7 @@ fn relation(first: &Id16, second: &Id16, operation: u8) -> Record {
     )
 }
 
-/// A pool of the bank's with 1,000 in it.
+/// Creates a bank pool with a balance of 1,000.
 fn pool(ledger: &mut Ledger) -> Id16 {
     let (bank, usd) = (ledger.bank, ledger.usd);
     let pool = ledger.new_account(&bank, &usd);
@@ -80,7 +80,7 @@ fn pool(ledger: &mut Ledger) -> Id16 {
     pool
 }
 
-/// A grant of the bank's to Alice; the pool and the grant.
+/// Creates a grant from the bank to Alice. Returns the pool and the grant.
 fn granted(ledger: &mut Ledger, amount: u128, ratio: u32) -> (Id16, Id16) {
     let (bank, pool) = (ledger.bank, pool(ledger));
     let id = ledger.envelope_id();

@@ -1,4 +1,4 @@
-//! Which records are in whose history.
+//! Tests which records appear in which history.
 
 use tallystick_core::format::limits::RECORD_BYTES;
 use tallystick_core::format::{kind, Code, Id16};
@@ -9,7 +9,7 @@ use crate::support::{block, name_with_conts, signing_key, transfers, Draft, SECO
 
 const DONE: [u8; 5] = [4, 5, 7, 8, 3];
 
-/// A ledger whose history is gathered from now on.
+/// Creates a ledger that collects history from now on.
 fn gathering() -> Ledger {
     let mut ledger = Ledger::new();
     let next = ledger.kernel.status().next_sequence;
@@ -125,7 +125,7 @@ fn an_aborted_envelope_leaves_its_refusals_alone() {
     ];
     assert_eq!(history(&ledger, &alice.account), expected);
     assert_eq!(history(&ledger, &bob.account), []);
-    // The slot of the account that was rolled back is used again; nothing of it remains.
+    // The slot of the rolled-back account is reused, with no trace of that account.
     let opened = ledger.new_account(&bob, &usd);
     assert_eq!(history(&ledger, &opened), [(first + 4, 1)]);
 }
@@ -196,7 +196,7 @@ fn chunks_follow_each_other_and_end_by_their_records() {
     let pay = transfer(&alice.account, &bob.account, 1);
     ledger.codes(&alice.key, &[pay; 4]);
     assert!(!ledger.kernel.is_history_full());
-    // A part, as before a checkpoint: the chunk goes on behind it.
+    // Take a partial chunk, as before a snapshot. The chunk then continues.
     let part = ledger.kernel.take_history().expect("four records");
     assert_eq!((part.first_sequence, part.end_sequence), (first, first + 4));
     assert!(!part.is_complete);
@@ -297,10 +297,10 @@ fn conts_are_cut_out_of_a_block() {
     assert_eq!(cut(&[6]), records(5..6));
     assert_eq!(cut(&[6, 1, 2, 5]), [records(5..6), records(1..3)].concat());
     assert_eq!(cut(&[1, 5]), []);
-    assert_eq!(cut(&[3]), []); // a CONT has none itself
+    assert_eq!(cut(&[3]), []); // a CONT has no CONTs
     assert_eq!(cut_conts(&whole, &[8]), Err(CutError::Outside(8)));
     assert!(matches!(cut_conts(b"", &[1]), Err(CutError::NoBlock(_))));
-    // No block that was admitted has a head that names CONTs beyond its envelope.
+    // In an admitted block, a head's CONTs never extend past its envelope.
     let torn = both(&names[..names.len() - RECORD_BYTES]);
     assert_eq!(cut_conts(&torn, &[2, 6]), Err(CutError::NoConts(6)));
 }

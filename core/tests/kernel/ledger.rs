@@ -1,5 +1,5 @@
-//! A ledger to write scenarios on: one envelope a block, one line a step. Signatures are left out,
-//! because applying a block does not look at them.
+//! A ledger for test scenarios, with one envelope per block and one line per step. Envelopes are
+//! unsigned, because applying a block does not check signatures.
 #![allow(dead_code)]
 
 use ed25519_zebra::SigningKey;
@@ -36,7 +36,7 @@ pub const START_AMOUNT: u128 = 1_000;
 
 pub type Record = [u8; RECORD_BYTES];
 
-/// A record with these fields at their offsets, and a nonce where none of them lies.
+/// Builds a record with these fields at their offsets, and a nonce unless a field overwrites it.
 pub fn record(kind: u16, fields: &[(usize, &[u8])]) -> Record {
     let mut out = [0; RECORD_BYTES];
     out[..2].copy_from_slice(&kind.to_le_bytes());
@@ -52,7 +52,7 @@ pub fn flagged(mut record: Record, flags: u16) -> Record {
     record
 }
 
-/// The record with one byte set.
+/// Returns the record with one byte set.
 pub fn with(mut record: Record, at: usize, byte: u8) -> Record {
     record[at] = byte;
     record
@@ -63,7 +63,7 @@ pub fn transfer(debit: &Id16, credit: &Id16, amount: u128) -> Record {
     record(kind::TRANSFER, &[(8, debit), (24, credit), (40, &amount)])
 }
 
-/// A UNIQUE record with its reference.
+/// Marks a record UNIQUE and sets its reference.
 pub fn unique(record: Record, reference: u8) -> Record {
     with(flagged(record, UNIQUE), 56, reference)
 }
@@ -183,7 +183,7 @@ pub fn key(operation: u8, key: &Key32, principal: &Id16, scope: u8, until_ns: u6
     record(kind::KEY, &fields)
 }
 
-/// A name that needs no CONT.
+/// Builds a NAME record that is short enough to need no CONT.
 pub fn name(name_kind: u8, text: &[u8]) -> Record {
     let length = [text.len() as u8];
     record(kind::NAME, &[(6, &[name_kind]), (8, &length), (16, text)])
@@ -193,7 +193,7 @@ pub fn tick() -> Record {
     record(kind::TICK, &[])
 }
 
-/// Somebody with a principal, an OWNER key and (but for the bank) an account.
+/// A principal with an OWNER key and, except for the bank, an account.
 #[derive(Debug, Clone, Copy)]
 pub struct Person {
     pub principal: Id16,
@@ -201,7 +201,7 @@ pub struct Person {
     pub account: Id16,
 }
 
-/// An envelope that nobody signed.
+/// An unsigned envelope.
 #[derive(Debug, Clone)]
 pub struct Envelope {
     pub key: Key32,
@@ -290,7 +290,7 @@ impl Ledger {
         object_id(&self.genesis.ledger_id, principal, envelope, index)
     }
 
-    /// The envelopes as the next block.
+    /// Builds the next block from the envelopes.
     pub fn block(&self, envelopes: &[Envelope]) -> Vec<u8> {
         write_block(&self.kernel, self.now_ns, envelopes)
     }
@@ -314,25 +314,25 @@ impl Ledger {
         self.try_apply(envelopes).expect("the block fits")
     }
 
-    /// One block of one envelope; the codes of its records.
+    /// Applies the records as one envelope in one block, and returns their codes.
     pub fn codes(&mut self, key: &Key32, records: &[Record]) -> Vec<Code> {
         let envelope = self.envelope(key, records);
         codes(&self.apply(&[envelope]))
     }
 
-    /// As `codes`, all or none.
+    /// Like `codes`, but with an ATOMIC envelope.
     pub fn atomic_codes(&mut self, key: &Key32, records: &[Record]) -> Vec<Code> {
         let mut envelope = self.envelope(key, records);
         envelope.atomic = true;
         codes(&self.apply(&[envelope]))
     }
 
-    /// The code of one record in a block of its own.
+    /// Applies one record in its own block, and returns its code.
     pub fn code(&mut self, key: &Key32, record: Record) -> Code {
         self.codes(key, &[record])[0]
     }
 
-    /// Does a record that succeeds, and gives the id that it derives.
+    /// Applies a record that must succeed, and returns its derived id.
     pub fn make(&mut self, person: &Person, make: impl FnOnce(&Id16) -> Record) -> Id16 {
         let id = self.envelope_id();
         let derived = self.derived(&person.principal, &id, 0);
@@ -365,7 +365,7 @@ impl Ledger {
         self.make(owner, |_| account(OPEN, unit))
     }
 
-    /// Somebody new with an account that holds 1,000.
+    /// Registers a principal with an account that holds 1,000.
     pub fn customer(&mut self, key_number: u64) -> Person {
         let mut person = self.register(key_number);
         let (usd, bank) = (self.usd, self.bank);
@@ -374,7 +374,7 @@ impl Ledger {
         person
     }
 
-    /// Alice holds an amount for Bob.
+    /// Creates a hold from Alice to Bob.
     pub fn hold(&mut self, maximum: u128, lifetime_ns: u64) -> Id16 {
         let (alice, bob, expires) = (self.alice, self.bob, self.now_ns + lifetime_ns);
         self.make(&alice, |_| {
@@ -415,7 +415,7 @@ impl Ledger {
         self.make(&alice, |_| record(kind::MANDATE, &fields))
     }
 
-    /// What Bob redeems of a voucher of Alice.
+    /// Builds the record with which Bob redeems a voucher from Alice.
     pub fn voucher(&self, channel: &Id16, cumulative: u128) -> Record {
         self.voucher_by(&signing_key(50), channel, cumulative)
     }
@@ -445,7 +445,7 @@ impl Ledger {
         [72, 88, 104, 120].map(|at| tallystick_core::format::u128_at(&row, at))
     }
 
-    /// The rows of a table that a principal finds, behind a key.
+    /// Returns a principal's rows in a table, starting after the key `after`.
     pub fn listed(&self, table: u16, principal: Id16, after: &[u8]) -> Vec<u8> {
         let list = List {
             table,
@@ -494,13 +494,13 @@ impl Envelope {
     }
 }
 
-/// The rules that a block with these records follows: an UPGRADE to the next changes over to them.
+/// Returns the rules version of a block with these records, counting a leading UPGRADE.
 fn rules_of(records: &[u8], in_force: u16) -> u16 {
     let is_next = u16_at(records, 0) == kind::UPGRADE && u16_at(records, 6) == in_force + 1;
     in_force + u16::from(is_next)
 }
 
-/// Envelopes that nobody signed as the next block of a kernel.
+/// Builds the kernel's next block from unsigned envelopes.
 pub fn write_block(kernel: &Kernel, timestamp_ns: u64, envelopes: &[Envelope]) -> Vec<u8> {
     let ledger_id = &kernel.genesis().ledger_id;
     let body = envelopes.iter().map(|envelope| envelope.bytes(ledger_id));
@@ -524,5 +524,5 @@ pub fn codes(applied: &Applied) -> Vec<Code> {
         .collect()
 }
 
-/// Where the envelopes of a block begin.
+/// Offset of the first envelope in a block.
 pub const BODY: usize = BLOCK_HEADER_BYTES;

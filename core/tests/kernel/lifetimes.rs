@@ -1,11 +1,11 @@
-//! Holds, sweeps, windows and atomic envelopes: what comes back, and when.
+//! Holds, sweeps, windows and atomic envelopes: returned funds and their timing.
 
 use tallystick_core::format::{u128_at, u16_at, u32_at, Code};
 
 use crate::ledger::*;
 use crate::support::{genesis_bytes, public_key, signing_key, LIFETIME_NS, SECOND_NS};
 
-/// Bound of sweeps and prunes in one block.
+/// Maximum number of sweeps and prunes per block.
 const BLOCK_BOUND: usize = 10_000;
 
 /// Cause, record index and amount of each effect.
@@ -35,7 +35,7 @@ fn a_hold_pays_cumulatively_and_frees_its_rest() {
     );
     assert_eq!(ledger.columns(&alice.account), [0, 70, 0, START_AMOUNT]);
     assert_eq!(ledger.columns(&bob.account), [0, 0, 0, START_AMOUNT + 70]);
-    // The last capture again is a replay, any other amount is not.
+    // Repeating the final capture is a replay, but only with the same amount.
     assert_eq!(ledger.code(&bob.key, last_capture(&hold, 70)), Code::Ok);
     assert_eq!(
         ledger.code(&bob.key, last_capture(&hold, 71)),
@@ -132,7 +132,7 @@ fn an_atomic_envelope_that_fails_leaves_nothing_but_its_id() {
     let mut envelope = ledger.envelope(&bob.key, &records);
     envelope.atomic = true;
     let applied = ledger.apply(&[envelope]);
-    // The third record fails: the account has nothing to hold.
+    // The third record fails: the account has no funds to reserve.
     let codes_of = codes(&applied);
     assert_eq!(codes_of[2], Code::InsufficientFunds);
     assert!(
@@ -149,7 +149,7 @@ fn an_atomic_envelope_that_fails_leaves_nothing_but_its_id() {
     );
     assert!(applied.effects.is_empty());
     assert_eq!(ledger.lasting_rows(), before);
-    // Without that one, it is the last that fails, after one of everything.
+    // Without that record, the last one fails, after one record of every kind.
     let mut rest = records.to_vec();
     rest.remove(2);
     let codes_of = ledger.atomic_codes(&bob.key, &rest);
@@ -160,7 +160,7 @@ fn an_atomic_envelope_that_fails_leaves_nothing_but_its_id() {
     assert_eq!(codes_of, [Code::AtomicAborted, Code::UnitExists]);
     assert_eq!(ledger.lasting_rows(), before);
     assert_eq!(ledger.kernel.verify_invariants(), Vec::<String>::new());
-    // All of it is still possible.
+    // The remaining records still succeed.
     rest.pop();
     assert_eq!(ledger.atomic_codes(&bob.key, &rest), [Code::Ok; 8]);
     assert_eq!(ledger.kernel.verify_invariants(), Vec::<String>::new());

@@ -1,4 +1,4 @@
-//! Limits, zones and keys under keys: each of their codes, an undo, a restart.
+//! Limits, zones and sub-keys: result codes, rollback and restart.
 
 use tallystick_core::format::{kind, sha256, Code, Id16, Key32, ZERO_ID};
 use tallystick_core::kernel::Kernel;
@@ -45,7 +45,7 @@ fn delegate(key: &Key32, parent: &Key32) -> Record {
     record(kind::DELEGATE, &[(8, key), (40, parent)])
 }
 
-/// A SPEND key of Alice's.
+/// Adds a SPEND key for Alice.
 fn agent(ledger: &mut Ledger, number: u64) -> Key32 {
     let (alice, key_) = (ledger.alice, public_key(&signing_key(number)));
     ledger.ok(&alice, key(ADD, &key_, &alice.principal, SPEND, 0));
@@ -67,7 +67,7 @@ fn zone_id(ledger: &Ledger) -> Id16 {
     id
 }
 
-/// A scenario on a fresh ledger; the last of the codes is the one expected.
+/// A scenario on a fresh ledger. The last code is the expected one.
 type Scenario = fn(&mut Ledger) -> Vec<Code>;
 
 pub const CODES: &[(Code, Scenario)] = &[
@@ -128,7 +128,7 @@ fn limits_come_back_from_a_checkpoint_and_from_an_undo() {
     let undone = [pay(&ledger, 40), pay(&ledger, 1)];
     let codes = ledger.atomic_codes(&child, &undone);
     assert_eq!(codes, [Code::AtomicAborted, Code::LimitExceeded]);
-    // Only the id is consumed: the rows of limit, line, mark and zone are what they were.
+    // Only the id is consumed. The limit, line, mark and zone rows are unchanged.
     let own = 4 * 8 + 120 + 96 + 96 + 848;
     let tail = |rows: &[u8]| rows[rows.len() - own..].to_vec();
     assert!(tail(&ledger.kernel.state_rows()) == tail(&before));

@@ -1,4 +1,4 @@
-//! Reads of cards and lines, and the texts of names that a block registered.
+//! Reading cards, their lines, and the text of names that a block registered.
 
 use tallystick_core::format::{Code, Id16, ZERO_ID};
 use tallystick_core::kernel::CardList;

@@ -1,4 +1,4 @@
-//! Deferred units: debts are pinned, settled, rolled over; and the codes of their records.
+//! Deferred units: reserving, settling and rolling over debts, and the result codes.
 
 use sha2::{Digest, Sha256};
 use tallystick_core::format::limits::POSITIONS_PREFIX;
@@ -62,7 +62,7 @@ impl Ring {
         ledger.code(&bank, window_close(&self.unit, window))
     }
 
-    /// A SETTLE of the positions that there are, but for `twist`.
+    /// Builds a SETTLE of the current positions, altered by `twist`.
     pub fn settle(&self, ledger: &Ledger, window: u64, twist: u8) -> Record {
         let view = ledger.kernel.netting_view(self.unit, None, None);
         let view = view.expect("a deferred unit");
@@ -80,7 +80,7 @@ impl Ring {
         with(settle, 40, settle[40] ^ twist)
     }
 
-    /// Alice has no money any more.
+    /// Empties Alice's account.
     fn spend(ledger: &mut Ledger) {
         let (alice, bob) = (ledger.alice, ledger.bob);
         ledger.ok(&alice, transfer(&alice.account, &bob.account, START_AMOUNT));

@@ -1,4 +1,4 @@
-//! Rate cards and the holds that they price: each of their codes, an undo, a restart, pruning.
+//! Rate cards and priced holds: result codes, rollback, restart and pruning.
 
 use sha2::{Digest, Sha256};
 use tallystick_core::format::limits::QUOTE_PREFIX;
@@ -54,7 +54,7 @@ fn leaf(line: &[Record]) -> [u8; 32] {
     hash.chain_update(&line[1][8..112]).finalize().into()
 }
 
-/// A ledger on which Bob sells a model, by one meter.
+/// A model that Bob sells, priced by one meter.
 pub struct Shop {
     pub model: Id16,
     pub meter: Id16,
@@ -69,7 +69,7 @@ impl Shop {
         }
     }
 
-    /// A card of one line, published unless `steps` end before: CARD, PRICE, CARD_PUBLISH.
+    /// Creates a one-line card by sending the first `steps` of CARD, PRICE and CARD_PUBLISH.
     pub fn card(&self, ledger: &mut Ledger, old: &Id16, steps: usize) -> (Id16, Vec<Code>) {
         let bob = ledger.bob;
         let id = ledger.envelope_id();
@@ -87,7 +87,7 @@ impl Shop {
         (card_id, given)
     }
 
-    /// A published card that is effective.
+    /// Publishes a card and waits until it is in effect.
     pub fn open(&self, ledger: &mut Ledger) -> Id16 {
         let (card, codes) = self.card(ledger, &ZERO_ID, 3);
         assert_eq!(codes, [Code::Ok; 5]);
@@ -99,7 +99,7 @@ impl Shop {
         self.reserve_on_debt(ledger, card, maximum, 0)
     }
 
-    /// A RESERVE with overrun DEBT, or REJECT without a limit.
+    /// Builds a RESERVE with overrun DEBT, or REJECT if `limit` is zero.
     pub fn reserve_on_debt(
         &self,
         ledger: &Ledger,
@@ -120,12 +120,12 @@ impl Shop {
         with_conts(head, &content, 3)
     }
 
-    /// A priced hold; its id.
+    /// Creates a priced hold and returns its id.
     pub fn hold(&self, ledger: &mut Ledger, card: &Id16, maximum: u128) -> Id16 {
         self.hold_on_debt(ledger, card, maximum, 0)
     }
 
-    /// As `hold`, with overrun DEBT.
+    /// Like `hold`, with overrun DEBT.
     pub fn hold_on_debt(
         &self,
         ledger: &mut Ledger,
@@ -143,12 +143,12 @@ impl Shop {
         hold
     }
 
-    /// A CAPTURE of what costs 3 each.
+    /// Builds a CAPTURE for `quantity` units at 3 each.
     pub fn used(&self, hold: &Id16, quantity: u64) -> Vec<Record> {
         self.capture(hold, 3 * u128::from(quantity), &self.meter, quantity)
     }
 
-    /// The content of a quote of Bob's for Alice, at 3 a meter.
+    /// Builds the content of a quote from Bob to Alice, at 3 per metered unit.
     fn quote(&self, ledger: &mut Ledger, cap: u128, life_ns: u64) -> Vec<u8> {
         let (alice, bob) = (ledger.alice, ledger.bob);
         let signer = signing_key(51);
@@ -175,7 +175,7 @@ impl Shop {
         [&[1, 0, 0, 0, 0, 0, 0, 0][..], &body, &signature].concat()
     }
 
-    /// A METER of Alice's under a quote, which comes along or does not.
+    /// Builds a METER from Alice under a quote, which is attached if `along` is set.
     fn metered_quoted(
         &self,
         ledger: &Ledger,
@@ -210,7 +210,7 @@ impl Shop {
     }
 }
 
-/// A METER of Alice's for Bob.
+/// Builds a METER from Alice to Bob.
 pub fn metered(
     ledger: &Ledger,
     card: &Id16,
@@ -221,7 +221,7 @@ pub fn metered(
     metered_by(ledger, card, shop, (amount, quantity), &ZERO_ID)
 }
 
-/// The same, under a mandate.
+/// Like `metered`, under a mandate.
 fn metered_by(
     ledger: &Ledger,
     card: &Id16,
@@ -246,7 +246,7 @@ fn metered_by(
     with_conts(head, &content, 2)
 }
 
-/// The codes up to that of the last head.
+/// Returns the codes up to and including the last head's.
 pub fn heads(ledger: &mut Ledger, person: &Person, records: &[Record]) -> Vec<Code> {
     let is_head = |record: &Record| record[..2] != kind::CONT.to_le_bytes();
     let last = records.iter().rposition(is_head).unwrap_or_default();
@@ -557,7 +557,7 @@ fn a_restart_keeps_cards_and_terms_and_log_time_forgets_them() {
         found
     };
     assert_eq!([11, 12, 14].map(|table| count(&ledger, table)), [3, 3, 1]);
-    // All holds and drafts are over.
+    // All holds and drafts have expired.
     ledger.wait(400 * 86_400 * SECOND_NS);
     let node = ledger.node;
     ledger.codes(&node.key, &[tick()]);

@@ -1,4 +1,4 @@
-//! Recovery of a lost key: its codes, an undo, a restart, and the moment at which it takes effect.
+//! Key recovery: result codes, rollback, restart, and when it takes effect.
 
 use tallystick_core::format::{kind, Code, Key32};
 use tallystick_core::kernel::Kernel;
@@ -19,7 +19,7 @@ fn recover(ledger: &Ledger, key: &Key32) -> Record {
     record(kind::RECOVER, &[(8, key), (104, &principal), (120, &delay)])
 }
 
-/// A RECOVERY key of Alice's, and the key that it is to announce.
+/// Returns a RECOVERY key for Alice, and the new key that it will announce.
 fn keys(ledger: &mut Ledger) -> (Key32, Key32) {
     let alice = ledger.alice;
     let [vault, heir] = [30, 31].map(|number| public_key(&signing_key(number)));
@@ -27,7 +27,7 @@ fn keys(ledger: &mut Ledger) -> (Key32, Key32) {
     (vault, heir)
 }
 
-/// A scenario on a fresh ledger; the last of the codes is the one expected.
+/// A scenario on a fresh ledger. The last code is the expected one.
 type Scenario = fn(&mut Ledger) -> Vec<Code>;
 
 pub const CODES: &[(Code, Scenario)] = &[

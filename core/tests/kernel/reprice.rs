@@ -1,4 +1,4 @@
-//! REPRICE: what a card had priced is priced again, and the rest goes back.
+//! REPRICE: a charge under a card is priced again, and the difference is refunded.
 
 use tallystick_core::format::{kind, Code, Id16};
 
@@ -22,16 +22,16 @@ pub const CODES: &[(Code, Scenario)] = &[
     }),
 ];
 
-/// A METER of Alice's for Bob, at 3 each, by its sequence number.
+/// Applies a METER from Alice to Bob at 3 each, and returns its sequence number.
 fn paid(ledger: &mut Ledger, shop: &Shop, card: &Id16, quantity: u64) -> u64 {
     let alice = ledger.alice;
     let records = metered(ledger, card, shop, 3 * u128::from(quantity), quantity);
     assert_eq!(heads(ledger, &alice, &records), [Code::Ok]);
-    // Its CONTs come behind it.
+    // Its CONTs follow it.
     ledger.last_sequence() + 1 - records.len() as u64
 }
 
-/// A REPRICE at an amount, of a quantity.
+/// Builds a REPRICE with an amount and a quantity.
 fn reprice(shop: &Shop, card: &Id16, cited: u64, (amount, quantity): (u128, u64)) -> Vec<Record> {
     let (cited, amount) = (cited.to_le_bytes(), amount.to_le_bytes());
     let head = record(kind::REPRICE, &[(8, &cited), (24, &amount)]);

@@ -1,7 +1,7 @@
-//! The kept corpus of the fuzzers (`tests/fuzz/corpus`), replayed without a fuzzer: every input
-//! that once reached something new, and every one that once broke something.
+//! Replays the saved fuzz corpus (`tests/fuzz/corpus`) without a fuzzer: every input that added
+//! coverage or found a bug.
 //!
-//! The targets are those of `core/fuzz`, compiled in here; tests/fuzz/README.md describes them.
+//! The targets from `core/fuzz` are compiled in here. tests/fuzz/README.md describes them.
 
 use std::fs;
 use std::path::Path;
@@ -23,7 +23,7 @@ mod support;
 #[path = "../../fuzz/src/targets/mod.rs"]
 mod targets;
 
-/// Fewer would say that the corpus was not found.
+/// Fewer inputs would mean that the corpus was not found.
 const MIN_INPUTS: usize = 10;
 
 #[test]
@@ -38,14 +38,14 @@ fn the_kept_corpus_holds() {
         inputs.sort();
         assert!(inputs.len() >= MIN_INPUTS, "{name}: {}", inputs.len());
         for input in inputs {
-            // Shown when it panics.
+            // Shown on a panic.
             println!("{}", input.display());
             run(&fs::read(&input).expect("readable"));
         }
     }
 }
 
-/// So that what a fuzzer makes of the story begins with the story, not with something like it.
+/// The fuzzer's mutations must start from an exact replay of the story.
 #[test]
 fn a_program_of_zeros_tells_the_story_as_it_was() {
     let moments = &story::story().moments;

@@ -9,12 +9,12 @@ use tallystick_core::format::{cont_hash, kind, sha256, write_block_header, Genes
 use tallystick_core::tree;
 
 pub const SECOND_NS: u64 = 1_000_000_000;
-/// "Now" of the tests.
+/// The current time in tests.
 pub const NOW_NS: u64 = 1_700_000_000 * SECOND_NS;
 pub const LIFETIME_NS: u64 = 600 * SECOND_NS;
 pub const SECRET: [u8; 32] = [0x5e; 32];
 
-/// Key number `n` of the tests.
+/// Returns test key number `n`.
 pub fn signing_key(n: u64) -> SigningKey {
     let mut name = b"test key".to_vec();
     name.extend(n.to_le_bytes());
@@ -56,7 +56,7 @@ pub fn genesis() -> Genesis {
     Genesis::parse(&genesis_bytes()).expect("the test genesis is valid")
 }
 
-/// A TICK-like record of any kind with a nonce made of `n`.
+/// Builds a TICK-like record of any kind, with a nonce derived from `n`.
 pub fn record(kind: u16, n: u64) -> [u8; RECORD_BYTES] {
     let mut out = [0; RECORD_BYTES];
     out[..2].copy_from_slice(&kind.to_le_bytes());
@@ -107,7 +107,7 @@ pub fn principal_record(ledger_id: &Hash32, key: &SigningKey, principal: [u8; 16
     out.to_vec()
 }
 
-/// What goes into a header; change a field to get an envelope that is wrong there.
+/// Header fields. Change one to get an envelope that is invalid in that field.
 #[derive(Clone)]
 pub struct Draft {
     pub ledger_id: Hash32,
@@ -149,13 +149,13 @@ impl Draft {
     }
 }
 
-/// Signs any header and puts any records behind it.
+/// Signs any header and appends any records.
 pub fn seal_header(header: &[u8; HEADER_BYTES], records: &[u8], key: &SigningKey) -> Vec<u8> {
     let signature: [u8; 64] = key.sign(&[ENVELOPE_PREFIX, header].concat()).into();
     [&header[..], &signature, records].concat()
 }
 
-/// Envelope `n` of one record by key `n % keys`.
+/// Builds envelope `n`, with one record, signed by key `n % keys`.
 pub fn small_envelope(n: u64, keys: u64) -> Vec<u8> {
     Draft::new(n, transfers(1, n)).seal(&signing_key(n % keys))
 }

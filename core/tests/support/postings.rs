@@ -1,5 +1,5 @@
-//! What the records of a log moved, for blocks that cite them (format.md section 8): what a node
-//! looks up in its store.
+//! Postings of a log's records, for blocks that cite them (format.md section 8). A real node looks
+//! these up in its store.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ const CAPTURE: u16 = 1;
 const VOUCHER: u16 = 4;
 const METER: u16 = 6;
 const PAY_CLAIM: u16 = 18;
-/// Where a citation has its amount, and what grants paid of it.
+/// Offsets of a citation's amount, and of the share that grants paid.
 const AMOUNT_AT: usize = 48;
 const LEGS_AT: usize = 64;
 const LEG_BYTES: usize = 32;
@@ -24,7 +24,7 @@ const CARD_AT: usize = 192;
 pub struct Postings(BTreeMap<u64, Citation>);
 
 impl Postings {
-    /// Keeps what the records of a block moved.
+    /// Stores the postings of a block's records.
     pub fn add(&mut self, block: &[u8], applied: &Applied) {
         let view = BlockView::parse(block).expect("it was applied");
         let mut effects = applied.effects.chunks_exact(EFFECT_BYTES);
@@ -47,7 +47,7 @@ impl Postings {
         }
     }
 
-    /// What a record moved so far: nothing, at first.
+    /// Returns a record's postings so far, initially empty.
     fn moved(&mut self, (sequence, timestamp_ns): (u64, u64)) -> &mut Citation {
         self.0.entry(sequence).or_insert_with(|| {
             let mut citation = nothing(sequence);
@@ -77,13 +77,13 @@ impl Postings {
         }
     }
 
-    /// The citations of a block that comes after all that were added.
+    /// Returns the citations for a block that follows all added blocks.
     pub fn of(&self, block: &[u8]) -> Vec<u8> {
         let cited = cited_sequences(block).into_iter();
         cited.flat_map(|sequence| self.find(sequence)).collect()
     }
 
-    /// What a record moved.
+    /// Returns the postings of a record.
     pub fn find(&self, sequence: u64) -> Citation {
         let found = self.0.get(&sequence).copied();
         let moved = found.filter(|citation| u128_at(citation, AMOUNT_AT) != 0);

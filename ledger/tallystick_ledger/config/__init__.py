@@ -1,1 +1,1 @@
-"""Parsing and error messages for settings files, shared by the SDK and the node."""
+"""Reads hand-edited configuration files and reports errors with their location."""

@@ -1,9 +1,8 @@
-"""TOML and JSON that people save: errors name the line and column.
+"""Parses TOML and JSON, with error messages that give the line and a likely fix.
 
-`parse_toml` and `parse_json` take the text of `saved_text.decode_text`. They refuse what their
-standard library modules accept although nobody means it: a repeated JSON key, NaN,
-half a character. Code that rejects a value afterwards raises `toml_error` or `json_error`,
-which find its place by its keys.
+`parse_toml` and `parse_json` take the output of `text_files.decode_text`. They are stricter than
+the standard library, and reject duplicate JSON keys, NaN and unpaired surrogates. Code that rejects
+a value after parsing raises `toml_error` or `json_error`, which locate the value by its key path.
 """
 
 import json
@@ -50,7 +49,7 @@ _TOML_PLACE: Final = re.compile(r"(.*) \(at (?:line (\d+), column (\d+)|end of d
 _TOML_HEAD: Final = re.compile(r"^[ \t]*(\[[^\]\n]+\]|[^=\n#\[]+=)", re.MULTILINE)
 _JSON_TOKEN: Final = re.compile(r'"(?:[^"\\]|\\.)*"|[{}\[\],:]|[^\s"{}\[\],:]+')
 _CONSTANTS: Final = frozenset({"NaN", "Infinity", "-Infinity"})
-# An escape; one that writes half a character, without its other half, is a group.
+# Matches any escape. Group 1 captures an unpaired surrogate.
 _JSON_ESCAPE: Final = re.compile(
     r"\\(?:u[dD][89abAB]..\\u[dD][c-fC-F]..|(u[dD][89a-fA-F]..)|.)", re.DOTALL
 )
@@ -59,16 +58,11 @@ _SPACE: Final = re.compile(r"\s*")
 
 
 def parse_toml(text: str, *, parse_float: Callable[[str], Any] | None = None) -> dict[str, Any]:
-    """Reads TOML.
+    """Parses TOML, raising `SavedTextError` with the line and column if invalid.
 
-    Args:
-        text: The whole text.
-        parse_float: What makes a value of a number with a point or an exponent.
-
-    Raises:
-        SavedTextError: It is none; says what is wrong and where.
+    `parse_float` is passed to `tomllib.loads`.
     """
-    text = text.rstrip() + "\n"  # so that a mistake in the last line is in a line
+    text = text.rstrip() + "\n"  # so that an error in the last line gets a line number
     try:
         return tomllib.loads(text, **({"parse_float": parse_float} if parse_float else {}))
     except tomllib.TOMLDecodeError as error:
@@ -87,14 +81,10 @@ def parse_json(
     *,
     parse_float: Callable[[str], Any] | None = None,
 ) -> Any:  # noqa: ANN401
-    """Reads JSON.
-
-    Args:
-        text: One value.
-        parse_float: What makes a value of a number with a point or an exponent.
+    """Parses JSON strictly, rejecting duplicate keys, NaN and unpaired surrogates.
 
     Raises:
-        SavedTextError: It is none, or has a key twice, or NaN; says what is wrong and where.
+        SavedTextError: The text is invalid. The message gives the line and column.
     """
     if not text.strip():
         raise SavedTextError("the file is empty")
@@ -119,23 +109,21 @@ def parse_json(
 
 
 def toml_error(text: str, keys: Sequence[str | int], reason: str) -> SavedTextError:
-    """Returns the error for a value of a TOML text that is not as it should be.
+    """Creates an error that points to the line of the key path `keys` in TOML text.
 
-    Args:
-        text: The whole text.
-        keys: The way to the value; the place is that of the deepest key that is there.
-        reason: What is wrong, such as "must be a list".
+    If the path does not exist in full, the deepest existing key is used. `reason` is a predicate
+    such as "must be a list".
     """
     return _error_at(text, _toml_keys(text), tuple(keys), reason, with_column=False)
 
 
 def json_error(text: str, keys: Sequence[str | int], reason: str) -> SavedTextError:
-    """Returns the same for a JSON text; a list's element goes by its number, from 0."""
+    """Creates an error that points to the position of the key path `keys` in JSON text."""
     return _error_at(text, _json_keys(text), tuple(keys), reason, with_column=True)
 
 
 def did_you_mean(word: str, known: Iterable[str]) -> str:
-    """Returns "; did you mean X?" with the known word that looks most like `word`, or nothing."""
+    """Returns a "did you mean" hint with the closest known word, or an empty string."""
     by_small_letters = {each.casefold(): each for each in known}
     close = get_close_matches(word.casefold(), by_small_letters, n=1)
     return f"; did you mean {by_small_letters[close[0]]}?" if close else ""
@@ -161,7 +149,7 @@ def _json_reason(text: str, error: json.JSONDecodeError) -> str:
 
 
 def _stranger(rest: str) -> str:
-    """Says what is wrong with what only looks like the word or character that belongs there."""
+    """Explains a common copy-and-paste mistake at the start of `rest`, if there is one."""
     if rest.startswith("```"):
         return "this is a code fence; delete it"
     word = _KEYWORD.match(rest)
@@ -205,8 +193,8 @@ def _object(text: str, pairs: list[tuple[str, Any]]) -> dict[str, Any]:
 
 
 def _json_keys(text: str) -> Iterator[tuple[Keys, int]]:
-    """Yields each key of a JSON text with all above it, and its offset; stops at what is none."""
-    above: list[str | int] = []  # for each open bracket: the key or number of its present value
+    """Yields the path and offset of every key and array element in JSON text."""
+    above: list[str | int] = []  # the current key or index of each open bracket
     previous = ""
     for match in _JSON_TOKEN.finditer(text):
         word = match[0]
@@ -236,14 +224,17 @@ def _after_space(text: str, offset: int) -> int:
 
 
 def _toml_keys(text: str) -> Iterator[tuple[Keys, int]]:
-    """Yields the sections and keys of a TOML text with their offsets, but not inline tables'."""
+    """Yields the path and offset of every key and table header in TOML text.
+
+    Keys of inline tables are skipped.
+    """
     section: Keys = ()
     for match in _TOML_HEAD.finditer(text):
         head = match[1]
         try:
             found = _way(tomllib.loads(head if head.startswith("[") else f"{head}0"))
         except tomllib.TOMLDecodeError:
-            continue  # a line of a longer text or list
+            continue  # inside a multi-line string or array
         if head.startswith("["):
             section = found
         yield found if head.startswith("[") else section + found, match.start(1)
@@ -265,10 +256,10 @@ def _written(keys: Keys) -> str:
 def _error_at(
     text: str, found: Iterable[tuple[Keys, int]], keys: Keys, reason: str, *, with_column: bool
 ) -> SavedTextError:
-    # As text: TOML has no numbers for keys, and a model that reads one as such names a number.
+    # Compare as strings: TOML keys are always strings, but a model may report one as an int.
     places: dict[tuple[str, ...], int] = {}
     for each, offset in found:
-        for count in range(1, len(each) + 1):  # [a.b] is also where a begins
+        for count in range(1, len(each) + 1):  # [a.b] also marks the start of a
             places.setdefault(tuple(map(str, each[:count])), offset)
     words = tuple(map(str, keys))
     known = (words[:count] for count in range(len(words), 0, -1) if words[:count] in places)

@@ -1,12 +1,12 @@
-"""What SDK and node share about settings: environment variables, and errors in plain words.
+"""Turns settings validation errors into messages that name the file or variable.
 
-Settings come from TOML files and from variables that begin with `TALLYSTICK_`. Both are checked by
-pydantic models in the packages that have them. This module explains what such a model found, in
-words and with the line of the file, and notices misspelt variables, which nobody would read.
+Settings come from TOML files and from `TALLYSTICK_` environment variables, and are validated by
+pydantic models in the SDK and the node. This module also detects misspelled variables, which would
+otherwise be silently ignored.
 
-One machine may run nodes and clients, so each of them has to know the variables of all. Others may
-have variables of their own with this prefix, as Kubernetes has for a service named `tallystick`;
-so a name that looks like none of ours is left alone.
+Nodes and clients may share a machine, so each must know the other's variables. Other software may
+use the prefix too, as Kubernetes does for a service named `tallystick`, so names that resemble none
+of ours are ignored.
 """
 
 import re
@@ -20,7 +20,7 @@ from tallystick_ledger.config.documents import did_you_mean, toml_error
 ErrorAt = Callable[[str, Sequence[str | int], str], Exception]
 
 PREFIX: Final = "TALLYSTICK_"
-# Fields of tallystick.profile.Profile, and what the command's options read.
+# Fields of tallystick.profile.Profile, and variables read by CLI options.
 CLIENT_VARIABLES: Final = frozenset(
     {
         "ATTEMPT_TIMEOUT_S",
@@ -36,7 +36,7 @@ CLIENT_VARIABLES: Final = frozenset(
         "VALID_FOR_S",
     }
 )
-# Fields of tallystick_node.config.NodeConfig; those of `nodes` go by the node's id.
+# Fields of tallystick_node.config.NodeConfig. Variables under `nodes` include the node id.
 NODE_VARIABLES: Final = frozenset(
     {
         "DIRECTORY",
@@ -66,7 +66,7 @@ NODE_VARIABLES: Final = frozenset(
         "WORK__VERIFY_THREADS",
     }
 )
-# What tests and load tools read.
+# Variables read by tests and load tools.
 TOOL_VARIABLES: Final = frozenset({"BLOCKS", "INSTRUMENTATION", "LOAD_DIR", "MACHINES"})
 _KNOWN: Final = CLIENT_VARIABLES | NODE_VARIABLES | TOOL_VARIABLES
 _OF_KUBERNETES: Final = re.compile(
@@ -94,11 +94,7 @@ _MUST_BE: Final = {
 
 
 def misspelt_variable(names: Iterable[str]) -> str:
-    """Returns an error text for the first misspelt variable, or nothing.
-
-    Args:
-        names: Of all variables of the environment.
-    """
+    """Returns a message about the first misspelled `TALLYSTICK_` variable, if any."""
     for name in sorted(names):
         word = name.upper().removeprefix(PREFIX)
         if word == name.upper() or word in _KNOWN or word.startswith("NODES__"):
@@ -120,24 +116,24 @@ def complaint(
     variables: Iterable[str] = (),
     error_at: ErrorAt = toml_error,
 ) -> str:
-    """Explains in plain words what a pydantic model rejected, and where it is.
+    """Formats the most relevant pydantic error, naming its file line or variable.
 
-    Of several problems it names one: misspelt keys come first, because others are missing for
-    them, and missing keys last.
+    Unknown keys are reported first and missing keys last, because a misspelled key also causes a
+    missing one.
 
     Args:
-        model: The model.
+        model: The pydantic model.
         problems: `ValidationError.errors()`.
-        path: The file that the setting may stand in.
-        text: Its text.
-        variables: Names in the environment, where the setting may stand instead.
-        error_at: What finds a value's place in the text; for JSON, `json_error`.
+        path: The file that may contain the setting.
+        text: The file's contents.
+        variables: Names of the environment variables, which may contain the setting instead.
+        error_at: Locates a value in the text. Pass `json_error` for JSON.
     """
     problem = min(problems, key=lambda each: _ORDER.get(each["type"], 1))
     keys: Sequence[str | int] = problem["loc"]
     reason = _reason(model, problem)
     by_name = {name.upper(): name for name in variables}
-    for count in range(len(keys), 0, -1):  # RAFT__TICK_MS, or all of RAFT
+    for count in range(len(keys), 0, -1):  # RAFT__TICK_MS, or RAFT as a whole
         variable = PREFIX + "__".join(map(str, keys[:count])).upper()
         if variable in by_name:
             return f"{by_name[variable]} {reason}"
@@ -146,7 +142,7 @@ def complaint(
 
 
 def unknown_setting_hint(model: type, problem: Mapping[str, Any]) -> str:
-    """Returns a suffix for a message about an unknown setting that suggests a fix, or nothing.
+    """Returns a hint for an unknown setting: a similar name or missing quotes.
 
     TOML reads `[routes.gpt-4.1]` as a section `1` inside `gpt-4`, so an unknown section directly
     below a user-chosen name is probably the rest of that name.
@@ -184,7 +180,7 @@ def _reason(model: type, problem: Mapping[str, Any]) -> str:
 
 
 def _names(model: type, keys: Sequence[str | int]) -> Collection[str]:
-    """The fields of a model, or of the one below it that `keys` lead to."""
+    """Returns the setting names that `model` allows under the key path `keys`."""
     for key in keys:
         fields = {field.alias or name: field for name, field in _fields(model).items()}
         if key in fields:
@@ -202,7 +198,7 @@ def _fields(model: type) -> Mapping[str, Any]:
 
 
 def _likeness(one: str, other: str) -> int:
-    """How alike two words are, in percent."""
+    """Returns the similarity of two strings, from 0 to 100."""
     return int(100 * SequenceMatcher(None, one, other).ratio())
 
 

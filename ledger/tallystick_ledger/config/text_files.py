@@ -1,12 +1,12 @@
-"""Reads text files as people save them.
+"""Decodes hand-edited text files in any Unicode encoding and line-ending style.
 
-Editors, spreadsheets, e-mail and shells change a file without changing what it says: a byte-order
-mark, UTF-16, Windows line ends, spaces at line ends, a code fence around it. `decode_text` reads
-all of these. A file that does not say how it is encoded is UTF-8; nothing is guessed. What cannot
-be read is an error that names cause and place.
+Editors, spreadsheets, email and shells alter files without changing their meaning: they add a
+byte-order mark, UTF-16 encoding, Windows line endings, trailing spaces or a code fence.
+`decode_text` accepts all of these. A file with no recognizable encoding is read as UTF-8. Errors
+give the cause and the position.
 
-Everything that a person may have saved is read by this: profiles, settings, keys, plans, price
-books, receipts. `saved_documents` reads TOML and JSON on top of it.
+All user-supplied files are read this way: profiles, settings, keys, plans, price catalogs and
+receipts. `documents` parses TOML and JSON on top of it.
 """
 
 import codecs
@@ -15,7 +15,7 @@ from typing import Final
 
 from tallystick_ledger.errors import SavedTextError
 
-# The longer mark first: that of UTF-32 begins with that of UTF-16.
+# Longer marks first, because the UTF-32 mark starts with the UTF-16 mark.
 _MARKS: Final = (
     (codecs.BOM_UTF8, "utf-8"),
     (codecs.BOM_UTF32_LE, "utf-32-le"),
@@ -30,17 +30,17 @@ _OTHER_FILES: Final = (
     (b"{\\rtf", "it is rich text (RTF); save it as plain text"),
 )
 _LINE_END: Final = re.compile("\r\n?")
-# Text copied from a chat or a README together with its fence.
+# Matches text copied from a chat or a README together with its Markdown fence.
 _FENCED: Final = re.compile(r"\A(\s*)```[^\n`]*\n(.*\n)[ \t]*```\s*\Z", re.DOTALL)
 
 
 def decode_text(data: bytes) -> str:
-    """Reads a text file's bytes; its lines end with a newline character, whatever ended them.
+    """Decodes a text file, normalizing line endings and removing a Markdown fence.
 
-    Lines keep their numbers, so that a message about line 4 means line 4 of the file.
+    Line numbers are preserved, so error messages match the original file.
 
     Raises:
-        SavedTextError: It is no text, or in an encoding that it does not declare.
+        SavedTextError: The file is binary, or uses an unsupported encoding.
     """
     for magic, reason in _OTHER_FILES:
         if data.startswith(magic):
@@ -60,25 +60,25 @@ def decode_text(data: bytes) -> str:
 
 
 def tidy_lines(text: str) -> str:
-    """Returns a text without spaces around its lines and blank lines around it.
+    """Strips whitespace around each line, and leading and trailing blank lines.
 
-    For formats that are compared byte by byte and have neither, such as receipts and checkpoints.
+    Used for formats that are compared byte for byte, such as receipts and checkpoints.
     """
     lines = "\n".join(line.strip() for line in text.split("\n")).strip("\n")
     return f"{lines}\n" if lines else ""
 
 
 def place(before: str) -> tuple[int, int]:
-    """Returns line and column, from 1, of what follows `before` in a text."""
+    """Returns the 1-based line and column of the position that follows `before`."""
     return before.count("\n") + 1, len(before) - (before.rfind("\n") + 1) + 1
 
 
 def _encoding(data: bytes) -> tuple[bytes, str]:
-    """Returns a file's byte-order mark, maybe none, and its encoding."""
+    """Detects the encoding and returns the byte-order mark and the codec name."""
     for mark, encoding in _MARKS:
         if data.startswith(mark):
             return mark, encoding
-    # A text begins with a plain character, and no text has zero bytes: this is UTF-16 unmarked.
+    # Text starts with an ASCII character and has no null bytes, so this is UTF-16 without a BOM.
     if data[:2].count(0) == 1:
         return b"", "utf-16-be" if data[0] == 0 else "utf-16-le"
     return b"", "utf-8"

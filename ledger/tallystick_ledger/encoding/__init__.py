@@ -1,1 +1,1 @@
-"""Binary formats of envelopes and blocks, and their validation."""
+"""Binary encodings of records, envelopes and blocks."""

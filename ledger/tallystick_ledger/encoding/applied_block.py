@@ -1,7 +1,7 @@
-"""How a block was applied: codes, results and effects, as nodes keep and hand them out.
+"""Decodes the stored results and effects of an applied block.
 
-A block whose records were all plain successes needs nothing: its row is empty. Otherwise the row
-holds what differs from success. Layout (little-endian)::
+The row stores only what differs from a plain success, so it is empty if all records succeeded
+without effects. Layout (little-endian)::
 
     u32 envelope count | u32 sparse result count | u32 effect count
     envelope count x (u16 code, u16 0, u32 effects of this envelope)
@@ -26,13 +26,13 @@ SPARSE: Final = struct.Struct("<I16s")
 
 @dataclass(frozen=True)
 class AppliedRows:
-    """A decoded row.
+    """The envelope codes, record results and effects of one applied block.
 
     Attributes:
-        codes: Envelope code of each envelope: 0 executed, or 64 to 67.
-        effect_counts: Effects of each envelope.
-        sparse_results: ``(u32 index, 16 bytes)`` of each record that was no plain success.
-        effects: 128 bytes each.
+        codes: The code of each envelope: 0 if executed, otherwise 64 to 67.
+        effect_counts: The number of effects of each envelope.
+        sparse_results: ``(u32 index, 16 bytes)`` for each record whose result is not all zero.
+        effects: The effects, 128 bytes each.
     """
 
     codes: tuple[int, ...]
@@ -42,11 +42,7 @@ class AppliedRows:
 
     @classmethod
     def decode(cls, row: bytes) -> "AppliedRows":
-        """Reads a row.
-
-        Raises:
-            ValueError: Its sizes do not fit.
-        """
+        """Decodes a stored row, raising `ValueError` if its length is inconsistent."""
         if len(row) < HEAD.size:
             raise ValueError("applied row is torn")
         envelope_count, sparse_count, effect_count = HEAD.unpack_from(row)
@@ -67,7 +63,7 @@ class AppliedRows:
         return list(accumulate(self.effect_counts))
 
     def results_of(self, first_record: int, count: int) -> bytes:
-        """The 16-byte results, in full, of ``count`` records from ``first_record`` in the block."""
+        """Returns the results of `count` records, starting at block index `first_record`."""
         results = bytearray(RESULT_BYTES * count)
         starts = range(0, len(self.sparse_results), SPARSE.size)
         start, end = (
@@ -81,12 +77,12 @@ class AppliedRows:
         return bytes(results)
 
     def effects_of(self, envelope: int) -> bytes:
-        """The effects of the envelope at this position of the block."""
+        """Returns the encoded effects of the envelope at the given index."""
         end, count = self._effect_ends[envelope], self.effect_counts[envelope]
         return self.effects[(end - count) * EFFECT_BYTES : end * EFFECT_BYTES]
 
     def effects_of_record(self, envelope: int, index: int) -> Iterator[bytes]:
-        """Those of the record at an index of an envelope; they stand in the records' order."""
+        """Yields the encoded effects of record `index` in the given envelope."""
         end = self._effect_ends[envelope]
         numbers = range(end - self.effect_counts[envelope], end)
         first = bisect_left(

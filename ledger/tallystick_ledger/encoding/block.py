@@ -1,6 +1,6 @@
-"""The block: envelopes in order, with the sequence number and the time of the first record.
+"""Encodes and parses blocks, the batches of envelopes stored as Raft log entries.
 
-Record r of a block, counted through its envelopes, has sequence number `first_sequence + r` and
+Record r of a block, counted across its envelopes, has sequence number `first_sequence + r` and
 timestamp `timestamp_ns + r`. Source: format.md section 8.
 """
 
@@ -26,15 +26,15 @@ _RESERVED: Final = bytes(28)
 
 @dataclass(frozen=True, slots=True)
 class BlockHeader:
-    """The first 64 bytes of a block.
+    """The 64-byte header of a block.
 
     Attributes:
-        timestamp_ns: Of the first record.
-        first_sequence: Sequence number of the first record, from 1.
-        envelope_count: At least 1.
-        record_count: CONTs counted.
-        body_bytes: Bytes of envelopes, at most 1 MiB.
-        rules_version: Rules by which it is applied.
+        timestamp_ns: Timestamp of the first record.
+        first_sequence: Sequence number of the first record, at least 1.
+        envelope_count: Number of envelopes, at least 1.
+        record_count: Number of records, including CONT records.
+        body_bytes: Total size of the envelopes, at most 1 MiB.
+        rules_version: The rules version under which the block is applied.
     """
 
     timestamp_ns: TimestampNs
@@ -45,7 +45,6 @@ class BlockHeader:
     rules_version: int = RULES_VERSION
 
     def __post_init__(self) -> None:
-        """Raises FieldError for a value that its field cannot hold."""
         require_uint("record count", self.record_count, limits.MAX_U32, 1)
         require_uint("timestamp_ns", self.timestamp_ns, limits.MAX_U64 - self.record_count)
         require_uint("first_sequence", self.first_sequence, limits.MAX_U64 - self.record_count, 1)
@@ -55,16 +54,15 @@ class BlockHeader:
 
     @property
     def next_sequence(self) -> SequenceNumber:
-        """First sequence number of the next block."""
+        """The sequence number of the next block's first record."""
         return SequenceNumber(self.first_sequence + self.record_count)
 
     @property
     def min_next_timestamp_ns(self) -> TimestampNs:
-        """Smallest timestamp of the next block."""
+        """The earliest timestamp that the next block may have."""
         return TimestampNs(self.timestamp_ns + self.record_count)
 
     def encode(self) -> bytes:
-        """Returns 64 bytes."""
         return _HEADER.pack(
             MAGIC,
             FORMAT_VERSION,
@@ -79,11 +77,7 @@ class BlockHeader:
 
     @classmethod
     def decode(cls, data: bytes | memoryview) -> Self:
-        """Reads 64 bytes.
-
-        Raises:
-            MalformedError: They are no block header.
-        """
+        """Decodes a block header, raising `MalformedError` if it is invalid."""
         if len(data) != limits.BLOCK_HEADER_BYTES:
             raise MalformedError(f"a block header has 64 bytes, not {len(data)}")
         magic, version, rules, timestamp, first, envelopes, records, body, reserved = (
@@ -103,13 +97,7 @@ class BlockHeader:
 
 @dataclass(frozen=True, slots=True)
 class Block:
-    """A block of the right shape.
-
-    Attributes:
-        header: Its first 64 bytes.
-        envelopes: In order.
-        data: All bytes of it; a view of what was parsed.
-    """
+    """A parsed block: its header, envelopes and raw bytes."""
 
     header: BlockHeader
     envelopes: tuple[Envelope, ...]
@@ -117,10 +105,10 @@ class Block:
 
     @classmethod
     def parse(cls, data: bytes | memoryview) -> Self:
-        """Reads bytes that are one block and nothing else.
+        """Parses a block without copying it or verifying its signatures.
 
         Raises:
-            MalformedError: They are not.
+            MalformedError: `data` is not exactly one well-formed block.
         """
         parts = _parsed(data) if isinstance(data, bytes) else _parse(data)
         return cls(*parts)
@@ -141,7 +129,7 @@ def _parse(data: bytes | memoryview) -> tuple[BlockHeader, tuple[Envelope, ...],
     return header, envelopes, view
 
 
-# Replaying a log reads each block several times: for its citations, results and postings.
+# Cached because a replay parses each block several times: for citations, results and postings.
 _parsed = lru_cache(maxsize=1)(_parse)
 
 
@@ -151,17 +139,17 @@ def build(
     first_sequence: SequenceNumber,
     rules_version: int = RULES_VERSION,
 ) -> bytes:
-    """Returns the block of these envelopes.
+    """Encodes a block from already encoded envelopes.
 
     Args:
-        envelopes: Sealed; at least one, at most 1 MiB together.
-        timestamp_ns: Of the first record.
+        envelopes: One or more signed envelopes, at most 1 MiB in total.
+        timestamp_ns: Timestamp of the first record.
         first_sequence: Sequence number of the first record.
-        rules_version: Rules by which it is applied.
+        rules_version: The rules version under which the block is applied.
 
     Raises:
-        MalformedError: One of them is no envelope.
-        FieldError: A value that its field cannot hold.
+        MalformedError: An envelope is malformed.
+        FieldError: A value is out of range for its field.
     """
     body = b"".join(envelopes)
     parsed = split_envelopes(body)

@@ -1,12 +1,12 @@
-"""Thousands of records at once, without a Python call for each.
+"""Encodes many records of one kind at once from columns of field values.
 
-A record is sixteen 64-bit words. All heads of one kind have the same first word, and each field
-is one or two columns of words; so a batch is a grid whose columns are copied as a whole, by
-assignments to strided slices of a `memoryview`. 8,190 transfers take well under a millisecond.
+A record is sixteen 64-bit words, and each field occupies whole words. A batch is therefore a grid
+whose columns can be copied with strided `memoryview` assignments, with no Python call per record.
+Encoding 8,190 transfers takes well under a millisecond.
 
-Ids come and go as bytes, 16 for each record; amounts as any sequence of whole numbers, of which
-`array("Q")` is the fastest. Each function checks what the record's own class would check, and
-raises the same errors. Source: format.md section 6.
+Ids are passed as concatenated 16-byte values, and amounts as any sequence of integers (`array("Q")`
+is fastest). Each function performs the same validation and raises the same errors as the record's
+class. Source: format.md section 6.
 """
 
 import struct
@@ -38,19 +38,19 @@ def transfers(
     *,
     unique: bool = False,
 ) -> bytes:
-    """Returns TRANSFER records, 128 bytes each.
+    """Encodes one TRANSFER record for each row of the given columns.
 
     Args:
-        debits: Debit accounts, 16 bytes for each record.
-        credits: Credit accounts, likewise.
-        amounts: 1 to 2**128 - 1, in the unit's smallest step.
-        nonces: 16 random bytes for each record.
-        references: 16 bytes (u128) for each record; all zero if left out.
-        unique: Refuse a record if its reference was used within the ledger's window.
+        debits: Debit account ids, 16 bytes per record.
+        credits: Credit account ids, 16 bytes per record.
+        amounts: Amounts in minor units, from 1 to 2**128 - 1.
+        nonces: 16 random bytes per record.
+        references: 16 bytes (u128) per record. Defaults to zero.
+        unique: Whether the references are idempotency keys.
 
     Raises:
-        FieldError: The arguments are not of one length, or a value fits no field.
-        RecordError: ZERO_AMOUNT, SELF_TRANSFER, or BAD_FIELD: unique without a reference.
+        FieldError: The columns differ in length, or a value is out of range.
+        RecordError: ZERO_AMOUNT, SELF_TRANSFER, or BAD_FIELD for `unique` without a reference.
     """
     grid = _Grid.with_nonces(Kind.TRANSFER, Flags.UNIQUE if unique else Flags.NONE, 0, nonces)
     grid.put_ids(1, "debits", debits)
@@ -71,20 +71,20 @@ def reserves(
     *,
     unique: bool = False,
 ) -> bytes:
-    """Returns RESERVE records, 128 bytes each.
+    """Encodes one flat RESERVE record for each row of the given columns.
 
     Args:
-        payers: Payer accounts, 16 bytes for each record.
-        payees: Payee accounts, likewise.
-        maxima: 1 to 2**128 - 1, in the unit's smallest step.
-        expires_at_ns: When each hold expires.
-        nonces: 16 random bytes for each record.
-        references: 16 bytes (u128) for each record; all zero if left out.
-        unique: Refuse a record if its reference was used within the ledger's window.
+        payers: Payer account ids, 16 bytes per record.
+        payees: Payee account ids, 16 bytes per record.
+        maxima: Amounts to reserve in minor units, from 1 to 2**128 - 1.
+        expires_at_ns: The expiry time of each hold.
+        nonces: 16 random bytes per record.
+        references: 16 bytes (u128) per record. Defaults to zero.
+        unique: Whether the references are idempotency keys.
 
     Raises:
-        FieldError: The arguments are not of one length, or a value fits no field.
-        RecordError: ZERO_AMOUNT, SELF_TRANSFER, or BAD_FIELD: unique without a reference.
+        FieldError: The columns differ in length, or a value is out of range.
+        RecordError: ZERO_AMOUNT, SELF_TRANSFER, or BAD_FIELD for `unique` without a reference.
     """
     flags = Flags.UNIQUE if unique else Flags.NONE
     grid = _Grid.with_nonces(Kind.RESERVE, flags, ReserveMode.FLAT, nonces)
@@ -106,18 +106,18 @@ def captures(
     final: bool = False,
     occurred_at_ns: Numbers | None = None,
 ) -> bytes:
-    """Returns CAPTURE records, 128 bytes each.
+    """Encodes one CAPTURE record for each row of the given columns.
 
     Args:
-        holds: Hold ids, 16 bytes for each record.
-        amounts: Cumulative amounts; at least 1 unless `final`.
-        source: Who counted, the same for all.
-        nonces: 16 random bytes for each record.
-        final: End all these holds.
-        occurred_at_ns: When the usage was; 0 (unknown) if left out.
+        holds: Hold ids, 16 bytes per record.
+        amounts: Cumulative amounts, at least 1 unless `final` is set.
+        source: How the usage was measured. Applies to all records.
+        nonces: 16 random bytes per record.
+        final: Whether to close the holds.
+        occurred_at_ns: The time of each usage. Defaults to 0 (unknown).
 
     Raises:
-        FieldError: The arguments are not of one length, or a value fits no field.
+        FieldError: The columns differ in length, or a value is out of range.
         RecordError: ZERO_AMOUNT.
     """
     grid = _Grid.with_nonces(Kind.CAPTURE, Flags.FINAL if final else Flags.NONE, source, nonces)
@@ -129,16 +129,16 @@ def captures(
 
 
 def vouchers(channels: bytes, cumulatives: Numbers, commitments: bytes, signatures: bytes) -> bytes:
-    """Returns VOUCHER records, 128 bytes each.
+    """Encodes one VOUCHER record for each row of the given columns.
 
     Args:
-        channels: Channel ids, 16 bytes for each record.
+        channels: Channel ids, 16 bytes per record.
         cumulatives: Cumulative amounts, at least 1.
-        commitments: 24 bytes for each record.
-        signatures: 64 bytes for each record; see `vouchers.sign_voucher`.
+        commitments: 24 bytes per record.
+        signatures: 64 bytes per record. See `vouchers.sign_voucher`.
 
     Raises:
-        FieldError: The arguments are not of one length, or a value fits no field.
+        FieldError: The columns differ in length, or a value is out of range.
         RecordError: ZERO_AMOUNT.
     """
     grid = _Grid(Kind.VOUCHER, Flags.NONE, 0, _count_of("channels", channels, limits.ID_BYTES))
@@ -150,7 +150,7 @@ def vouchers(channels: bytes, cumulatives: Numbers, commitments: bytes, signatur
 
 
 class _Grid:
-    """Records in the making: one row of sixteen words for each."""
+    """A buffer of records that is filled one column of 64-bit words at a time."""
 
     __slots__ = ("_buffer", "_count", "_words")
 
@@ -163,22 +163,21 @@ class _Grid:
 
     @classmethod
     def with_nonces(cls, kind: Kind, flags: Flags, subtype: int, nonces: bytes) -> Self:
-        """As many records as there are nonces."""
+        """Creates a buffer with one record per nonce and fills in the nonces."""
         grid = cls(kind, flags, subtype, _count_of("nonces", nonces, limits.NONCE_BYTES))
         _refuse_zero_ids(nonces, FieldError("a nonce must not be all zero"))
         grid.put_ids(_NONCE_WORD, "nonces", nonces)
         return grid
 
     def data(self) -> bytes:
-        """Returns the records."""
         return bytes(self._buffer)
 
     def put_ids(self, word: int, name: str, ids: bytes) -> None:
-        """Fills two columns from 16 bytes for each record."""
+        """Writes one 16-byte id into each record, starting at word offset `word`."""
         self.put_bytes(word, name, ids, limits.ID_BYTES)
 
     def put_bytes(self, word: int, name: str, data: bytes, size: int) -> None:
-        """Fills `size // 8` columns from `size` bytes for each record."""
+        """Writes `size` bytes of `data` into each record, starting at word offset `word`."""
         if len(data) != size * self._count:
             raise FieldError(f"{name}: {len(data)} bytes are not {size} for each of {self._count}")
         source, words = memoryview(data).cast("B").cast("Q"), size // _WORD_BYTES
@@ -186,7 +185,7 @@ class _Grid:
             self._put_column(word + part, source[part::words])
 
     def put_references(self, word: int, references: bytes | None, *, unique: bool) -> None:
-        """Fills the two columns of `reference`."""
+        """Writes the references, which must be non-zero if `unique` is set."""
         if unique:
             error = RecordError(Code.BAD_FIELD, "UNIQUE needs a reference that is not 0")
             _refuse_zero_ids(_ZERO_ID if references is None else references, error)
@@ -194,12 +193,11 @@ class _Grid:
             self.put_ids(word, "references", references)
 
     def put_u64(self, word: int, name: str, values: Numbers) -> None:
-        """Fills one column."""
         self._require_count(name, values)
         self._put_column(word, _words_of(name, values))
 
     def put_u128(self, word: int, name: str, values: Numbers, *, may_be_zero: bool = False) -> None:
-        """Fills two columns; the upper one only if some value needs it."""
+        """Writes one 128-bit amount into each record, rejecting zero unless allowed."""
         self._require_count(name, values)
         if not may_be_zero and 0 in values:
             raise RecordError(Code.ZERO_AMOUNT, f"{name}: an amount is zero")
@@ -220,7 +218,7 @@ class _Grid:
 
 
 def _count_of(name: str, data: bytes, size: int) -> int:
-    """Returns how many parts of `size` bytes there are."""
+    """Returns the number of `size`-byte items in `data`, rejecting a partial item."""
     count, odd = divmod(len(data), size)
     if odd:
         raise FieldError(f"{name}: {len(data)} bytes are not {size} for each record")
@@ -228,7 +226,7 @@ def _count_of(name: str, data: bytes, size: int) -> int:
 
 
 def _halves(values: Numbers) -> tuple[Numbers, ...]:
-    """Returns the lower words of 128-bit numbers, and the upper ones if any is not zero."""
+    """Splits values into low and high 64-bit columns, omitting an all-zero high one."""
     if isinstance(values, array) or max(values, default=0) <= limits.MAX_U64:
         return (values,)
     pairs = [divmod(value, 1 << _U64_BITS) for value in values]
@@ -236,7 +234,7 @@ def _halves(values: Numbers) -> tuple[Numbers, ...]:
 
 
 def _words_of(name: str, values: Numbers) -> memoryview:
-    """Returns numbers as little-endian 64-bit words."""
+    """Returns the values as little-endian 64-bit words."""
     if isinstance(values, array) and values.typecode == "Q" and _IS_LITTLE_ENDIAN:
         return memoryview(values)
     try:
@@ -246,9 +244,9 @@ def _words_of(name: str, values: Numbers) -> memoryview:
 
 
 def _require_different(left: bytes, right: bytes) -> None:
-    """Raises RecordError (SELF_TRANSFER) if a record has one account on both sides.
+    """Raises SELF_TRANSFER if the two id columns are equal in any row.
 
-    Two ids are equal where the exclusive-or of the columns has 16 zero bytes at an id's place.
+    Equal ids show up as 16 aligned zero bytes in the XOR of the columns.
     """
     difference = int.from_bytes(left, "little") ^ int.from_bytes(right, "little")
     _refuse_zero_ids(
@@ -258,9 +256,9 @@ def _require_different(left: bytes, right: bytes) -> None:
 
 
 def _refuse_zero_ids(data: bytes, error: Exception) -> None:
-    """Raises `error` if one of the 16-byte parts of `data` is all zero."""
+    """Raises `error` if any 16-byte id in `data` is all zeros."""
     if _ZERO_ID not in data:
-        return  # the usual case, in one pass
+        return  # fast path: a single scan
     places = range(0, len(data), limits.ID_BYTES)
     if any(data[place : place + limits.ID_BYTES] == _ZERO_ID for place in places):
         raise error

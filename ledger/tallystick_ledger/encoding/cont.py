@@ -1,7 +1,7 @@
-"""CONT records: room for heads whose content does not fit in 128 bytes.
+"""CONT (continuation) records, which carry data that does not fit in one record.
 
-A head names how many CONTs follow it and holds a hash over them, so that a head alone commits to
-all of its content. Source: format.md section 6.
+The head record states how many CONT records follow and contains their hash, so the head alone
+commits to the full content. Source: format.md section 6.
 """
 
 import hashlib
@@ -30,22 +30,19 @@ _CONT_PREFIX: Final = struct.pack("<HHHH", Kind.CONT, 0, 0, 0)
 
 
 def cont_count(content_bytes: int) -> int:
-    """Returns how many CONTs hold this many bytes."""
+    """Returns the number of CONT records needed for `content_bytes` bytes."""
     return -(-content_bytes // limits.CONT_PAYLOAD_BYTES)
 
 
 def encode(content: bytes, nonces: bytes) -> bytes:
-    """Spreads content over CONT records, the last zero-padded.
+    """Encodes content as CONT records, padding the last one with zeros.
 
     Args:
         content: At most 64 x 104 bytes.
-        nonces: 16 random bytes for each CONT.
-
-    Returns:
-        128 bytes for each CONT.
+        nonces: 16 random bytes per CONT record.
 
     Raises:
-        FieldError: Too long, or the nonces have another length or are zero.
+        FieldError: The content is too long, or the nonces are zero or have the wrong length.
     """
     count = cont_count(len(content))
     if count > limits.MAX_CONT_COUNT:
@@ -60,15 +57,13 @@ def encode(content: bytes, nonces: bytes) -> bytes:
 
 
 def join(record: Record, content: bytes, nonces: bytes) -> bytes:
-    """Returns the head of a record, which commits to its CONTs, and these with the content.
+    """Encodes a head record followed by the CONT records that carry `content`.
 
-    Args:
-        record: Its head is written.
-        content: Empty for no CONTs.
-        nonces: 16 random bytes for the head and for each CONT.
+    `nonces` holds 16 random bytes for the head and for each CONT record. Empty content produces
+    only the head.
 
     Raises:
-        FieldError: As `encode`.
+        FieldError: See `encode`.
     """
     require_nonce(nonces, record.nonce_bytes)
     if not content:
@@ -80,10 +75,10 @@ def join(record: Record, content: bytes, nonces: bytes) -> bytes:
 
 
 def content(conts: BytesLike) -> bytes:
-    """Returns the payloads of CONT records, joined, their padding included.
+    """Returns the concatenated payloads of CONT records, including padding.
 
     Raises:
-        MalformedError: The bytes are no CONT records.
+        MalformedError: The bytes are not valid CONT records.
     """
     if len(conts) % limits.RECORD_BYTES:
         raise MalformedError(f"CONTs of {len(conts)} bytes are no multiple of 128")
@@ -96,7 +91,7 @@ def content(conts: BytesLike) -> bytes:
 
 
 def check(record: BytesLike) -> None:
-    """Raises MalformedError unless `record` has a CONT's fixed bytes and a nonce."""
+    """Raises `MalformedError` unless a CONT record has a valid prefix and nonce."""
     if record[:8] != _CONT_PREFIX:
         raise MalformedError("a CONT's first eight bytes are fixed")
     if not any(record[112:128]):
@@ -104,17 +99,17 @@ def check(record: BytesLike) -> None:
 
 
 def cont_hash(conts: BytesLike) -> bytes:
-    """Returns the 32 bytes by which a head commits to its CONTs, 128 bytes each."""
+    """Returns the hash with which a head record commits to its CONT records."""
     digest = hashlib.sha256(CONT_DOMAIN)
     digest.update(conts)
     return digest.digest()
 
 
 def split(data: BytesLike) -> tuple[BytesLike, BytesLike]:
-    """Returns a head and its CONTs.
+    """Splits an encoded record into its head and its CONT records.
 
     Raises:
-        FieldError: The length is not what the head says.
+        FieldError: The length does not match the head's CONT count.
     """
     if len(data) < limits.RECORD_BYTES or len(data) % limits.RECORD_BYTES:
         raise FieldError(f"{len(data)} bytes are no head with CONTs")
@@ -127,19 +122,16 @@ def split(data: BytesLike) -> tuple[BytesLike, BytesLike]:
 def read(
     record: type[Record], data: BytesLike, counts: Container[int]
 ) -> tuple[BytesLike, int, bytes]:
-    """Checks the bytes that all kinds share in the head of one that takes CONTs.
+    """Validates a record's structure and returns its head, flags and CONT payload.
 
     Args:
-        record: The class that is about to read `data`.
-        data: The head, and its CONTs.
-        counts: How many of these it may have.
-
-    Returns:
-        The head, its flags, and the payloads of the CONTs.
+        record: The record class that is decoding `data`.
+        data: The head followed by its CONT records.
+        counts: The allowed numbers of CONT records.
 
     Raises:
-        RecordError: UNKNOWN_FLAGS, CONT_NOT_ALLOWED or RESERVED_NONZERO, in this order.
-        FieldError: Another length or another kind.
+        RecordError: UNKNOWN_FLAGS, CONT_NOT_ALLOWED or RESERVED_NONZERO, checked in this order.
+        FieldError: The length or record kind is wrong.
     """
     head, payloads = head_and_content(data)
     flags, count = check_kind_and_flags(record, head)
@@ -149,6 +141,6 @@ def read(
 
 
 def head_and_content(data: BytesLike) -> tuple[BytesLike, bytes]:
-    """Returns a head, and the payloads of its CONTs. See `split`."""
+    """Returns an encoded record's head and the payload of its CONT records."""
     head, conts = split(data)
     return head, content(conts)

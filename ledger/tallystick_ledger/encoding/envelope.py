@@ -1,9 +1,11 @@
-"""The envelope: a signed header in front of 1 to 8,190 records.
+"""Encodes, parses and signs envelopes: batches of records under one signature.
 
-`seal` makes one, `seal_all` many. `Envelope.parse` and `split_envelopes` look at bytes without
-copying them and check their shape; `heads` walks the grid of heads and CONTs;
-`checks.check_envelope` does all that a node does before ordering. "The same envelope" means the
-same header: one signer can make many valid signatures of it. Source: format.md sections 5, 6.
+An envelope has 1 to 8,190 records. `seal` creates one and `seal_all` many. `Envelope.parse` and
+`split_envelopes` check the framing without copying, `heads` iterates over the records, and
+`validation.check_envelope` runs all the checks that a node runs before sequencing.
+
+Two envelopes are the same if their headers are equal, because a signer can produce many valid
+signatures for one header. Source: format.md sections 5, 6.
 """
 
 import hashlib
@@ -35,7 +37,7 @@ ALGORITHM_ED25519: Final = 1
 FLAG_ATOMIC: Final = 1
 SIGNATURE_DOMAIN: Final = b"tallystick/envelope/v1\0"
 
-# The signed bytes. `HEADER.slice_of` says where one field of an envelope is.
+# Layout of the signed header. `HEADER.slice_of` gives the position of a field.
 HEADER: Final = Layout(
     limits.ENVELOPE_HEADER_BYTES,
     magic=bytes_at(0, len(MAGIC)),
@@ -53,16 +55,16 @@ HEADER: Final = Layout(
 
 @dataclass(frozen=True, slots=True)
 class Header:
-    """What is signed: 192 bytes.
+    """The signed 192-byte header of an envelope.
 
     Attributes:
-        ledger_id: Of the ledger that it is for.
-        signer: The signing key's public half.
-        envelope_id: Made by the client; used once for ever.
-        valid_until_ns: After this it is not executed any more.
-        record_count: 1 to 8,190, CONTs counted.
-        records_root: T over the records.
-        atomic: All records, or none.
+        ledger_id: The id of the target ledger.
+        signer: The public key of the signer.
+        envelope_id: A client-generated id that must never be reused.
+        valid_until_ns: The time after which the envelope is no longer executed.
+        record_count: Number of records including CONT records, from 1 to 8,190.
+        records_root: The Merkle root of the records.
+        atomic: Whether the records succeed or fail together.
     """
 
     ledger_id: LedgerId
@@ -74,7 +76,6 @@ class Header:
     atomic: bool = False
 
     def __post_init__(self) -> None:
-        """Raises FieldError for a value that its field cannot hold."""
         require_length("ledger id", self.ledger_id, limits.HASH_BYTES)
         require_length("signer", self.signer, limits.KEY_BYTES)
         require_length("envelope id", self.envelope_id, limits.ID_BYTES)
@@ -83,7 +84,6 @@ class Header:
         require_length("records root", self.records_root, limits.HASH_BYTES)
 
     def encode(self) -> bytes:
-        """Returns 192 bytes."""
         return HEADER.pack(
             MAGIC,
             FORMAT_VERSION,
@@ -99,11 +99,7 @@ class Header:
 
     @classmethod
     def decode(cls, data: bytes | memoryview) -> Self:
-        """Reads 192 bytes.
-
-        Raises:
-            MalformedError: They are no header.
-        """
+        """Decodes an envelope header, raising `MalformedError` if it is invalid."""
         if len(data) != limits.ENVELOPE_HEADER_BYTES:
             raise MalformedError(f"a header has 192 bytes, not {len(data)}")
         magic, version, flags, algorithm, count, *fields = HEADER.unpack(data)
@@ -131,12 +127,9 @@ class Header:
 
 @dataclass(frozen=True, slots=True)
 class HeadView:
-    """A head in an envelope, with the CONTs that belong to it.
+    """A head record with its CONT records, and its index in the envelope.
 
-    Attributes:
-        index: The head's index in the envelope.
-        kind: Bytes 0 to 2, known or not.
-        data: 128 bytes, and 128 more for each CONT.
+    `kind` is the raw value, which may not be a known `Kind`.
     """
 
     index: int
@@ -146,12 +139,9 @@ class HeadView:
 
 @dataclass(frozen=True, slots=True)
 class Envelope:
-    """An envelope of the right shape; nothing else about it is checked by making one.
+    """A parsed envelope, whose signature is not necessarily verified.
 
-    Attributes:
-        header: What was signed.
-        signature: 64 bytes.
-        data: All bytes of it, header first; a view of what was parsed.
+    Only the framing has been checked. `data` is a view of the whole encoded envelope.
     """
 
     header: Header
@@ -160,11 +150,7 @@ class Envelope:
 
     @classmethod
     def parse(cls, data: bytes | memoryview) -> Self:
-        """Reads bytes that are one envelope and nothing else.
-
-        Raises:
-            MalformedError: They are not.
-        """
+        """Parses exactly one envelope, raising `MalformedError` if it is invalid."""
         envelope = cls._parse_first(memoryview(data))
         if len(envelope.data) != len(data):
             extra = len(data) - len(envelope.data)
@@ -184,50 +170,51 @@ class Envelope:
 
     @property
     def header_bytes(self) -> bytes:
-        """The signed 192 bytes."""
+        """The encoded header."""
         return bytes(self.data[: limits.ENVELOPE_HEADER_BYTES])
 
     @property
     def header_digest(self) -> bytes:
-        """SHA-256 of the header: what tells the same envelope from another."""
+        """The SHA-256 hash of the header, which identifies the envelope."""
         return hashlib.sha256(self.data[: limits.ENVELOPE_HEADER_BYTES]).digest()
 
     @property
     def signed_bytes(self) -> bytes:
-        """What the signature is over."""
+        """The message that the signature covers: the domain prefix and the header."""
         return SIGNATURE_DOMAIN + self.header_bytes
 
     @property
     def records(self) -> memoryview:
-        """All records, back to back."""
+        """The encoded records."""
         return self.data[limits.ENVELOPE_PREFIX_BYTES :]
 
     def record(self, index: int) -> memoryview:
-        """Returns the 128 bytes of one record.
+        """Returns the 128-byte record at `index`.
 
         Raises:
-            FieldError: There is no such record.
+            FieldError: `index` is out of range.
         """
         require_uint("record index", index, self.header.record_count - 1)
         start = limits.ENVELOPE_PREFIX_BYTES + limits.RECORD_BYTES * index
         return self.data[start : start + limits.RECORD_BYTES]
 
     def record_with_conts(self, index: int) -> memoryview:
-        """Returns the 128 bytes of a head, and those of its CONTs.
+        """Returns the record at `index` together with its CONT records.
 
         Raises:
-            FieldError: There is no such record.
+            FieldError: `index` is out of range.
         """
         _, _, cont_count = head_fields(self.record(index))
         start = limits.RECORD_BYTES * index
         return self.records[start : start + limits.RECORD_BYTES * (1 + cont_count)]
 
     def heads(self) -> Iterator[HeadView]:
-        """Yields the heads in order, each with its CONTs, and checks their places on the way.
+        """Yields each head record with its CONT records, validating the structure.
+
+        CONT hashes are not verified. See `check_cont_hashes`.
 
         Raises:
-            MalformedError: The grid is broken from here on. Hashes over CONTs are not computed:
-                see `check_cont_hashes`.
+            MalformedError: The next record is misplaced or malformed.
         """
         records = self.records
         index, count = 0, self.header.record_count
@@ -243,15 +230,15 @@ class Envelope:
             index += 1 + cont_count
 
     def check_grid(self) -> None:
-        """Raises MalformedError unless every record has the place and the bytes it must have.
+        """Raises `MalformedError` if a nonce is zero or a CONT record is misplaced.
 
-        Together with `check_cont_hashes` this is the grid of format.md section 6.
+        Together with `check_cont_hashes`, this implements the grid rules of format.md section 6.
         """
         for _ in self.heads():
             pass
 
     def check_cont_hashes(self) -> None:
-        """Raises MalformedError unless every head holds the hash over its CONTs."""
+        """Raises `MalformedError` if a head's hash does not match its CONT records."""
         for head in self.heads():
             conts = head.data[limits.RECORD_BYTES :]
             if conts and head.data[slice(*CONT_HASH_RANGE)] != cont.cont_hash(conts):
@@ -259,7 +246,7 @@ class Envelope:
 
 
 def _check_group(index: int, kind: int, data: memoryview) -> None:
-    """Raises MalformedError unless a head and the records behind it fit together."""
+    """Validates the nonce of one head record and the CONT records that follow it."""
     if kind == Kind.CONT:
         raise MalformedError(f"record {index} is a CONT without a head")
     has_nonce = kind not in KINDS_WITHOUT_NONCE
@@ -271,10 +258,10 @@ def _check_group(index: int, kind: int, data: memoryview) -> None:
 
 
 def split_envelopes(data: bytes | memoryview) -> list[Envelope]:
-    """Reads envelopes that lie back to back, as in a block and in a message.
+    """Parses a sequence of concatenated envelopes.
 
     Raises:
-        MalformedError: They do not fill `data` exactly, or one has a wrong shape.
+        MalformedError: An envelope is malformed, or bytes are left over.
     """
     view = memoryview(data)
     envelopes = []
@@ -294,25 +281,25 @@ def seal(
     *,
     atomic: bool = False,
 ) -> bytes:
-    """Signs records and returns the envelope's bytes.
+    """Builds and signs an envelope from encoded records.
 
     Args:
-        signing_key: Of the principal that the records speak for.
-        ledger_id: 32 bytes.
-        envelope_id: A new one, see `ids.new_envelope_id`. To retry, send the same bytes.
-        valid_until_ns: From the id's time to that plus the ledger's maximum lifetime.
-        records: 1 to 8,190 encoded records, 128 bytes each.
-        atomic: All records, or none.
+        signing_key: A key of the principal on whose behalf the records act.
+        ledger_id: The 32-byte ledger id.
+        envelope_id: A new id from `ids.new_envelope_id`. To retry, resend the same bytes.
+        valid_until_ns: The expiry, at most the ledger's maximum lifetime after the id's timestamp.
+        records: 1 to 8,190 encoded records of 128 bytes each.
+        atomic: Whether the records succeed or fail together.
 
     Raises:
-        FieldError: A value that its field cannot hold, or no records.
+        FieldError: A value is out of range for its field, or there are no records.
     """
     sealer = signing_key.sealer
     if sealer is not None:
         try:
             return sealer.seal(ledger_id, envelope_id, valid_until_ns, records, atomic)
         except (OverflowError, TypeError, ValueError):
-            pass  # what follows says which value it is
+            pass  # the Python path below reports which value is invalid
     if len(records) % limits.RECORD_BYTES:
         raise FieldError(f"{len(records)} bytes are no records of {limits.RECORD_BYTES}")
     header = Header(
@@ -328,24 +315,20 @@ def seal(
 
 
 Wanted = tuple[SigningKey, LedgerId, EnvelopeId, TimestampNs, bytes, bool]
-"""What `seal` takes: key, ledger id, envelope id, end of its life, records, and whether ATOMIC."""
+"""The arguments of `seal`: key, ledger id, envelope id, expiry, records, atomic."""
 
 
 def seal_all(wanted: Sequence[Wanted], threads: int = 1) -> list[bytes]:
-    """Returns what `seal` returns for each.
-
-    Args:
-        wanted: The arguments of each.
-        threads: How many may share the work, where the native core does it.
+    """Builds and signs many envelopes, in parallel if the Rust core is available.
 
     Raises:
-        FieldError: As `seal`, for any of them.
+        FieldError: See `seal`.
     """
     if for_core := with_sealers(wanted):
         try:
             return native.core.seal_all(for_core, threads)
         except (OverflowError, TypeError, ValueError):
-            pass  # what follows says which value it is
+            pass  # the Python path below reports which value is invalid
     return [
         seal(key, ledger_id, envelope_id, valid_until_ns, records, atomic=atomic)
         for key, ledger_id, envelope_id, valid_until_ns, records, atomic in wanted
@@ -355,7 +338,7 @@ def seal_all(wanted: Sequence[Wanted], threads: int = 1) -> list[bytes]:
 def with_sealers(
     wanted: Sequence[Wanted],
 ) -> "list[tuple[native.core.Sealer, bytes, bytes, int, bytes, bool]]":
-    """Returns the same with the keys of the core; nothing unless it has them all."""
+    """Converts `seal` arguments for the Rust core, or returns [] if it cannot be used."""
     found: list[tuple[native.core.Sealer, bytes, bytes, int, bytes, bool]] = [
         (sealer, each[1], each[2], each[3], each[4], each[5])
         for each in wanted

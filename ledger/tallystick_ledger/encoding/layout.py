@@ -1,12 +1,12 @@
-"""Fixed layouts: the place of each field, declared once for everything that reads and writes it.
+"""Declarative binary layouts for records and state rows.
 
-A record kind or a state row names its fields with their types and offsets:
+Each record kind and state row declares its fields once, with their types and offsets:
 
     LAYOUT = Layout(56, account=id_at(0), maximum=u128_at(16), status=u16_at(32, MemberStatus))
 
-Python reads and writes by these. `make layouts` turns them into what the kernel needs and into the
-tables of format.md. Bytes of no field are reserved: zero when written. Numbers are
-little-endian.
+Python encodes and decodes from these declarations. `make layouts` generates the kernel's code and
+the tables in format.md from them. Bytes outside any field are reserved and written as zero.
+Integers are little-endian.
 """
 
 import struct
@@ -30,16 +30,16 @@ _u128: Final = partial(int.from_bytes, byteorder="little")
 
 @dataclass(frozen=True, slots=True)
 class Field:
-    """Some bytes of a layout.
+    """The position, size and conversion functions of one field in a layout.
 
     Attributes:
-        start: Offset of the first.
-        size: How many.
-        item_size: Of a list, how many of them each item has; unused items are zero and come last.
-        is_number: Whether they are one number.
-        values: What the number stands for; None for itself.
-        pack: Makes what `struct` writes out of the value; None if it is that.
-        unpack: Makes the value; a ValueError means that there is none.
+        start: Offset of the first byte.
+        size: Size in bytes.
+        item_size: For an array, the size of one item. Unused items are zero and come last.
+        is_number: Whether the field holds an integer.
+        values: The enum, flag or bool type of the integer, or None for a plain integer.
+        pack: Converts a value for `struct.pack`, or None if no conversion is needed.
+        unpack: Converts unpacked data to a value. Raises `ValueError` if it is invalid.
     """
 
     start: int
@@ -52,68 +52,64 @@ class Field:
 
     @property
     def end(self) -> int:
-        """Offset of the first byte behind it."""
+        """The offset of the first byte after the field."""
         return self.start + self.size
 
     @property
     def format(self) -> str:
-        """As `struct` has it."""
+        """The field's `struct` format string."""
         is_native = self.is_number and self.size in _FORMATS
         return _FORMATS[self.size] if is_native else f"{self.size}s"
 
     @property
     def is_plain(self) -> bool:
-        """Whether any number, or any bytes, that fit in it are a value."""
+        """Whether the field holds raw bytes or an integer, with no enum or custom codec."""
         return self.values is None and self.pack in (None, _u128_bytes)
 
 
 def packed_at(start: int, item: "type[Packed]") -> Field:
-    """One item with a layout of its own."""
+    """Declares a nested `Packed` value at offset `start`."""
     return Field(start, item.LAYOUT.size, pack=item.encode, unpack=item.decode)
 
 
 def u8_at(start: int, values: Values | None = None) -> Field:
-    """A number of 1 byte."""
+    """Declares a u8 field, optionally decoded as an enum, flag set or bool."""
     return _number_at(start, 1, values)
 
 
 def u16_at(start: int, values: Values | None = None) -> Field:
-    """A number of 2 bytes."""
+    """Declares a u16 field, optionally decoded as an enum, flag set or bool."""
     return _number_at(start, 2, values)
 
 
 def u32_at(start: int) -> Field:
-    """A number of 4 bytes."""
     return _number_at(start, 4)
 
 
 def u64_at(start: int) -> Field:
-    """A number of 8 bytes."""
     return _number_at(start, 8)
 
 
 def u128_at(start: int) -> Field:
-    """A number of 16 bytes: an amount or a reference."""
     return Field(start, _U128_BYTES, is_number=True, pack=_u128_bytes, unpack=_u128)
 
 
 def bytes_at(start: int, size: int) -> Field:
-    """Bytes as they are: a key, a hash, a signature."""
     return Field(start, size)
 
 
 def id_at(start: int) -> Field:
-    """An id."""
+    """Declares a 16-byte id field at offset `start`."""
     return bytes_at(start, ID_BYTES)
 
 
 def ids_at(start: int, most: int) -> Field:
-    """A tuple of up to so many ids, none of them zero."""
+    """Declares a zero-padded array of up to `most` non-zero ids."""
     return Field(start, ID_BYTES * most, ID_BYTES, pack=b"".join, unpack=_ids)
 
 
 def items_at(start: int, most: int, item: "type[Packed]") -> Field:
-    """A tuple of up to so many items, each of which has some bytes that are not zero."""
+    """Declares a zero-padded array of up to `most` `Packed` items, none all zero."""
     size = item.LAYOUT.size
 
     def pack(items: Iterable[Packed]) -> bytes:
@@ -128,12 +124,12 @@ def items_at(start: int, most: int, item: "type[Packed]") -> Field:
 def text_at(
     start: int, size: int, pack: Callable[[str], bytes], unpack: Callable[[bytes], str]
 ) -> Field:
-    """Text that `pack` turns into so many bytes, and `unpack` back."""
+    """Declares a fixed-size text field with a custom encoder and decoder."""
     return Field(start, size, pack=pack, unpack=unpack)
 
 
 def or_none(field: Field) -> Field:
-    """The same field, but zero stands for None."""
+    """Makes a field optional, with None encoded as all zeros."""
     nothing = 0 if field.is_number else bytes(field.size)
 
     def pack(value: object) -> object:
@@ -148,18 +144,18 @@ def or_none(field: Field) -> Field:
 
 
 class Layout:
-    """The fields of a record or row, by name and ascending by offset.
+    """A fixed-size, little-endian binary layout of named fields.
 
     Attributes:
-        size: Bytes in all.
-        fields: By name.
-        gaps: First byte and end of each stretch that belongs to no field.
-        pack: That of `struct.Struct`: writes the fields in order.
-        unpack: Likewise: reads them.
+        size: Total size in bytes.
+        fields: The fields by name, in ascending order of offset.
+        gaps: The (start, end) byte ranges that belong to no field.
+        pack: `struct.Struct.pack` for the fields, in order.
+        unpack: `struct.Struct.unpack` for the fields, in order.
     """
 
     def __init__(self, size: int, /, **fields: Field) -> None:
-        """Raises ValueError if fields overlap or leave the layout."""
+        """Compiles the layout, raising `ValueError` if fields overlap or exceed `size`."""
         form, end = "<", 0
         gaps = []
         for name, field in [*fields.items(), ("the end", Field(size, 0))]:
@@ -185,13 +181,13 @@ class Layout:
         ]
 
     def slice_of(self, name: str) -> slice:
-        """Where a field stands."""
+        """Returns the byte range of the named field."""
         field = self.fields[name]
         return slice(field.start, field.end)
 
     def check(self, source: object) -> None:
-        """Raises FieldError unless the numbers and plain bytes of an object fit in their fields."""
-        # Calls only for what is wrong: each record that a program makes comes by here.
+        """Raises `FieldError` if a bytes or integer attribute does not fit its field."""
+        # Hot path for every record: call the validators only when a value is invalid.
         for name, size in self._bytes:
             value = getattr(source, name)
             if type(value) is not bytes or len(value) != size:
@@ -202,21 +198,21 @@ class Layout:
                 require_uint(name, value, maximum)
 
     def write(self, source: object) -> bytes:
-        """Returns the bytes of an object that has an attribute for each field."""
+        """Encodes the attributes of `source` according to the layout."""
         return self.pack(*self.values_of(source))
 
     def values_of(self, source: object) -> list[object]:
-        """Returns what `pack` takes of such an object."""
+        """Returns the attributes of `source` in field order, converted for `struct.pack`."""
         values = [getattr(source, name) for name in self.fields]
         for place, pack in self._packers:
             values[place] = pack(values[place])
         return values
 
     def read(self, data: BytesLike) -> dict[str, object]:
-        """Returns the value of each field, by name.
+        """Decodes bytes into a dictionary of field values.
 
         Raises:
-            ValueError: A number stands for nothing.
+            ValueError: A field has an invalid value, such as an unknown enum member.
         """
         values = list(self.unpack(data))
         for place, unpack in self._unpackers:
@@ -225,27 +221,24 @@ class Layout:
 
 
 class Packed:
-    """A dataclass whose bytes are those of its layout.
+    """Base class for dataclasses that are encoded according to their `LAYOUT`.
 
-    It has an attribute or property for each field; a property, such as a count, is not read.
+    Each field needs an attribute or property of the same name. Properties, such as counts, are
+    written but ignored when decoding.
     """
 
     __slots__ = ()
-    __match_args__: ClassVar[tuple[str, ...]]  # names of the arguments of a dataclass
+    __match_args__: ClassVar[tuple[str, ...]]  # the dataclass's constructor argument names
 
     LAYOUT: ClassVar[Layout]
 
     def encode(self) -> bytes:
-        """Returns the bytes."""
+        """Encodes the value according to its layout."""
         return self.LAYOUT.write(self)
 
     @classmethod
     def decode(cls, data: bytes) -> Self:
-        """Reads bytes of the right length.
-
-        Raises:
-            ValueError: They are none of this class.
-        """
+        """Decodes `LAYOUT.size` bytes, raising `ValueError` if a field is invalid."""
         return cls._read(data)
 
     @classmethod
@@ -260,7 +253,7 @@ def _number_at(start: int, size: int, values: Values | None = None) -> Field:
 
 
 def _reader(values: Values) -> Callable[[int], int]:
-    """Reads what a number stands for."""
+    """Returns a decoder for an enum or flag type that rejects unknown values."""
     if not issubclass(values, IntFlag):
         return values
     known = sum(flag.value for flag in values)
@@ -278,6 +271,6 @@ def _ids(data: bytes) -> tuple[bytes, ...]:
 
 
 def _split(data: bytes, size: int) -> Iterator[bytes]:
-    """Yields the items of a list that are not all zero."""
+    """Splits bytes into items of `size` bytes, skipping all-zero items."""
     items = (data[start : start + size] for start in range(0, len(data), size))
     return (each for each in items if any(each))

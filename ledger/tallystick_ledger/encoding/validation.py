@@ -1,21 +1,20 @@
-"""The checks of new bytes before they are ordered, from the bytes alone.
+"""Stateless validation of envelopes and blocks, performed before they are applied.
 
-`check_envelope` applies, in this order, so that the cheap comes before the costly and nothing
-costly is done before a signature has been verified:
+`check_envelope` runs the checks in this order, so that cheap ones come first and no expensive work
+is done before the signature is verified:
 
-    1. MALFORMED        shape and grid (places, kinds, nonces)
+    1. MALFORMED        framing and record structure (positions, kinds, nonces)
     2. WRONG_LEDGER     the ledger id
     3. BAD_ID_TIME      id_time <= valid_until <= id_time + max_lifetime
     4. BAD_SIGNATURE    the header's signature
     5. BAD_ROOT         the records root
-    6. MALFORMED        the hashes over CONTs
-    7. BAD_KEY          encoding and order of keys to register
-    8. BAD_POSSESSION   their proofs
+    6. MALFORMED        the hashes of CONT records
+    7. BAD_KEY          encoding and group order of keys to register
+    8. BAD_POSSESSION   their proofs of possession
 
-`check_block` adds a block's own shape, its place behind the block before it, and ID_IN_FUTURE.
-What needs the state (is the signer known, is the id used) is not decided here. The native core
-does the same much faster; this is the readable half of the comparison.
-Source: format.md sections 2, 4, 5, 6 and 8.
+`check_block` also checks the block's framing, that it follows the previous block, and ID_IN_FUTURE.
+Checks that need state, such as unknown signers and reused ids, happen elsewhere. This module is the
+readable reference for the much faster Rust core. Source: format.md sections 2, 4, 5, 6 and 8.
 """
 
 from collections.abc import Sequence
@@ -38,7 +37,7 @@ from tallystick_ledger.proofs import merkle
 from tallystick_ledger.records import Key, KeyOperation, Kind, Upgrade, decode
 from tallystick_ledger.signing import keys
 
-# PRINCIPAL, KEY and RECOVER have these fields at the same places.
+# PRINCIPAL, KEY and RECOVER have these fields at the same offsets.
 _KEY_RANGE: Final = Key.LAYOUT.slice_of("key")
 _POSSESSION_RANGE: Final = Key.LAYOUT.slice_of("possession")
 _PRINCIPAL_RANGE: Final = Key.LAYOUT.slice_of("principal")
@@ -49,15 +48,10 @@ _PROVING_OPERATIONS: Final = frozenset({KeyOperation.ADD, KeyOperation.ROTATE})
 def check_envelope(
     data: bytes | memoryview, *, ledger_id: LedgerId, max_lifetime_ns: int
 ) -> Envelope:
-    """Checks one envelope and returns it.
-
-    Args:
-        data: The envelope and nothing else.
-        ledger_id: Of the ledger that is to order it.
-        max_lifetime_ns: Of that ledger's genesis.
+    """Parses an envelope and runs all stateless checks, including its signature.
 
     Raises:
-        RefusedError: `code` is the first of the module's list that applies.
+        RefusedError: `code` is the first failing check in the module's list.
     """
     envelope = Envelope.parse(data)
     envelope.check_grid()
@@ -77,21 +71,20 @@ def check_block(
     operators: Sequence[PublicKey] = (),
     operator_quorum: int = 1,
 ) -> Block:
-    """Checks a block that is to follow on what is there, and returns it.
+    """Parses a block and validates its position in the log and all of its envelopes.
 
     Args:
-        data: The block and nothing else.
-        ledger_id: Of the ledger.
-        max_lifetime_ns: Of its genesis.
-        next_sequence: First sequence number that the block must have.
-        min_timestamp_ns: Smallest timestamp that it may have.
-        rules_version: That of the block before.
-        operators: Their keys in the genesis, who approve newer rules.
-        operator_quorum: How many of them have to.
+        data: The encoded block.
+        ledger_id: The ledger's id.
+        max_lifetime_ns: The maximum envelope lifetime from the genesis.
+        next_sequence: The sequence number at which the block must start.
+        min_timestamp_ns: The earliest allowed timestamp.
+        rules_version: The rules version of the previous block.
+        operators: The genesis operator keys, which approve upgrades.
+        operator_quorum: Number of operator approvals that an upgrade needs.
 
     Raises:
-        RefusedError: MALFORMED for its shape and place, ID_IN_FUTURE, or what
-            `check_envelope` lists.
+        RefusedError: MALFORMED, ID_IN_FUTURE, or any code that `check_envelope` raises.
     """
     block = Block.parse(data)
     if block.header.first_sequence != next_sequence:
@@ -120,13 +113,9 @@ def check_block(
 def is_upgrade(
     block: Block, ledger_id: LedgerId, operators: Sequence[PublicKey], quorum: int
 ) -> bool:
-    """Whether enough operators have approved the change of rules that a block begins with.
+    """Returns whether a block starts with an operator-approved UPGRADE to its version.
 
-    Args:
-        block: Its first record has to be the UPGRADE.
-        ledger_id: Of the ledger.
-        operators: Their keys in the genesis.
-        quorum: How many of them have to approve.
+    At least `quorum` of the genesis operator keys in `operators` must have approved it.
     """
     try:
         first = decode(next(block.envelopes[0].heads()).data)
@@ -140,7 +129,7 @@ def is_upgrade(
 
 
 def check_binding(envelope: Envelope, *, ledger_id: LedgerId, max_lifetime_ns: int) -> None:
-    """Checks the ledger id and the times of the header.
+    """Checks an envelope's ledger id and that its expiry is within the allowed range.
 
     Raises:
         RefusedError: WRONG_LEDGER or BAD_ID_TIME.
@@ -156,7 +145,7 @@ def check_binding(envelope: Envelope, *, ledger_id: LedgerId, max_lifetime_ns: i
 
 
 def check_not_in_future(envelope: Envelope, timestamp_ns: TimestampNs) -> None:
-    """Checks that the id was made at most 5 s after the block's timestamp.
+    """Rejects an envelope whose id timestamp is more than 5 s after `timestamp_ns`.
 
     Raises:
         RefusedError: ID_IN_FUTURE.
@@ -167,7 +156,7 @@ def check_not_in_future(envelope: Envelope, timestamp_ns: TimestampNs) -> None:
 
 
 def check_content(envelope: Envelope, ledger_id: LedgerId) -> None:
-    """Checks signature, root, hashes over CONTs, keys to register and their proofs.
+    """Verifies an envelope's signature, hashes and proofs of possession for new keys.
 
     Raises:
         RefusedError: BAD_SIGNATURE, BAD_ROOT, MALFORMED, BAD_KEY or BAD_POSSESSION.
@@ -189,7 +178,7 @@ def check_content(envelope: Envelope, ledger_id: LedgerId) -> None:
 
 
 def _must_prove(head: HeadView) -> bool:
-    """Whether a head registers a key: PRINCIPAL, RECOVER, and KEY with ADD or ROTATE."""
+    """Returns whether a record registers a key and so needs a proof of possession."""
     if head.kind == Kind.KEY:
         return head.data[_KEY_OPERATION_OFFSET] in _PROVING_OPERATIONS
     return head.kind in (Kind.PRINCIPAL, Kind.RECOVER)

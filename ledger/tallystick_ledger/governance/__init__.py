@@ -1,1 +1,1 @@
-"""Membership, and the documents that operators sign to recover a node or restore a ledger."""
+"""Cluster membership, node recovery and restores from backup."""

@@ -1,20 +1,21 @@
-"""The members file: who the nodes of a ledger were at each size of its log, from the genesis on.
+"""The members file, which proves a ledger's membership history from its genesis.
+
+Each membership signs the change that leads to the next:
 
     genesis ──▶ nodes 1 2 3 ──sign──▶ "4 learns" ──▶ nodes 1 2 3 4 ──sign──▶ "4 votes" ──▶ …
 
-Nodes join and leave, so receipts and checkpoints of another year are signed by other nodes than
-those of today. Each step to the next configuration is a MEMBERS record. The file has its receipt,
-whose checkpoint nodes of the configuration *before* have cosigned. So whoever trusts the genesis
-learns the nodes of every size, and needs neither a node nor a network for it. The TLS authorities
-come along in the same way. Addresses are hints: who answers there has to prove who it is.
+Nodes join and leave, so old receipts and checkpoints are signed by different nodes than new ones.
+Each membership change is a MEMBERS record. The file contains its receipt, cosigned by the
+*previous* membership. Anyone who trusts the genesis can therefore determine the nodes at any log
+size, offline. Changes to the TLS certificate authorities are proved the same way. Addresses are
+only hints: a node must still authenticate.
 
-What the file cannot say: that there is no later step, and that no AUTHORITY was left out. Ask
-several nodes, and take the longest file that continues the one you have. Whoever has the cosigner
-keys of enough former nodes can make another past for readers who have only the genesis; removed
-nodes should destroy their keys.
+The file cannot prove that there is no later change, or that no AUTHORITY record was omitted. Query
+several nodes and use the longest file that extends your own. An attacker with the cosigner keys of
+enough former nodes can forge a history for verifiers that have only the genesis, so removed nodes
+should destroy their keys.
 
-The idea is that of The Update Framework: a new set of keys is signed by the old one.
-Source: format.md section 19.
+As in The Update Framework, the old set of keys signs the new one. Source: format.md section 19.
 """
 
 import base64
@@ -40,20 +41,20 @@ FORMAT: Final = "tallystick/members/v1"
 
 
 def file_name(ledger_id: LedgerId) -> str:
-    """Returns how the file is called beside a profile, in a back-up and in a node's directory."""
+    """Returns the default name of a ledger's members file."""
     return f"members-{ledger_id.hex()[:16]}.json"
 
 
 @dataclass(frozen=True, slots=True)
 class History:
-    """The nodes of a ledger at each size of its log, as far as a members file says.
+    """A ledger's membership at every log size, and its trusted certificate authorities.
 
     Attributes:
-        genesis: Of the ledger, from a source that the reader trusts.
-        rosters: Each with the size of the log from which on it holds; the first from 0 on.
-        authorities: SHA-256 of the certificates of the TLS authorities that clients trust now.
-            None if operators have never named any: then it is for each client to know.
-        steps: Sequence number of each, the size of the log from its envelope on, and its record.
+        genesis: The ledger's genesis, from a trusted source.
+        rosters: Each membership with the log size at which it took effect, starting at 0.
+        authorities: SHA-256 of the certificate of each currently trusted TLS authority. None if
+            operators never named any, in which case each client configures its own.
+        steps: The sequence number, resulting log size and record of each change.
     """
 
     genesis: Genesis
@@ -63,15 +64,15 @@ class History:
 
     @classmethod
     def from_genesis(cls, genesis: Genesis) -> Self:
-        """Returns the history of a ledger whose nodes have never changed."""
+        """Returns the history of a ledger with no membership changes."""
         return cls(genesis, ((0, Membership.from_genesis(genesis)),))
 
     @classmethod
     def kept(cls, file: "MembersFile") -> "History":
-        """Returns what a file says that was verified before it was kept: looks at no signature.
+        """Builds the history from a trusted members file without verifying its proofs.
 
         Raises:
-            ProofError: Its steps make no sense.
+            ProofError: The changes are inconsistent.
         """
         history: History = cls.from_genesis(file.genesis)
         for step in file.steps:
@@ -80,42 +81,39 @@ class History:
 
     @property
     def newest(self) -> Membership:
-        """The last roster that the file knows."""
+        """The most recent membership."""
         return self.rosters[-1][1]
 
     def at(self, size: int) -> Membership:
-        """Returns who the nodes were when the log had so many envelopes."""
+        """Returns the membership in effect when the log had `size` envelopes."""
         return next(membership for since, membership in reversed(self.rosters) if since <= size)
 
     def continues(self, older: "History") -> bool:
-        """Whether this one has all steps that the older one knows.
+        """Returns whether this history contains every change in `older`.
 
-        The older one may lack steps in between: AUTHORITY has no number that would show it.
+        `older` may lack changes in the middle, because AUTHORITY records are not numbered.
         """
         return set(older.steps) <= set(self.steps)
 
     @property
     def ended(self) -> frozenset[bytes]:
-        """SHA-256 of the certificates of TLS authorities that nobody should trust any longer."""
+        """The certificate hashes of the certificate authorities that were removed."""
         named = [record for _, _, record in self.steps if isinstance(record, Authority)]
         return frozenset(each.certificate_hash for each in named) - (self.authorities or set())
 
     def named(self, certificates: Iterable[bytes]) -> tuple[bytes, ...]:
-        """Returns those of these certificates, DER, by which operators want clients to go."""
+        """Filters DER certificates to those of current authorities, without duplicates."""
         wanted = self.authorities or ()
         once = dict.fromkeys(certificates)
         return tuple(each for each in once if hashlib.sha256(each).digest() in wanted)
 
     def after(self, record: Record | Raw, sequence: SequenceNumber, size: int) -> "History":
-        """Returns the history with one step more.
+        """Returns the history with one more MEMBERS or AUTHORITY record applied.
 
-        Args:
-            record: MEMBERS or AUTHORITY.
-            sequence: Its sequence number.
-            size: Of the log from its envelope on.
+        `size` is the log size including the record's envelope.
 
         Raises:
-            ProofError: It is another record, or does not follow.
+            ProofError: The record is of another kind, or is out of order.
         """
         if self.steps and (sequence <= self.steps[-1][0] or size < self.steps[-1][1]):
             raise ProofError("a step stands in the wrong place")
@@ -130,7 +128,7 @@ class History:
         return replace(self, authorities=known | named if adds else known - named, steps=steps)
 
     def extended(self, steps: Iterable[SignedReceipt], quorum: int | None = None) -> "History":
-        """Checks further steps, each by the nodes before it; see `MembersFile.verify`."""
+        """Verifies each change against the preceding membership and appends it."""
         history = self
         for step in steps:
             membership = history.newest
@@ -142,11 +140,11 @@ class History:
         return history
 
     def check(self, note: Note) -> Endorsement:
-        """Returns the checkpoint in a note, and which nodes of that size of the log signed it.
+        """Verifies a checkpoint against the membership in effect at its log size.
 
         Raises:
-            UnknownNodesError: None did that this history knows, but others that may have joined.
-            ProofError: As `checkpoints.check`.
+            UnknownNodesError: Only unknown nodes signed it. They may have joined since.
+            ProofError: See `checkpoints.check`.
         """
         membership = self.at(Checkpoint.parse(note.text).size)
         return checkpoints.check(
@@ -154,26 +152,26 @@ class History:
         )
 
     def verify(self, receipt: SignedReceipt) -> Endorsement:
-        """Checks all that a receipt claims, by the nodes of that size of the log.
+        """Verifies a receipt against the membership in effect at its checkpoint.
 
         Raises:
-            UnknownNodesError, ProofError: As `check`, and `SignedReceipt.verify`.
+            UnknownNodesError, ProofError: See `check` and `SignedReceipt.verify`.
         """
         endorsement = self.check(receipt.checkpoint)
         receipt.verify(self.genesis, self.at(endorsement.checkpoint.size))
         return endorsement
 
     def without_strangers(self, note: Note) -> Note:
-        """Returns the note with the lines of keys of that size of the log only.
+        """Returns the checkpoint with only the signatures of the members at its log size.
 
         Raises:
-            ProofError: It is about no checkpoint.
+            ProofError: The note is not a checkpoint.
         """
         membership = self.at(Checkpoint.parse(note.text).size)
         return checkpoints.without_strangers(note, self.genesis, membership)
 
     def _has_unknown(self, note: Note) -> bool:
-        """Whether lines are in the name of this ledger, by keys that it did not have so far."""
+        """Returns whether a checkpoint is signed by a node that this history does not know."""
         keys = (checkpoints.log_key, checkpoints.cosigner_key)
         nodes = [node for _, membership in self.rosters for node in membership.known.values()]
         known = {key(self.genesis, node).key_id for node in nodes for key in keys}
@@ -186,13 +184,13 @@ class History:
 
 @dataclass(frozen=True, slots=True)
 class MembersFile:
-    """What a node hands out, and a client keeps. Do not rely on it before `verify`.
+    """The contents of a members file. Do not trust them before calling `verify`.
 
     Attributes:
-        genesis: Of the ledger.
-        steps: Receipts of all its MEMBERS and AUTHORITY records that took effect, in order.
-        addresses: By Raft id: that for other nodes, then those for clients, separated by spaces.
-        certificates: Of the TLS authorities, DER.
+        genesis: The ledger's genesis.
+        steps: Receipts of all MEMBERS and AUTHORITY records that took effect, in order.
+        addresses: By Raft id: the peer address, then the client addresses, separated by spaces.
+        certificates: The DER certificates of the TLS authorities.
     """
 
     genesis: Genesis
@@ -201,7 +199,7 @@ class MembersFile:
     certificates: tuple[bytes, ...] = ()
 
     def encode(self) -> str:
-        """Returns the file's text."""
+        """Returns the file's JSON text."""
         content = {
             "format": FORMAT,
             "genesis": to_base64(self.genesis.encode()),
@@ -213,11 +211,7 @@ class MembersFile:
 
     @classmethod
     def parse(cls, text: str) -> Self:
-        """Reads a file's shape; says nothing about what it claims.
-
-        Raises:
-            ProofError: It is none.
-        """
+        """Parses a members file without verifying it, raising `ProofError` if malformed."""
         try:
             content = parse_json(text)
             if content["format"] != FORMAT:
@@ -234,15 +228,15 @@ class MembersFile:
             raise ProofError(f"no members file: {error}") from error
 
     def verify(self, genesis: Genesis, quorum: int | None = None) -> History:
-        """Checks each step by the nodes before it.
+        """Verifies the file against a trusted genesis and returns the membership history.
 
         Args:
-            genesis: Of the ledger, from a source that the reader trusts.
-            quorum: How many voters of a configuration have to sign the next one; None for a
-                majority. Never more than there were.
+            genesis: The ledger's genesis, from a trusted source.
+            quorum: Number of voters that must sign each change, capped at the number of voters at
+                the time. None means a majority.
 
         Raises:
-            ProofError: Something is not as it says.
+            ProofError: Verification failed.
         """
         if self.genesis != genesis:
             raise ProofError("the members file is of another ledger")

@@ -1,11 +1,11 @@
-"""Who the nodes of a ledger are at one place of its log.
+"""The nodes of a cluster, with their keys, addresses and roles.
 
-Everything that asks for all nodes, for a majority, or for the keys of one node asks a roster, and
-never the genesis. A decision about something old, such as a receipt, needs the roster of that
-place (`members_file`); whoever acts needs the newest one.
+Code that needs all nodes, a majority or a node's keys must use a `Membership`, never the genesis.
+Verifying something old, such as a receipt, needs the membership at that position (see
+`members_file`). Everything else needs the newest.
 
-A ledger begins with the nodes of its genesis. Since version 3 of the rules its state has a table of
-nodes, which operators change. A Raft id names one node for ever.
+A ledger starts with its genesis nodes. Since rules version 3, the state has a node table that
+operators can change. A Raft id is never reused.
 """
 
 from collections.abc import Collection, Iterable, Mapping
@@ -21,15 +21,15 @@ from tallystick_ledger.state_rows import NodeRow
 
 @dataclass(frozen=True, slots=True)
 class Member(GenesisNode):
-    """A node, and where it is reached.
+    """A node's keys, addresses and role in the cluster.
 
     Attributes:
-        client_address: `host:port` for clients; empty where nobody has said it.
-        peer_address: `host:port` for the other nodes; the same.
-        role: What it is to the ledger.
-        more_client_addresses: Other ways to it for clients.
-        next_identity: The transport identity that it is to have next, if it is to have another one.
-            Others accept both until then.
+        client_address: `host:port` for clients, or empty if unknown.
+        peer_address: `host:port` for other nodes, or empty if unknown.
+        role: The node's role in the cluster.
+        more_client_addresses: Additional addresses for clients.
+        next_identity: The transport identity that the node is rotating to, if any. Peers accept
+            both until the rotation completes.
     """
 
     client_address: str = ""
@@ -40,13 +40,13 @@ class Member(GenesisNode):
 
     @classmethod
     def of(cls, raft_id: int, keys: NodeKeys, role: NodeRole) -> Self:
-        """Returns a node whose addresses nobody has said."""
+        """Creates a member with no addresses."""
         named = (keys.transport_identity, keys.ledger_key, keys.cosigner_key)
         return cls(raft_id, *named, role=role)
 
     @classmethod
     def from_row(cls, row: NodeRow) -> Self:
-        """Returns the node of a row of the state."""
+        """Creates a member from its row in the ledger's node table."""
         peer_address, *for_clients = row.addresses.split(" ")
         identity = row.next_keys.transport_identity
         return replace(
@@ -59,21 +59,21 @@ class Member(GenesisNode):
 
     @property
     def addresses(self) -> str:
-        """All of them, as a members file has them."""
+        """The peer address followed by the client addresses, separated by spaces."""
         return " ".join((self.peer_address, self.client_address, *self.more_client_addresses))
 
 
 @dataclass(frozen=True, slots=True)
 class Membership:
-    """The nodes of a ledger.
+    """The nodes of a cluster at one position in the log.
 
     Attributes:
-        members: All voters and learners by Raft id, ascending.
-        number: Of the configuration; each differs from the one before by one node.
-        invited: Nodes that may connect, and are no members yet.
-        gone: Nodes that were members or invited, with their last keys.
-        steps: What the next configuration may be: the leader writes one of these records.
-        rows: The state's table that says all this; nothing if something else does.
+        members: All voters and learners, in ascending order of Raft id.
+        number: The configuration number. Consecutive configurations differ by one node.
+        invited: Nodes that may connect but are not yet members.
+        gone: Removed nodes, with their last keys.
+        steps: The possible next membership changes. The leader writes one of these records.
+        rows: The encoded node table, or empty if the membership came from another source.
     """
 
     members: Mapping[int, Member]
@@ -85,7 +85,7 @@ class Membership:
 
     @classmethod
     def from_genesis(cls, genesis: Genesis) -> Self:
-        """Returns the nodes that a ledger begins with; a genesis has no addresses."""
+        """Returns the initial membership, in which every genesis node is a voter."""
         return cls(
             {
                 node.raft_id: Member(
@@ -97,14 +97,12 @@ class Membership:
 
     @classmethod
     def from_rows(cls, genesis: Genesis, rows: bytes) -> Self:
-        """Returns the present nodes.
+        """Builds the membership from the node table, or from the genesis if it is empty.
 
-        Args:
-            genesis: Of the ledger.
-            rows: As `Kernel.nodes` gives them; none under older rules, which keep to the genesis.
+        `rows` comes from `Kernel.nodes` and is empty before rules version 3.
 
         Raises:
-            LedgerError: They are damaged, or somebody names more nodes than a ledger can have.
+            LedgerError: The rows are corrupt or list too many nodes.
         """
         if not rows:
             return cls.from_genesis(genesis)
@@ -130,10 +128,10 @@ class Membership:
         return cls(members, number, invited, gone, steps)
 
     def after(self, record: Members) -> Self:
-        """Returns the roster of the next configuration.
+        """Returns the membership that results from a MEMBERS record.
 
         Raises:
-            ProofError: The record is not about the next one.
+            ProofError: The record is not the next membership change.
         """
         if record.number != self.number + 1 or record.raft_id in self.gone:
             raise ProofError(f"configuration {record.number} does not follow {self.number}")
@@ -143,9 +141,10 @@ class Membership:
 
     @property
     def table(self) -> bytes:
-        """The state's table of nodes, with the addresses that only settings know.
+        """The encoded node table, with missing rows and addresses filled in from `members`.
 
-        A ledger without any block has no table yet, and its nodes are those of the genesis.
+        This includes addresses known only from settings. A ledger with no blocks has no table yet,
+        and uses its genesis nodes.
         """
         found = {row.raft_id: row for row in map(NodeRow.decode, NodeRow.split(self.rows))}
         for raft_id, member in self.members.items():
@@ -159,36 +158,36 @@ class Membership:
 
     @property
     def known(self) -> dict[int, Member]:
-        """All nodes that the ledger has, had or is to have."""
+        """All current, invited and removed nodes, by Raft id."""
         return {**self.members, **self.invited, **self.gone}
 
     def others(self, raft_id: int) -> dict[int, Member]:
-        """Returns the members without this one."""
+        """Returns all members except `raft_id`."""
         return {each: member for each, member in self.members.items() if each != raft_id}
 
     def peers(self, raft_id: int) -> dict[int, Member]:
-        """Returns the nodes that connect with this one: the other members, and the invited."""
+        """Returns all members and invited nodes except `raft_id`."""
         return self.others(raft_id) | {
             each: node for each, node in self.invited.items() if each != raft_id
         }
 
     @property
     def voters(self) -> frozenset[int]:
-        """Raft ids of the nodes that elect leaders and commit blocks."""
+        """The Raft ids of the voting members."""
         return frozenset(
             raft_id for raft_id, node in self.members.items() if node.role is NodeRole.VOTER
         )
 
     @property
     def learners(self) -> frozenset[int]:
-        """Raft ids of the members that do not vote."""
+        """The Raft ids of the non-voting members."""
         return frozenset(self.members) - self.voters
 
     @property
     def majority(self) -> int:
-        """How many voters it takes to decide."""
+        """The number of voters that form a quorum."""
         return len(self.voters) // 2 + 1
 
     def can_lose(self, raft_ids: Collection[int]) -> bool:
-        """Whether the voters that are left without these nodes are a majority."""
+        """Returns whether a quorum of voters remains without the given nodes."""
         return len(self.voters.difference(raft_ids)) >= self.majority

@@ -1,24 +1,22 @@
-"""The operators' word that a node starts anew, with an empty directory, under its own id.
+"""The operator-signed authorization for a node that lost its data to rejoin.
 
-Theory of operation
--------------------
-A node that has lost its directory has forgotten what it promised, so the other nodes refuse it.
-They take it back when operators have signed a `Recovery`. That names the one *incarnation* of each
-node that counts from then on: a new one for the lost node, and those that the others have. So a
-node that was itself away, or that is recovered later, cannot take an older directory for the right
-one. Nodes that are lost, too, have none that counts. A node that joins later is not named, and its
-first one counts.
+A node that lost its data directory has forgotten its Raft promises, so its peers reject it until
+operators sign a `Recovery`. The recovery names the one valid *incarnation* of each node: a new one
+for the recovered node and the current ones for the others. A node that was unreachable, or is
+recovered later, therefore cannot mistake a stale directory for the current one. Other lost nodes
+have no valid incarnation. A node that joins later is not listed, and its first incarnation is
+accepted.
 
-Recoveries have numbers. A node takes only a higher one than it knows, so an old one is worth
-nothing. It names incarnations by their fingerprints: whoever holds a node's keys must not learn
-from it how that node greets the others.
+Recoveries are numbered, and a node accepts only a higher number than it has seen, which prevents
+replays. Incarnations are given as fingerprints, so that someone who holds a node's keys cannot
+learn the value that the node presents to its peers.
 
-The file that goes from operator to operator has a line for the recovery, and one for each of them:
+The file that operators pass around has one line for the recovery and one per signature:
 
     recovery 3f0c…
     operator 8a1b… signature 77d0…
 
-Nothing in it is secret. Bytes: format.md section 6.
+It contains no secrets. Encoding: format.md section 6.
 """
 
 import hashlib
@@ -37,8 +35,9 @@ RECOVERY_DOMAIN: Final = b"tallystick/recovery/v1\0"
 INCARNATION_DOMAIN: Final = b"tallystick/incarnation/v1\0"
 FINGERPRINT_BYTES: Final = 16
 LOST: Final = bytes(FINGERPRINT_BYTES)
-"""Instead of a fingerprint: no incarnation of the node counts."""
-# For operators in other time zones; a thief of the node's keys finds no forgotten one that is good.
+"""The fingerprint that marks a node as lost."""
+# Long enough for operators in other time zones, but an attacker with the node's keys cannot use a
+# forgotten recovery.
 VALID_NS: Final = 3 * 24 * 3600 * 1_000_000_000
 
 _HEAD: Final = struct.Struct("<32sQIHH")
@@ -49,20 +48,20 @@ _OPERATOR_LINE: Final = re.compile(r"operator ([0-9a-f]{64}) signature ([0-9a-f]
 
 
 def fingerprint(incarnation: bytes) -> bytes:
-    """Names an incarnation without showing it."""
+    """Returns a 16-byte hash that identifies a node's incarnation without revealing it."""
     return hashlib.sha256(INCARNATION_DOMAIN + incarnation).digest()[:FINGERPRINT_BYTES]
 
 
 @dataclass(frozen=True, slots=True)
 class Recovery:
-    """What operators sign.
+    """An authorization for one node to rejoin the cluster with a new data directory.
 
     Attributes:
-        ledger_id: Of the ledger.
-        until_ns: When it ends, if no node has taken it by then.
-        number: Higher than that of all earlier ones.
-        raft_id: The node that starts anew.
-        incarnations: Fingerprints of all nodes by Raft id; `LOST` for those that are lost, too.
+        ledger_id: The ledger's id.
+        until_ns: The expiry time, unless a node has accepted the recovery by then.
+        number: A number higher than that of every earlier recovery.
+        raft_id: The node that rejoins.
+        incarnations: The fingerprint of each node by Raft id, or `LOST` for other lost nodes.
     """
 
     ledger_id: LedgerId
@@ -73,27 +72,23 @@ class Recovery:
 
     @property
     def lost(self) -> frozenset[int]:
-        """Nodes that are lost besides."""
+        """The Raft ids of the nodes that are marked as lost."""
         return frozenset(each for each, known in self.incarnations.items() if known == LOST)
 
     @property
     def counting(self) -> dict[int, bytes]:
-        """Fingerprints of the other nodes, and of the one that starts anew."""
+        """The incarnation fingerprints of the nodes that are not lost, by Raft id."""
         return {each: known for each, known in self.incarnations.items() if known != LOST}
 
     def encode(self) -> bytes:
-        """The bytes that stand in a file; what is signed has `RECOVERY_DOMAIN` before them."""
+        """Returns the canonical encoding. Operators sign it prefixed by `RECOVERY_DOMAIN`."""
         count = len(self.incarnations)
         head = _HEAD.pack(self.ledger_id, self.until_ns, self.number, self.raft_id, count)
         return head + b"".join(_NODE.pack(*each) for each in sorted(self.incarnations.items()))
 
     @classmethod
     def decode(cls, data: bytes) -> Self:
-        """Reads what `encode` wrote.
-
-        Raises:
-            SavedTextError: It is something else.
-        """
+        """Decodes a recovery, raising `SavedTextError` if it is invalid or not canonical."""
         if len(data) < _HEAD.size:
             raise SavedTextError("it is no recovery")
         ledger_id, until_ns, number, raft_id, count = _HEAD.unpack_from(data)
@@ -107,31 +102,30 @@ class Recovery:
 
     @property
     def digest(self) -> bytes:
-        """Tells it from others, which may have the same number."""
+        """The recovery's SHA-256 hash, which distinguishes recoveries with the same number."""
         return hashlib.sha256(self.encode()).digest()
 
     def sign(self, operator: SigningKey) -> Signature:
-        """An operator's signature."""
+        """Returns an operator's signature over the recovery."""
         return operator.sign(RECOVERY_DOMAIN + self.encode())
 
 
 @dataclass(frozen=True, slots=True)
 class SignedRecovery:
-    """A recovery, and who has signed it."""
+    """A node recovery with the operator signatures collected so far."""
 
     recovery: Recovery
     signatures: Mapping[PublicKey, Signature] = field(default_factory=dict)
 
     def signed_by(self, operator: SigningKey) -> Self:
-        """The same with one more signature."""
+        """Returns a copy with the operator's signature added."""
         signature = self.recovery.sign(operator)
         return type(self)(self.recovery, {**self.signatures, operator.public_key: signature})
 
     def agreeing(self, office_of: Callable[[PublicKey], bytes | None]) -> int:
-        """How many operators have signed.
+        """Returns the number of distinct current operators with a valid signature.
 
-        Args:
-            office_of: The principal of an operator in office whose key this is; None for others.
+        `office_of` maps a key to the principal of a current operator, or to None.
         """
         message = RECOVERY_DOMAIN + self.recovery.encode()
         return len(
@@ -143,17 +137,17 @@ class SignedRecovery:
         )
 
     def encode(self) -> bytes:
-        """As nodes get and keep it."""
+        """Returns the binary encoding of the recovery and its signatures."""
         body = self.recovery.encode()
         signatures = b"".join(key + each for key, each in sorted(self.signatures.items()))
         return len(body).to_bytes(2, "little") + body + signatures
 
     @classmethod
     def decode(cls, data: bytes) -> Self:
-        """Reads what `encode` wrote.
+        """Decodes the binary form without verifying the signatures.
 
         Raises:
-            SavedTextError: It is something else.
+            SavedTextError: The data is malformed.
         """
         end = 2 + int.from_bytes(data[:2], "little")
         signed = data[end:]
@@ -165,7 +159,7 @@ class SignedRecovery:
 
     @property
     def text(self) -> str:
-        """As a file."""
+        """The contents of the recovery file that operators exchange."""
         lines = [
             f"# Node {self.recovery.raft_id} of a ledger starts anew, with an empty directory.",
             "# An operator signs this with `tallystick node approve FILE`. Nothing here is secret.",
@@ -176,10 +170,10 @@ class SignedRecovery:
 
     @classmethod
     def parse(cls, text: str) -> Self:
-        """Reads a file.
+        """Parses a recovery file without verifying the signatures.
 
         Raises:
-            SavedTextError: A line is not what it should be.
+            SavedTextError: A line is invalid, or the `recovery` line is missing.
         """
         recovery: Recovery | None = None
         signatures: dict[PublicKey, Signature] = {}

@@ -1,23 +1,25 @@
-"""Restorations: who decides that a ledger goes on from a back-up, and what that leaves out.
+"""Signed statements that a ledger was restored from a backup.
+
+A restoration is a signed note:
 
     tallystick/restored/v1
-    example.org/ledger/4559…aa42        which ledger
-    20852163                            envelopes that are left
-    CsUYapGGPo4dkMgIAUqom/Xajj7h2f…     root of the log tree over them
-    47395                               sequence number of the last record that is left
-    1766390400000000000                 when it was decided, ns since 1970
-    -                                   SHA-256 of the text of the restoration before; - for none
+    example.org/ledger/4559…aa42        the ledger's origin
+    20852163                            number of envelopes kept
+    CsUYapGGPo4dkMgIAUqom/Xajj7h2f…     their Merkle root
+    47395                               sequence number of the last record kept
+    1766390400000000000                 time of the decision, in Unix ns
+    -                                   SHA-256 of the previous restoration's text, or -
 
-    — example.org/ledger/4559…aa42/operator …     signed by an operator of the genesis
-    — example.org/ledger/4559…aa42 …              or by the ledger key of a node
+    — example.org/ledger/4559…aa42/operator …     signed by a genesis operator
+    — example.org/ledger/4559…aa42 …              or by a node's ledger key
 
-This is a signed note, which a quorum of the operators signs: what came after these envelopes is
-given up. Instead of them all nodes can sign, each from the whole end of its own log: then nothing
-came after. No single operator and no single node can decide it.
+A quorum of operators signs it to discard everything after these envelopes. Alternatively, all nodes
+can sign, each attesting that its own log ends there, so nothing is lost. No single operator or node
+can decide.
 
-The texts of all restorations give the ledger's *lineage*. Nodes talk only to those of their own, so
-a node from before a restoration can neither vote nor copy its log into the ledger that goes on.
-Source: format.md section 18.
+The restorations determine the ledger's restore epoch (`lineage`). Nodes talk only to peers in the
+same epoch, so a node from before a restore can neither vote nor replicate its log into the restored
+ledger. Source: format.md section 18.
 """
 
 import base64
@@ -43,15 +45,15 @@ _BETWEEN: Final = "\n---\n"
 
 @dataclass(frozen=True, slots=True)
 class Restoration:
-    """What is left of a ledger, and since when.
+    """A statement that the ledger continues from an earlier log size after a restore.
 
     Attributes:
-        origin: Of which ledger, see `checkpoints.origin_of`.
-        size: Envelopes that are left.
-        root: Of the log tree over them, 32 bytes.
-        last_sequence: Sequence number of their last record.
-        time_ns: When it was decided, in ns since 1970. Makes each restoration another one.
-        before: SHA-256 of the text of the restoration before it; empty for none.
+        origin: Identifies the ledger. See `checkpoints.origin_of`.
+        size: Number of envelopes kept.
+        root: The 32-byte Merkle root of the kept envelopes.
+        last_sequence: Sequence number of the last record kept.
+        time_ns: Time of the decision in Unix nanoseconds. Makes each restoration unique.
+        before: SHA-256 of the previous restoration's text, or empty for the first.
     """
 
     origin: str
@@ -62,7 +64,6 @@ class Restoration:
     before: bytes = b""
 
     def __post_init__(self) -> None:
-        """Raises FieldError for a value out of range."""
         require_uint("tree size", self.size, limits.MAX_U64)
         require_length("tree root", self.root, limits.HASH_BYTES)
         require_uint("last_sequence", self.last_sequence, limits.MAX_U64)
@@ -71,18 +72,14 @@ class Restoration:
             require_length("before", self.before, limits.HASH_BYTES)
 
     def encode(self) -> str:
-        """Returns the text that is signed."""
+        """Returns the canonical text that is signed."""
         before = to_base64(self.before) if self.before else _NO_HASH
         numbers = (self.size, to_base64(self.root), self.last_sequence, self.time_ns)
         return "".join(f"{line}\n" for line in (FIRST_LINE, self.origin, *numbers, before))
 
     @classmethod
     def parse(cls, text: str) -> Self:
-        """Reads a note's text.
-
-        Raises:
-            ProofError: It is no restoration.
-        """
+        """Parses a restoration, raising `ProofError` if it is invalid or not canonical."""
         lines = text.split("\n")
         if len(lines) != _LINES + 1 or lines[0] != FIRST_LINE:
             raise ProofError("this text restores no ledger")
@@ -99,13 +96,13 @@ class Restoration:
 
 @dataclass(frozen=True, slots=True)
 class Decision:
-    """A restoration, and who has signed it.
+    """A restoration with the operators and nodes whose signatures were verified.
 
     Attributes:
-        restoration: What is signed.
+        restoration: The signed statement.
         operators: Keys of the operators that signed.
-        nodes: Raft ids of the nodes that signed: nothing came after what is left.
-        missing: How many more operators have to sign it by the genesis; 0 if it is decided.
+        nodes: Raft ids of the nodes that attested that their logs end there.
+        missing: Number of further operator signatures that the genesis requires, or 0.
     """
 
     restoration: Restoration
@@ -116,13 +113,13 @@ class Decision:
     def lacking(
         self, is_in_office: Callable[[PublicKey], object], quorum: int, roster: Membership
     ) -> int:
-        """Returns how many more operators have to sign it by the state of the ledger, too.
+        """Returns how many more signatures are needed, counting only current operators.
 
         Args:
-            is_in_office: Whether this is the key of an operator that was not revoked.
-            quorum: How many operators decide.
-            roster: The nodes. Once one of them has changed, only operators can decide: keys that
-                nodes of the genesis had may be anybody's by now.
+            is_in_office: Returns whether a key belongs to an operator that has not been revoked.
+            quorum: The current operator quorum.
+            roster: The current membership. After any membership change only operators can authorize
+                a restore, since the genesis nodes' keys may no longer be secret.
         """
         in_office = sum(1 for key in self.operators if is_in_office(key))
         is_by_all = self.nodes == roster.voters and not roster.number
@@ -130,10 +127,10 @@ class Decision:
 
 
 def sign(text: str, genesis: Genesis, operator: SigningKey) -> Note:
-    """Signs a restoration as an operator.
+    """Signs a restoration with the key of an operator listed in the genesis.
 
     Raises:
-        ProofError: The key is none of an operator that the genesis names.
+        ProofError: The key does not belong to a genesis operator.
     """
     if operator.public_key not in genesis.operators:
         raise ProofError("only the operators that the genesis names can restore a ledger")
@@ -141,16 +138,16 @@ def sign(text: str, genesis: Genesis, operator: SigningKey) -> Note:
 
 
 def sign_end(text: str, genesis: Genesis, raft_id: int, ledger_key: SigningKey) -> Note:
-    """Signs as a node that its own log has nothing after what is left, and that it has ended."""
+    """Signs a restoration as a node, attesting that the node's log ends at that size."""
     member = Membership.from_genesis(genesis).members[raft_id]
     return Note(text, (log_key(genesis, member).sign(text, ledger_key),))
 
 
 def check(note: Note, genesis: Genesis) -> Decision:
-    """Returns the restoration in a note, and who has signed it so far.
+    """Verifies a restoration's signatures and reports how many are still missing.
 
     Raises:
-        ProofError: It is no restoration of this ledger, or a signature is not good.
+        ProofError: The note is not a restoration of this ledger, or a signature is invalid.
     """
     restoration = Restoration.parse(note.text)
     if restoration.origin != origin_of(genesis):
@@ -166,10 +163,10 @@ def check(note: Note, genesis: Genesis) -> Decision:
 
 
 def check_all(notes: Sequence[Note], genesis: Genesis) -> tuple[Restoration, ...]:
-    """Returns the restorations of a ledger, the first one first.
+    """Verifies a ledger's chain of restorations and returns them, oldest first.
 
     Raises:
-        ProofError: One of them is not decided, or does not follow the one before it.
+        ProofError: A restoration lacks signatures or does not follow the previous one.
     """
     found: list[Restoration] = []
     before = b""
@@ -185,26 +182,26 @@ def check_all(notes: Sequence[Note], genesis: Genesis) -> tuple[Restoration, ...
 
 
 def explains(restorations: Iterable[Restoration], size: int, at_s: int) -> Restoration | None:
-    """Returns the restoration that gave up the end of a log which nodes have signed; None if none.
+    """Returns the restoration that discarded a checkpoint of this size and time, if any.
 
     Args:
-        restorations: Those of the ledger. Whoever trusts the answer has to know that the log of
-            today has the tree that it names.
-        size: Envelopes in the log that was signed.
-        at_s: When nodes had that log, in seconds since 1970. What was signed after a restoration
-            and is not in the log is no matter of that restoration.
+        restorations: The ledger's restorations. The caller must check separately that the current
+            log contains the returned restoration's tree.
+        size: The checkpoint's log size.
+        at_s: The checkpoint's time in Unix seconds. A restoration cannot explain a checkpoint that
+            was signed after it.
     """
     found = (each for each in restorations if each.size < size and at_s <= each.time_ns // 10**9)
     return next(found, None)
 
 
 def hash_of(note: Note) -> bytes:
-    """Returns by what the next restoration, and the nodes, name this one."""
+    """Returns the SHA-256 hash of a restoration's text."""
     return hashlib.sha256(note.text.encode()).digest()
 
 
 def lineage(ledger_id: bytes, notes: Sequence[Note]) -> bytes:
-    """Returns 32 bytes that all nodes of a ledger share since its last restoration.
+    """Returns the restore epoch id, which equals the ledger id until the first restore.
 
     It is the ledger's id until there is one.
     """
@@ -212,15 +209,15 @@ def lineage(ledger_id: bytes, notes: Sequence[Note]) -> bytes:
 
 
 def encode_all(notes: Sequence[Note]) -> str:
-    """Returns the file `RESTORED`, the oldest note first."""
+    """Returns the contents of the `RESTORED` file, oldest restoration first."""
     return _BETWEEN.join(note.encode() for note in notes)
 
 
 def parse_all(text: str) -> tuple[Note, ...]:
-    """Reads what `encode_all` wrote; says nothing about the signatures.
+    """Parses the output of `encode_all` without verifying the signatures.
 
     Raises:
-        ProofError: It holds something else.
+        ProofError: The text is malformed.
     """
     return tuple(Note.parse(part) for part in text.split(_BETWEEN)) if text else ()
 

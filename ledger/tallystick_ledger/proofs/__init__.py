@@ -1,1 +1,1 @@
-"""The Merkle log and what it proves: signed checkpoints, receipts and cross-ledger payments."""
+"""Merkle proofs, signed checkpoints and receipts that can be verified offline."""

@@ -1,15 +1,17 @@
-"""Signed checkpoints: nodes state what the log tree was at one size.
+"""Signs and verifies checkpoints, the signed tree heads of the ledger's log.
 
-    example.org/ledger/4559…aa42        origin: that of the genesis, and the ledger id
-    20852163                            envelopes in the log
-    CsUYapGGPo4dkMgIAUqom/Xajj7h2f…     root of the tree over them
+A checkpoint is a signed note:
 
-    — example.org/ledger/4559…aa42 …    signed by the ledger key of a node that published it
+    example.org/ledger/4559…aa42        origin: the genesis origin and the ledger id
+    20852163                            number of envelopes in the log
+    CsUYapGGPo4dkMgIAUqom/Xajj7h2f…     their Merkle root
+
+    — example.org/ledger/4559…aa42 …    signed by the ledger key of a publishing node
     — example.org/ledger/4559…aa42/1 …  cosigned by each node whose own tree has that root
 
-Every node computes the tree from its own log. The holder of a checkpoint that all have cosigned
-knows that no node can show anybody another past, unless every one of them lies. Which cosignatures
-are enough is for each reader to say: see `Endorsement.require`.
+Every node computes the tree from its own log. If all nodes have cosigned a checkpoint, a
+conflicting history is possible only if all of them collude. Each verifier chooses how many
+cosignatures it requires: see `Endorsement.require`.
 
 Sources: C2SP tlog-checkpoint and tlog-cosignature; format.md section 16.
 """
@@ -29,18 +31,15 @@ from tallystick_ledger.proofs.notes import KeyType, Note, NoteKey, to_base64
 from tallystick_ledger.signing.keys import SigningKey
 
 _LINES: Final = 3
-_STAMP_BYTES: Final = 8  # before a cosignature
+_STAMP_BYTES: Final = 8  # the timestamp that precedes a cosignature
 _NS_PER_S: Final = 1_000_000_000
 
 
 @dataclass(frozen=True, slots=True)
 class Checkpoint:
-    """The log tree at one size.
+    """The origin, size and Merkle root of the log at one point.
 
-    Attributes:
-        origin: Of which ledger, see `origin_of`.
-        size: Leaves.
-        root: 32 bytes.
+    See `origin_of` for the origin. `size` is the number of leaves.
     """
 
     origin: str
@@ -48,20 +47,18 @@ class Checkpoint:
     root: bytes
 
     def __post_init__(self) -> None:
-        """Raises FieldError for a value out of range."""
         require_uint("tree size", self.size, limits.MAX_U64)
         require_length("tree root", self.root, limits.HASH_BYTES)
 
     def encode(self) -> str:
-        """Returns the text that is signed."""
+        """Returns the three-line text that nodes sign."""
         return f"{self.origin}\n{self.size}\n{to_base64(self.root)}\n"
 
     @classmethod
     def parse(cls, text: str) -> Self:
-        """Reads a note's text.
+        """Parses a checkpoint, raising `ProofError` if it is invalid or not canonical.
 
-        Raises:
-            ProofError: It is no checkpoint, or has more lines than these nodes sign.
+        Extension lines are not supported.
         """
         lines = text.split("\n")
         if len(lines) != _LINES + 1:
@@ -79,15 +76,15 @@ class Checkpoint:
 
 @dataclass(frozen=True, slots=True)
 class Endorsement:
-    """A checkpoint, and the nodes that signed it.
+    """A checkpoint with the nodes whose signatures on it were verified.
 
     Attributes:
-        checkpoint: What is signed.
-        publishers: Raft ids of the nodes whose ledger key signed it; at least one.
-        cosigners: Raft ids of the nodes whose own tree has that root.
-        node_count: Voters that the ledger had then.
-        has_unknown: Whether the note has lines of this ledger by keys that the reader does not know
-            (`History.check`): nodes may have joined.
+        checkpoint: The signed checkpoint.
+        publishers: Raft ids of the nodes whose ledger key signed it. Never empty.
+        cosigners: Raft ids of the nodes that cosigned it.
+        node_count: Number of voters at the checkpoint's log size.
+        has_unknown: Whether the note also has signatures for this ledger from unknown keys, which
+            suggests that nodes have joined. See `History.check`.
     """
 
     checkpoint: Checkpoint
@@ -97,16 +94,14 @@ class Endorsement:
     has_unknown: bool = False
 
     def require(self, quorum: int | None = None) -> None:
-        """Requires enough cosignatures.
+        """Raises `ProofError` unless `quorum` voters cosigned. The default is all voters.
 
-        Args:
-            quorum: Number of nodes that must cosign; None for all that the ledger had then. With
-                fewer than all, as many as twice the quorum less the count can together show
-                somebody else another log.
+        With a smaller quorum, `2 * quorum - node_count` colluding nodes are enough to present a
+        conflicting log.
 
         Raises:
-            UnknownNodesError: Fewer have cosigned, and others that may have joined.
-            ProofError: Fewer have cosigned.
+            UnknownNodesError: Too few known nodes cosigned, but unknown nodes did.
+            ProofError: Too few nodes cosigned.
         """
         needed = self.node_count if quorum is None else quorum
         if len(self.cosigners) < needed:
@@ -117,27 +112,25 @@ class Endorsement:
 
 
 def origin_of(genesis: Genesis) -> str:
-    """Returns the first line of all checkpoints of a ledger."""
+    """Returns the origin line that identifies a ledger in its checkpoints."""
     return f"{genesis.origin}/{genesis.ledger_id.hex()}"
 
 
 def log_key(genesis: Genesis, node: GenesisNode) -> NoteKey:
-    """Returns the key by which a node publishes checkpoints."""
+    """Returns the note key with which a node signs checkpoints as the log."""
     return NoteKey(origin_of(genesis), KeyType.ED25519, node.ledger_key)
 
 
 def cosigner_key(genesis: Genesis, node: GenesisNode) -> NoteKey:
-    """Returns the key by which a node cosigns checkpoints."""
+    """Returns the note key with which a node cosigns checkpoints as a witness."""
     name = f"{origin_of(genesis)}/{node.raft_id}"
     return NoteKey(name, KeyType.COSIGNATURE, node.cosigner_key)
 
 
 def policy(genesis: Genesis, quorum: int | None = None) -> str:
-    """Returns the C2SP tlog-policy of a ledger's nodes, for other verifiers.
+    """Returns a C2SP tlog-policy for the genesis nodes, for third-party verifiers.
 
-    Args:
-        genesis: Of the ledger.
-        quorum: How many nodes have to cosign; None for all.
+    `quorum` is the number of nodes that must cosign, or None for all.
     """
     nodes = Membership.from_genesis(genesis).members.values()
     witnesses = [f"node-{node.raft_id}" for node in nodes]
@@ -158,17 +151,17 @@ def sign(
     tree: tuple[int, bytes],
     log_time_ns: int,
 ) -> Note:
-    """Signs what a node's own tree is at a size, as publisher and as cosigner.
+    """Returns a checkpoint with one node's log signature and cosignature.
 
     Args:
-        genesis: Of the ledger.
-        node: The node that signs.
-        signing_keys: Its ledger key and its cosigner key.
-        tree: Leaves and root.
-        log_time_ns: Timestamp of the block that the tree ends with: then it had this size.
+        genesis: The ledger's genesis.
+        node: The signing node.
+        signing_keys: The node's ledger key and cosigner key.
+        tree: The tree's size and root.
+        log_time_ns: Timestamp of the last block in the tree.
 
     Raises:
-        FieldError: A key is not the node's.
+        FieldError: A key does not belong to the node.
     """
     text = Checkpoint(origin_of(genesis), *tree).encode()
     ledger_key, own_cosigner_key = signing_keys
@@ -179,14 +172,10 @@ def sign(
 
 
 def without_strangers(note: Note, genesis: Genesis, roster: Membership | None = None) -> Note:
-    """Returns the note with the lines of the ledger's own keys only.
+    """Returns the checkpoint with only the signatures of the given members.
 
-    Keep notes from others in this form: they may come with any number of lines of unknown keys.
-
-    Args:
-        note: By anybody.
-        genesis: Of the ledger.
-        roster: Its nodes; None for those of the genesis.
+    Use this before storing an untrusted note, which may carry any number of unknown signatures.
+    `roster` defaults to the genesis nodes.
     """
     nodes = (roster or Membership.from_genesis(genesis)).members.values()
     known = [key(genesis, node) for node in nodes for key in (log_key, cosigner_key)]
@@ -196,10 +185,10 @@ def without_strangers(note: Note, genesis: Genesis, roster: Membership | None = 
 
 
 def signed_at_s(note: Note, genesis: Genesis, roster: Membership | None = None) -> int:
-    """Returns when the nodes had the log that a note is about, by its cosignatures; 0 if unknown.
+    """Returns the latest cosignature timestamp in Unix seconds, or 0 if there is none.
 
-    That is the time of the last block in it, in seconds since 1970. Call `check` before, with the
-    same nodes.
+    This is the time of the last block in the checkpoint. Call `check` first, with the same
+    membership.
     """
     nodes = (roster or Membership.from_genesis(genesis)).members.values()
     ids = {cosigner_key(genesis, node).key_id for node in nodes}
@@ -208,10 +197,10 @@ def signed_at_s(note: Note, genesis: Genesis, roster: Membership | None = None) 
 
 
 def merged(notes: Iterable[Note]) -> Note:
-    """Returns one note with the signatures of all these notes.
+    """Combines the signatures of several copies of the same checkpoint.
 
     Raises:
-        FieldError: Their texts differ: somebody has another tree, or they are of different sizes.
+        FieldError: The checkpoints differ in size or root.
     """
     first, *rest = notes
     for other in rest:
@@ -222,26 +211,26 @@ def merged(notes: Iterable[Note]) -> Note:
 
 
 def _lack(has_unknown: bool) -> type[ProofError]:
-    """Returns the error for signatures that are missing."""
+    """Returns the exception class to raise when signatures are missing."""
     return UnknownNodesError if has_unknown else ProofError
 
 
 def check(
     note: Note, genesis: Genesis, roster: Membership | None = None, *, has_unknown: bool = False
 ) -> Endorsement:
-    """Returns the checkpoint in a note, and the nodes that signed it.
+    """Verifies a checkpoint's signatures and returns which voters signed it.
 
     Args:
-        note: By anybody.
-        genesis: Of the ledger.
-        roster: The nodes at that size of the log; None for those of the genesis. Only voters count,
-            as a learner may still lack most of the log.
+        note: The untrusted signed checkpoint.
+        genesis: The ledger's genesis.
+        roster: The membership at that log size, or None for the genesis nodes. Only voters count,
+            since a learner may lack most of the log.
         has_unknown: See `Endorsement`.
 
     Raises:
-        UnknownNodesError: No node that is known has published it, but one that is not.
-        ProofError: It is no checkpoint of this ledger, a node's signature is not good, or no node
-            has published it.
+        UnknownNodesError: Only unknown nodes published the checkpoint.
+        ProofError: The note is not a checkpoint of this ledger, a signature is invalid, or no node
+            published it.
     """
     checkpoint = Checkpoint.parse(note.text)
     if checkpoint.origin != origin_of(genesis):
@@ -254,7 +243,7 @@ def check(
     published = frozenset(publishers[key] for key in signers if key in publishers)
     if not published:
         raise _lack(has_unknown)("no node of the ledger has signed the checkpoint")
-    # A cosignature does not say whose it is: one key that stands for two nodes is one cosigner.
+    # A cosignature does not name its signer, so a key shared by two nodes counts only once.
     cosigned = {key.public_key: cosigners[key] for key in signers if key in cosigners}
     cosigning = frozenset(cosigned.values())
     return Endorsement(checkpoint, published, cosigning, len(nodes), has_unknown)

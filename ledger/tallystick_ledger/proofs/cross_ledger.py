@@ -1,4 +1,6 @@
-"""A payment between two ledgers, proved by two receipts: a capture here, a transfer there.
+"""Verifies a cross-ledger payment from the signed receipts of both ledgers.
+
+The two records refer to each other:
 
     CAPTURE on the payer's ledger                 TRANSFER on the payee's ledger
         destination.ledger   ───────────────────▶     the ledger
@@ -6,13 +8,13 @@
         destination.account, .amount ───────────▶     credit account, amount
         hold                 ◀───────────────────     reference, UNIQUE
 
-A capture can name only the destination that the payer signed, and is then all that the hold pays.
-So the pair proves that the payer was charged once, and that the payee got what the payer asked
-for. The transfer names one hold, so it cannot serve as the proof of another payment.
+A capture can name only the destination that the payer signed, and is then the hold's only charge.
+The pair therefore proves that the payer was charged once and that the payee received the requested
+amount. The transfer names one hold, so it cannot be reused to prove another payment.
 
-The pair does not prove that nobody paid the payee again, that nothing was refunded later, or who
-owns the accounts: that takes both logs. A destination has only four bytes of a ledger's id, and
-anybody can make a ledger that shares them: the reader must trust both geneses.
+The pair does not prove who owns the accounts, or rule out a second payment or a later refund. That
+requires both logs. A destination has only four bytes of the ledger id, and anyone can create a
+ledger with the same prefix, so the verifier must trust both geneses.
 
 Source: docs/guides/proofs.md.
 """
@@ -31,15 +33,15 @@ from tallystick_ledger.results import Cause
 
 @dataclass(frozen=True, slots=True)
 class Half:
-    """What a payment did on one of its two ledgers.
+    """One leg of a cross-ledger payment, on a single ledger.
 
     Attributes:
-        ledger_id: That ledger.
-        sequence: Of the capture, or of the transfer.
-        timestamp_ns: Of that record, by that ledger's clock.
-        debit_account: The payer's; on the payee's ledger, the agent's.
-        credit_account: The agent's; on the payee's ledger, the payee's.
-        amount: In the smallest steps of these accounts' unit.
+        ledger_id: The ledger on which the leg took place.
+        sequence: Sequence number of the capture or transfer.
+        timestamp_ns: That record's timestamp, by that ledger's clock.
+        debit_account: The payer's account, or the relayer's on the destination ledger.
+        credit_account: The relayer's account, or the payee's on the destination ledger.
+        amount: The amount in minor units.
     """
 
     ledger_id: LedgerId
@@ -52,12 +54,12 @@ class Half:
 
 @dataclass(frozen=True, slots=True)
 class Crossing:
-    """One payment from end to end.
+    """A verified cross-ledger payment: the payer's charge and the payee's delivery.
 
     Attributes:
-        hold: On the payer's ledger.
-        charged: What the payer paid the agent, its fee included.
-        delivered: What the agent paid the payee.
+        hold: The hold on the payer's ledger.
+        charged: The payer's payment to the relayer, including the fee.
+        delivered: The relayer's payment to the payee.
     """
 
     hold: HoldId
@@ -66,27 +68,27 @@ class Crossing:
 
     @property
     def payer(self) -> AccountId:
-        """The account that paid."""
+        """The account that was charged on the source ledger."""
         return self.charged.debit_account
 
     @property
     def payee(self) -> AccountId:
-        """The account that was paid, on the other ledger."""
+        """The account that was paid on the destination ledger."""
         return self.delivered.credit_account
 
     @property
     def price(self) -> int:
-        """What the payer paid, in the smallest steps of its unit."""
+        """The amount charged to the payer, in minor units of the source ledger."""
         return self.charged.amount
 
     @property
     def amount(self) -> int:
-        """What the payee got, in the smallest steps of its unit."""
+        """The amount delivered to the payee, in minor units of the destination ledger."""
         return self.delivered.amount
 
 
 def reference_of(hold: HoldId) -> int:
-    """Returns the reference by which a transfer on another ledger names a hold."""
+    """Returns the reference that the transfer delivering a hold's payment must carry."""
     return int.from_bytes(hold, "little")
 
 
@@ -96,16 +98,16 @@ def verify_crossing(
     ledgers: Iterable[Genesis | History],
     quorum: int | None = None,
 ) -> Crossing:
-    """Verifies two receipts, each by the nodes of its ledger, and checks them as one payment.
+    """Verifies two receipts, in either order, as the legs of one cross-ledger payment.
 
     Args:
-        one: The capture's receipt or the transfer's.
-        other: The other one.
-        ledgers: Those that the reader trusts: a genesis, or a history where nodes have changed.
-        quorum: How many nodes must have signed each receipt; None for all.
+        one: The receipt of the capture or of the transfer.
+        other: The other receipt.
+        ledgers: The trusted ledgers: a genesis, or a history if the membership has changed.
+        quorum: Number of nodes that must have signed each receipt, or None for all.
 
     Raises:
-        ProofError: A receipt is of none of these ledgers or proves nothing, or the two do not fit.
+        ProofError: A receipt is invalid or from an unknown ledger, or the two do not match.
     """
     histories = (
         each if isinstance(each, History) else History.from_genesis(each) for each in ledgers
@@ -121,10 +123,12 @@ def verify_crossing(
 
 
 def check_crossing(capture: SignedReceipt, transfer: SignedReceipt) -> Crossing:
-    """Checks two receipts as one payment. Verify each of them first: this checks no signature.
+    """Checks that two already verified receipts form one cross-ledger payment.
+
+    This function does not check signatures.
 
     Raises:
-        ProofError: They are not one payment; the message names what differs.
+        ProofError: The receipts do not match. The message names the difference.
     """
     record, paying = _record(capture), _record(transfer)
     if not isinstance(record, Capture) or record.destination is None:
@@ -152,7 +156,7 @@ def check_crossing(capture: SignedReceipt, transfer: SignedReceipt) -> Crossing:
 
 
 def misfit(transfer: Transfer, hold: HoldId, destination: Destination) -> str:
-    """Returns why a transfer does not pay what a hold asks for; empty if it does."""
+    """Returns why a transfer does not deliver a hold's payment, or "" if it does."""
     if transfer.reference != reference_of(hold):
         return f"the transfer's reference is not the id of hold {hold.hex()}"
     if transfer.credit_account != destination.account:
@@ -166,10 +170,10 @@ def misfit(transfer: Transfer, hold: HoldId, destination: Destination) -> str:
 
 
 def ledger_of(receipt: SignedReceipt) -> LedgerId:
-    """Returns the ledger that a receipt claims to be of.
+    """Returns the id of the ledger that a receipt claims to come from.
 
     Raises:
-        ProofError: It names none.
+        ProofError: The receipt's envelope header is invalid.
     """
     try:
         return receipt.header.ledger_id
@@ -185,10 +189,10 @@ def _record(receipt: SignedReceipt) -> Record | Raw:
 
 
 def _charged(receipt: SignedReceipt, capture: Capture) -> Half:
-    """The payer's half.
+    """Extracts the source leg from the receipt of a successful final capture.
 
-    A capture that repeats an earlier one succeeds too. Only the one that ended the hold has an
-    effect, and only the effect names the accounts.
+    A repeated capture also succeeds, but only the capture that closed the hold has an effect, and
+    only the effect names the accounts.
     """
     if not receipt.outcome.is_ok:
         raise ProofError(f"the capture was refused: {receipt.outcome.code.name}")

@@ -1,4 +1,4 @@
-"""A leaf of the log tree: one envelope's header, signature and outcome.
+"""The leaf that each envelope adds to the log's Merkle tree.
 
 Source: format.md section 9.
 """
@@ -20,17 +20,17 @@ _LEAF: Final = struct.Struct("<HHIQQ192s64s32s32s")
 
 @dataclass(frozen=True, slots=True)
 class Leaf:
-    """What the log tree says about one envelope.
+    """A 344-byte log leaf that commits to an envelope, its position and its outcome.
 
     Attributes:
-        rules_version: Of its block.
-        record_count: CONTs counted.
-        first_sequence: Sequence number of its first record.
-        timestamp_ns: Of its first record.
-        header: The envelope's 192 bytes.
-        signature: The one that was ordered.
-        results_root: T over its 16-byte results.
-        effects_root: T over its 128-byte effects.
+        rules_version: The rules version of the envelope's block.
+        record_count: Number of records, including CONT records.
+        first_sequence: Sequence number of the first record.
+        timestamp_ns: Timestamp of the first record.
+        header: The 192-byte envelope header.
+        signature: The envelope's signature as stored in the log.
+        results_root: Merkle root of the 16-byte results.
+        effects_root: Merkle root of the 128-byte effects.
     """
 
     rules_version: int
@@ -43,7 +43,6 @@ class Leaf:
     effects_root: bytes
 
     def encode(self) -> bytes:
-        """Returns 344 bytes."""
         return _LEAF.pack(
             LEAF_VERSION,
             self.rules_version,
@@ -57,16 +56,12 @@ class Leaf:
         )
 
     def leaf_hash(self) -> bytes:
-        """Returns the 32 bytes that stand in the log tree."""
+        """Returns the leaf's Merkle hash."""
         return merkle.leaf_hash(self.encode())
 
     @classmethod
     def decode(cls, data: bytes) -> Self:
-        """Reads 344 bytes.
-
-        Raises:
-            RowError: They are no leaf.
-        """
+        """Decodes a leaf, raising `RowError` if its length or version is wrong."""
         if len(data) != limits.LEAF_BYTES:
             raise RowError(f"a leaf has {limits.LEAF_BYTES} bytes, not {len(data)}")
         version, rules_version, count, sequence, timestamp, header, signature, results, effects = (

@@ -1,13 +1,13 @@
-"""Merkle trees by RFC 6962 section 2.1, and the proofs of RFC 9162 section 2.1.
+"""Merkle trees (RFC 6962 section 2.1) and their proofs (RFC 9162 section 2.1).
 
     T()   = H("")          T(x) = H(0x00 || x)
     T(xs) = H(0x01 || T(first k) || T(rest)),   k the largest power of two below the count
 
-Records, results, effects and the log are all hashed this way. A `Frontier` is what a growing tree
-needs to keep: one hash for each full subtree, largest first, as the set bits of its size.
+Records, results, effects and the log are all hashed this way. A `Frontier` is the state of a
+growing tree: one hash per perfect subtree, largest first.
 
-Everything here is in plain Python. `root_of` uses the native core for the hashing where that is
-installed, because a client seals thousands of records at a time; the answer is the same.
+`root_of` uses the Rust core if it is installed, because clients sign thousands of records at a
+time. The result is the same as in pure Python.
 """
 
 import hashlib
@@ -27,31 +27,27 @@ BytesLike = bytes | bytearray | memoryview
 
 
 def leaf_hash(leaf: BytesLike) -> bytes:
-    """Returns T(leaf)."""
+    """Returns SHA-256(0x00 || leaf)."""
     digest = hashlib.sha256(_LEAF)
     digest.update(leaf)
     return digest.digest()
 
 
 def node_hash(left: bytes, right: bytes) -> bytes:
-    """Returns the hash over two subtrees."""
+    """Returns SHA-256(0x01 || left || right)."""
     return hashlib.sha256(_NODE + left + right).digest()
 
 
 def tree_root(leaves: Iterable[BytesLike]) -> bytes:
-    """Returns T over leaves of any length."""
+    """Returns the Merkle root of the given leaves."""
     return root_of_hashes(leaf_hash(leaf) for leaf in leaves)
 
 
 def root_of(data: bytes, leaf_bytes: int) -> bytes:
-    """Returns T over leaves of equal length that lie back to back.
-
-    Args:
-        data: The leaves.
-        leaf_bytes: Length of each.
+    """Returns the Merkle root of `data` split into leaves of `leaf_bytes` bytes.
 
     Raises:
-        FieldError: `data` is not made of such leaves.
+        FieldError: The length of `data` is not a multiple of `leaf_bytes`.
     """
     if leaf_bytes <= 0 or len(data) % leaf_bytes:
         raise FieldError(f"{len(data)} bytes are no leaves of {leaf_bytes} bytes")
@@ -61,30 +57,26 @@ def root_of(data: bytes, leaf_bytes: int) -> bytes:
 
 
 def root_of_in_python(data: BytesLike, leaf_bytes: int) -> bytes:
-    """Does what `root_of` does, without the core."""
+    """Computes `root_of` without the Rust core."""
     view = memoryview(data)
     return tree_root(view[start : start + leaf_bytes] for start in range(0, len(data), leaf_bytes))
 
 
 def root_of_hashes(leaf_hashes: Iterable[bytes]) -> bytes:
-    """Returns the root over leaves that are hashed already."""
+    """Returns the Merkle root of the given leaf hashes."""
     level = list(leaf_hashes)
     if not level:
         return EMPTY_ROOT
     while len(level) > 1:
         above = [node_hash(level[index], level[index + 1]) for index in range(0, len(level) - 1, 2)]
         if len(level) % 2:
-            above.append(level[-1])  # a subtree without a sibling moves up as it is
+            above.append(level[-1])  # a node without a sibling is promoted unchanged
         level = above
     return level[0]
 
 
 def root_of_full(hashes: bytes) -> bytes:
-    """Returns the root of a full subtree.
-
-    Args:
-        hashes: Of its leaves or subtrees, 32 bytes each: a power of two of them.
-    """
+    """Returns the root of a perfect subtree from a power-of-two number of hashes."""
     count = len(hashes) // limits.HASH_BYTES
     if native.is_installed:
         return native.core.tree_subtree_roots(hashes, count)
@@ -94,25 +86,24 @@ def root_of_full(hashes: bytes) -> bytes:
 
 @dataclass(frozen=True, slots=True)
 class Frontier:
-    """A tree that only grows, reduced to what its growth needs.
+    """The subtree roots needed to append to a Merkle tree and compute its root.
 
     Attributes:
-        size: Leaves so far.
-        peaks: Hash of each full subtree, largest first: one for each set bit of `size`.
+        size: Number of leaves so far.
+        peaks: The root of each perfect subtree, largest first: one per set bit of `size`.
     """
 
     size: int = 0
     peaks: tuple[bytes, ...] = ()
 
     def __post_init__(self) -> None:
-        """Raises FieldError unless the peaks fit the size."""
         if self.size < 0 or len(self.peaks) != self.size.bit_count():
             raise FieldError(f"{len(self.peaks)} peaks do not make a tree of {self.size} leaves")
         if any(len(peak) != limits.HASH_BYTES for peak in self.peaks):
             raise FieldError("a peak is no hash")
 
     def extended(self, leaf_hashes: Iterable[bytes]) -> Self:
-        """Returns the frontier after these leaves."""
+        """Returns the frontier after appending the given leaf hashes."""
         size, peaks = self.size, list(self.peaks)
         for value in leaf_hashes:
             peaks.append(value)
@@ -125,7 +116,7 @@ class Frontier:
         return type(self)(size, tuple(peaks))
 
     def root(self) -> bytes:
-        """Returns the root of the tree so far."""
+        """Returns the tree's Merkle root."""
         if not self.peaks:
             return EMPTY_ROOT
         root = self.peaks[-1]
@@ -135,10 +126,10 @@ class Frontier:
 
 
 def inclusion_proof(leaf_hashes: Sequence[bytes], index: int) -> list[bytes]:
-    """Returns the path that leads from a leaf to the root, leaf's sibling first.
+    """Returns the inclusion proof for the leaf at `index`, from the bottom up.
 
     Raises:
-        FieldError: There is no such leaf.
+        FieldError: `index` is out of range.
     """
     if not 0 <= index < len(leaf_hashes):
         raise FieldError(f"no leaf {index} in a tree of {len(leaf_hashes)}")
@@ -152,16 +143,16 @@ def inclusion_proof(leaf_hashes: Sequence[bytes], index: int) -> list[bytes]:
 
 
 def path_length(index: int, size: int) -> int:
-    """Returns how many hashes the inclusion proof of a leaf has.
+    """Returns the number of hashes in the inclusion proof of leaf `index`.
 
     Raises:
-        ProofError: There is no such leaf.
+        ProofError: `index` is out of range.
     """
     if not 0 <= index < size:
         raise ProofError(f"no leaf {index} in a tree of {size}")
     position, last, length = index, size - 1, 0
     while last:
-        # At the right edge a subtree without a sibling moves up as it is.
+        # At the right edge, a node without a sibling is promoted unchanged.
         length += position & 1 or position < last
         position, last = position >> 1, last >> 1
     return length
@@ -170,17 +161,9 @@ def path_length(index: int, size: int) -> int:
 def verify_inclusion(
     value: bytes, index: int, size: int, proof: Sequence[bytes], root: bytes
 ) -> None:
-    """Checks that a leaf is in a tree. RFC 9162 section 2.1.3.2.
+    """Raises `ProofError` unless `proof` places leaf hash `value` at `index` in the tree.
 
-    Args:
-        value: The leaf's hash.
-        index: Its place, from 0.
-        size: Leaves of the tree.
-        proof: See `inclusion_proof`.
-        root: The tree's root.
-
-    Raises:
-        ProofError: It is not proved.
+    Implements RFC 9162 section 2.1.3.2.
     """
     if not 0 <= index < size:
         raise ProofError(f"no leaf {index} in a tree of {size}")
@@ -203,10 +186,10 @@ def verify_inclusion(
 
 
 def consistency_proof(leaf_hashes: Sequence[bytes], old_size: int) -> list[bytes]:
-    """Returns the proof that the tree over these leaves extends its first `old_size` ones.
+    """Returns the proof that the first `old_size` leaves are a prefix of the tree.
 
     Raises:
-        FieldError: `old_size` is not 1 to the count.
+        FieldError: `old_size` is not between 1 and the number of leaves.
     """
     if not 1 <= old_size <= len(leaf_hashes):
         raise FieldError(f"no tree of {old_size} leaves within one of {len(leaf_hashes)}")
@@ -216,10 +199,9 @@ def consistency_proof(leaf_hashes: Sequence[bytes], old_size: int) -> list[bytes
 def verify_consistency(
     old_size: int, old_root: bytes, new_size: int, new_root: bytes, proof: Sequence[bytes]
 ) -> None:
-    """Checks that a tree extends an older one. RFC 9162 section 2.1.4.2.
+    """Raises `ProofError` unless `proof` shows that the new tree extends the old one.
 
-    Raises:
-        ProofError: It is not proved.
+    Implements RFC 9162 section 2.1.4.2.
     """
     _require_hashes([old_root, new_root, *proof])
     if not 1 <= old_size <= new_size:
@@ -236,7 +218,7 @@ def verify_consistency(
 
 
 def _climb(old_size: int, new_size: int, path: Sequence[bytes]) -> tuple[bytes, bytes]:
-    """Returns the old and the new root that a consistency proof leads to."""
+    """Computes the old and new roots from a consistency proof."""
     position, last = old_size - 1, new_size - 1
     while position & 1:
         position, last = position >> 1, last >> 1
@@ -268,7 +250,10 @@ def _subproof(hashes: Sequence[bytes], old_size: int, *, is_old_root: bool) -> l
 
 
 def left_size(count: int) -> int:
-    """Returns the largest power of two below `count`, which is at least 2."""
+    """Returns the size of the left subtree: the largest power of two below `count`.
+
+    `count` must be at least 2.
+    """
     return 1 << ((count - 1).bit_length() - 1)
 
 

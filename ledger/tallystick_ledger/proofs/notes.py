@@ -1,19 +1,21 @@
-"""Signed notes: a text, and lines that say who signed it. C2SP signed-note.
+"""Signed notes in the C2SP format, as used for checkpoints and restorations.
 
-    text, ends with a newline
-                                                      an empty line, the last one
+A note is a text followed by signature lines:
+
+    text, ending with a newline
+                                                      the last empty line
     — example.org/log Uw2QOkn8srV1yJGh2VYRlL1T…      name, base64(key id ‖ signature)
 
-A key is known by its name and by four bytes of a hash over name, type and key, so a note can carry
-signatures of many keys, and a reader looks at those that it knows. Two types are in use here:
+A key is identified by its name and a 4-byte hash of its name, type and public key. A note can carry
+many signatures, and a verifier checks those from keys that it knows. Two types are used:
 
-| type | signature | over |
+| type | signature | signed message |
 |---|---|---|
 | `ED25519` | 64 bytes | the text |
-| `COSIGNATURE` | u64 seconds since 1970 (big-endian), 64 bytes | a line, the time, the text |
+| `COSIGNATURE` | u64 Unix seconds (big-endian), 64 bytes | a header line, the time, the text |
 
-Nothing of a note may be believed before `signers` has said who signed it. Sources:
-https://c2sp.org/signed-note, https://c2sp.org/tlog-cosignature; format.md section 16.
+Do not trust a note before calling `signers`. Sources: https://c2sp.org/signed-note,
+https://c2sp.org/tlog-cosignature; format.md section 16.
 """
 
 import base64
@@ -32,11 +34,11 @@ from tallystick_ledger.signing import keys
 _DASH: Final = "\N{EM DASH} "
 _KEY_ID_BYTES: Final = 4
 _TIME_BYTES: Final = 8
-_MAX_TIME_S: Final = (1 << 63) - 1  # by C2SP tlog-cosignature
+_MAX_TIME_S: Final = (1 << 63) - 1  # the maximum in C2SP tlog-cosignature
 
 
 class KeyType(IntEnum):
-    """What a key signs; part of its id."""
+    """The signature type byte of a note key."""
 
     ED25519 = 1
     COSIGNATURE = 4
@@ -44,12 +46,9 @@ class KeyType(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class NoteKey:
-    """A key whose signatures a reader looks for.
+    """A named public key that verifies note signatures.
 
-    Attributes:
-        name: Without spaces and `+`; by custom a URL without scheme.
-        key_type: What it signs.
-        public_key: 32 bytes.
+    `name` must not contain spaces or `+`. By convention it is a URL without a scheme.
     """
 
     name: str
@@ -57,28 +56,23 @@ class NoteKey:
     public_key: PublicKey
 
     def __post_init__(self) -> None:
-        """Raises FieldError for a name or key that no note can carry."""
         if not _is_name(self.name):
             raise FieldError(f"{self.name!r} is no name of a key")
         require_length("public key", self.public_key, limits.KEY_BYTES)
 
     @property
     def key_id(self) -> bytes:
-        """The 4 bytes that stand before its signatures."""
+        """The 4-byte id that identifies this key in signature lines."""
         hashed = self.name.encode() + b"\n" + self._typed()
         return hashlib.sha256(hashed).digest()[:_KEY_ID_BYTES]
 
     def encode(self) -> str:
-        """Returns the verifier key as policies write it: `name+id+key`."""
+        """Returns the verifier key string, `name+id+base64`."""
         return f"{self.name}+{self.key_id.hex()}+{to_base64(self._typed())}"
 
     @classmethod
     def parse(cls, text: str) -> Self:
-        """Reads a verifier key.
-
-        Raises:
-            ProofError: It is none, or of a type that is not in use here.
-        """
+        """Parses a verifier key string, raising `ProofError` if it is invalid."""
         name, *rest = text.split("+", 2)
         if len(rest) != 2:
             raise ProofError(f"{text!r} is no verifier key")
@@ -92,15 +86,12 @@ class NoteKey:
         return key
 
     def sign(self, text: str, signing_key: keys.SigningKey, time_s: int = 0) -> "NoteSignature":
-        """Signs a text under this name.
+        """Signs a note's text. Only cosignatures include the timestamp `time_s`.
 
-        Args:
-            text: Ends with a newline.
-            signing_key: Its other half.
-            time_s: Of a cosignature, seconds since 1970.
+        `text` must end with a newline. `time_s` is in Unix seconds.
 
         Raises:
-            FieldError: That is the half of another key, or no time.
+            FieldError: `signing_key` does not match this key, or `time_s` is out of range.
         """
         if signing_key.public_key != self.public_key:
             raise FieldError(f"the key is not that of {self.name}")
@@ -117,12 +108,9 @@ class NoteKey:
 
 @dataclass(frozen=True, slots=True)
 class NoteSignature:
-    """A line below a text. By itself it says nothing: see `Note.signers`.
+    """One unverified signature line of a note. See `Note.signers`.
 
-    Attributes:
-        name: Of the key.
-        key_id: 4 bytes.
-        blob: What the key's type makes of the signature.
+    `blob` is the signature, preceded by a timestamp for a cosignature.
     """
 
     name: str
@@ -130,32 +118,29 @@ class NoteSignature:
     blob: bytes
 
     def encode(self) -> str:
-        """Returns the line, with its newline."""
         return f"{_DASH}{self.name} {to_base64(self.key_id + self.blob)}\n"
 
 
 @dataclass(frozen=True, slots=True)
 class Note:
-    """A text and the signatures that came with it.
+    """A text with signature lines, which are not necessarily verified.
 
-    Attributes:
-        text: Ends with a newline.
-        signatures: At least one.
+    The text ends with a newline, and there is at least one signature.
     """
 
     text: str
     signatures: tuple[NoteSignature, ...]
 
     def encode(self) -> str:
-        """Returns the note; `parse` gives the same again."""
+        """Returns the text, a blank line and the signature lines."""
         return f"{self.text}\n{''.join(line.encode() for line in self.signatures)}"
 
     @classmethod
     def parse(cls, note: str) -> Self:
-        """Reads a note's shape; says nothing about its signatures.
+        """Parses a note without verifying its signatures.
 
         Raises:
-            ProofError: It is none, or larger than any that is needed.
+            ProofError: The note is malformed or too long.
         """
         if len(note) > limits.MAX_NOTE_CHARACTERS:
             raise ProofError(f"a note has at most {limits.MAX_NOTE_CHARACTERS} characters")
@@ -170,18 +155,18 @@ class Note:
         return cls(note[:at], tuple(_parse_line(line) for line in lines[:-1].split("\n")))
 
     def with_signatures(self, others: Collection[NoteSignature]) -> Self:
-        """Returns the note with further signatures, each of them once."""
+        """Returns a copy with more signatures, omitting duplicates."""
         return type(self)(self.text, tuple(dict.fromkeys((*self.signatures, *others))))
 
     def signers(self, known: Collection[NoteKey]) -> frozenset[NoteKey]:
-        """Returns those of these keys that signed the text, and ignores lines of others.
+        """Returns the keys in `known` that signed the note, ignoring unknown signers.
 
         Raises:
-            ProofError: A line is in the name of one of them, but its signature is not good.
+            ProofError: A signature attributed to a known key is invalid.
         """
         by_id = {(key.name, key.key_id): key for key in known}
         found = set()
-        for line in dict.fromkeys(self.signatures):  # repeated lines cost no more time
+        for line in dict.fromkeys(self.signatures):  # verify duplicate lines only once
             key = by_id.get((line.name, line.key_id))
             if key is None:
                 continue
@@ -200,7 +185,7 @@ def _is_signed(text: str, key: NoteKey, blob: bytes) -> bool:
 
 
 def _signed(text: str, stamp: bytes) -> bytes:
-    """What is signed: the text, for a cosignature with its time before it."""
+    """Returns the message that a signature or timestamped cosignature covers."""
     if not stamp:
         return text.encode()
     return f"cosignature/v1\ntime {int.from_bytes(stamp, 'big')}\n{text}".encode()
@@ -222,17 +207,16 @@ def _is_name(name: str) -> bool:
 
 
 def _is_unicode(text: str) -> bool:
-    """Whether UTF-8 can write it: a string may hold halves of surrogate pairs."""
+    """Returns whether the text is free of surrogates and so can be encoded as UTF-8."""
     return not any("\ud800" <= character <= "\udfff" for character in text)
 
 
 def to_base64(data: bytes) -> str:
-    """Returns how notes, checkpoints and receipts write bytes."""
     return base64.b64encode(data).decode()
 
 
 def _decoded(text: str) -> bytes:
-    """Reads base64 in its one form: no other alphabet, no spaces, padded, with zero spare bits."""
+    """Decodes base64, raising `ProofError` if it is invalid or not canonical."""
     try:
         data = base64.b64decode(text, validate=True)
     except (binascii.Error, ValueError) as error:

@@ -1,16 +1,15 @@
-"""Receipts: one text file that proves a record without trust in whoever sent the file.
+"""Signed receipts, which prove a record and its result to anyone with the genesis.
 
-A receipt is a C2SP tlog-proof. Its extra line has what the leaf is made of:
+A receipt is a C2SP tlog-proof whose extra line holds the contents of the leaf:
 
     genesis ──▶ node keys ──▶ checkpoint ──▶ log tree ──▶ leaf ┬▶ header, signature ──▶ record
                                                                ├▶ results root ──────▶ its result
                                                                └▶ effects root ──────▶ its effects
 
-`SignedReceipt.verify` follows these arrows and needs a genesis and nothing else: no network, no
-clock, no node. It proves that the nodes hold this record, signed by this key, at this place and
-time and with this outcome. It does not prove whose the key is: that is state, and an audit of the
-whole log says it. Nor does it prove that a record had no effects beside those that are shown,
-unless they are all of its envelope.
+`SignedReceipt.verify` follows these arrows and needs only the genesis: no network, clock or node.
+It proves that the log contains this record, signed by this key, at this position and time, with
+this outcome. It does not prove who owns the key, which requires an audit of the whole log. Nor does
+it rule out further effects of the record, unless it shows all effects of the envelope.
 
 Sources: https://c2sp.org/tlog-proof; format.md section 17.
 """
@@ -51,12 +50,12 @@ Path = tuple[bytes, ...]
 
 @dataclass(frozen=True, slots=True)
 class ProvedEffect:
-    """An effect and its way to the effects root.
+    """An effect with its inclusion proof in the envelope's effects tree.
 
     Attributes:
-        position: Its place among the effects of its envelope.
-        data: 128 bytes.
-        path: Leaf's sibling first.
+        position: The effect's index among the effects of its envelope.
+        data: The 128-byte effect.
+        path: The inclusion proof, from the bottom up.
     """
 
     position: int
@@ -66,20 +65,22 @@ class ProvedEffect:
 
 @dataclass(frozen=True, slots=True)
 class SignedReceipt:
-    """A record with its proof. Do not rely on it before `verify`.
+    """An offline-verifiable proof that a record is in the ledger, with its result.
+
+    Do not trust the contents before calling `verify`.
 
     Attributes:
-        leaf: Of its envelope.
-        leaf_index: Place of the envelope in the log, from 0.
-        log_path: From the leaf to the checkpoint's root.
-        record_index: Place of the record in its envelope.
-        record: 128 bytes, and 128 more for each CONT behind it.
-        record_path: From the record to the header's root.
-        result: 16 bytes.
-        result_path: From the result to the leaf's results root.
-        effects: Those that are shown, in order.
-        effect_count: Effects of the whole envelope.
-        checkpoint: Signed by one node or more.
+        leaf: The envelope's log leaf.
+        leaf_index: The envelope's zero-based position in the log.
+        log_path: Inclusion proof from the leaf to the checkpoint's root.
+        record_index: The record's index in its envelope.
+        record: The encoded record, including any CONT records.
+        record_path: Inclusion proof from the record to the header's records root.
+        result: The 16-byte result.
+        result_path: Inclusion proof from the result to the leaf's results root.
+        effects: The proved effects, in order.
+        effect_count: The total number of effects of the envelope.
+        checkpoint: The checkpoint, signed by at least one node.
     """
 
     leaf: Leaf
@@ -96,44 +97,44 @@ class SignedReceipt:
 
     @property
     def sequence(self) -> SequenceNumber:
-        """Sequence number of the record."""
+        """The record's sequence number."""
         return SequenceNumber(self.leaf.first_sequence + self.record_index)
 
     @property
     def timestamp_ns(self) -> TimestampNs:
-        """Timestamp of the record."""
+        """The record's timestamp in log time."""
         return TimestampNs(self.leaf.timestamp_ns + self.record_index)
 
     @property
     def header(self) -> Header:
-        """The signed header of its envelope.
+        """The header of the envelope that contains the record.
 
         Raises:
-            MalformedError: It is none.
+            MalformedError: The header is invalid.
         """
         return Header.decode(self.leaf.header)
 
     @property
     def outcome(self) -> Result:
-        """The record's result."""
+        """The record's decoded result."""
         return Result.decode(self.result)
 
     def decoded_effects(self) -> tuple[Effect, ...]:
-        """Returns the effects that are shown."""
+        """Returns the decoded effects that the receipt proves."""
         return tuple(Effect.decode(effect.data) for effect in self.effects)
 
     def with_checkpoint(self, note: Note) -> Self:
-        """Returns the receipt with other signatures of the same checkpoint.
+        """Returns a copy with different signatures on the same checkpoint.
 
         Raises:
-            FieldError: The note is about another one.
+            FieldError: `note` is a different checkpoint.
         """
         if note.text != self.checkpoint.text:
             raise FieldError("the note is about another checkpoint")
         return replace(self, checkpoint=note)
 
     def encode(self) -> str:
-        """Returns the file's text."""
+        """Returns the receipt as text in the C2SP tlog-proof format."""
         head, conts = self.record[: limits.RECORD_BYTES], self.record[limits.RECORD_BYTES :]
         cont_count = len(conts) // limits.RECORD_BYTES
         counts = (self.record_index, len(self.effects), self.effect_count)
@@ -158,11 +159,7 @@ class SignedReceipt:
 
     @classmethod
     def parse(cls, text: str) -> Self:
-        """Reads a receipt's shape; says nothing about what it claims.
-
-        Raises:
-            ProofError: It is none.
-        """
+        """Parses a receipt without verifying it, raising `ProofError` if it is malformed."""
         proof, separator, note = text.partition("\n\n")
         lines = proof.split("\n")
         if not separator or len(lines) < 3 or lines[0] != FIRST_LINE:
@@ -217,17 +214,17 @@ class SignedReceipt:
         )
 
     def verify(self, genesis: Genesis, roster: Membership | None = None) -> Endorsement:
-        """Checks everything that the receipt claims.
+        """Verifies the receipt's proofs and signatures and returns which nodes signed.
 
         Args:
-            genesis: Of the ledger, from a source that the reader trusts.
-            roster: The nodes that may sign; None for those of the genesis.
+            genesis: The ledger's genesis, from a trusted source.
+            roster: The membership that may sign, or None for the genesis nodes.
 
         Returns:
-            The nodes that signed the checkpoint; its `require` checks that they are enough.
+            The checkpoint's signers. Call `require` on the result to enforce a quorum.
 
         Raises:
-            ProofError: Something is not as it says.
+            ProofError: Verification failed.
         """
         self._check_record(genesis)
         self._check_outcome()
@@ -284,7 +281,7 @@ class SignedReceipt:
 
 
 class _Bytes:
-    """Bytes that are read from the front."""
+    """A sequential reader for the binary `extra` data of a receipt."""
 
     def __init__(self, data: bytes) -> None:
         self._data = data
@@ -295,11 +292,7 @@ class _Bytes:
         return len(self._data) - self._at
 
     def take(self, count: int) -> bytes:
-        """Returns the next bytes.
-
-        Raises:
-            ProofError: There are fewer.
-        """
+        """Reads the next `count` bytes, raising `ProofError` if too few remain."""
         if count > self.left:
             raise ProofError("the extra line is cut off")
         self._at += count
@@ -315,10 +308,10 @@ class _Bytes:
 
 
 def _value(line: str, name: str) -> str:
-    """Returns what stands behind a line's first word.
+    """Returns the value of a `name value` line.
 
     Raises:
-        ProofError: The first word is another.
+        ProofError: The line does not start with `name`.
     """
     found, separator, value = line.partition(" ")
     if found != name or not separator:

@@ -1,12 +1,12 @@
-"""Proofs from a stored log tree, at any size that it has had.
+"""Computes Merkle roots and proofs from hashes stored at every eighth tree level.
 
-A log keeps the hashes of its leaves, and of each full subtree of 256, 65,536, … leaves: level L has
-one hash for every 256^L leaves. Those never change, so the tree at any earlier size can be read out
-of them, and no hash of it needs more than 255 of a level. A proof over a hundred million leaves
-reads a dozen short ranges.
+The log stores the hash of each leaf and of each perfect subtree of 256, 65,536, … leaves: level L
+has one hash per 256^L leaves. These never change, so they yield the tree at any earlier size, and
+no node hash needs more than 255 hashes of one level. A proof over a hundred million leaves reads
+about a dozen short ranges.
 
-The caller passes a function that reads the stored hashes. The proofs are those of RFC 9162
-sections 2.1.3 and 2.1.4; `merkle` verifies them, and makes the same out of all leaves at once.
+The caller supplies a function that reads the stored hashes. The proofs follow RFC 9162 sections
+2.1.3 and 2.1.4. `merkle` verifies them, and builds the same proofs from a full list of leaves.
 """
 
 from collections.abc import Callable
@@ -15,24 +15,24 @@ from typing import Final
 from tallystick_ledger.errors import FieldError
 from tallystick_ledger.proofs import merkle
 
-# Like the tiles of C2SP tlog-tiles: what a proof reads of a level fits into 8 KiB.
+# As in C2SP tlog-tiles, a proof reads at most 8 KiB per level.
 LEVEL_BITS: Final = 8
 LEVEL_WIDTH: Final = 1 << LEVEL_BITS
 
-# (level, index of the first hash, how many) -> the hashes, 32 bytes each.
+# (level, index of the first hash, count) -> the concatenated 32-byte hashes.
 ReadHashes = Callable[[int, int, int], bytes]
 
 
 def root(read: ReadHashes, size: int) -> bytes:
-    """Returns the root of the tree when it had this size."""
+    """Returns the Merkle root of the first `size` leaves."""
     return _root_of_range(read, 0, size) if size else merkle.EMPTY_ROOT
 
 
 def inclusion_proof(read: ReadHashes, index: int, size: int) -> list[bytes]:
-    """Returns the path that leads from a leaf to the root, leaf's sibling first.
+    """Returns the inclusion proof for leaf `index` in the tree of `size` leaves.
 
     Raises:
-        FieldError: The tree of this size has no such leaf.
+        FieldError: `index` is out of range.
     """
     if not 0 <= index < size:
         raise FieldError(f"no leaf {index} in a tree of {size}")
@@ -41,15 +41,15 @@ def inclusion_proof(read: ReadHashes, index: int, size: int) -> list[bytes]:
 
 
 def consistency_proof(read: ReadHashes, old_size: int, size: int) -> list[bytes]:
-    """Returns the proof that the tree of `size` leaves extends that of `old_size`.
+    """Returns the consistency proof between the trees of `old_size` and `size` leaves.
 
     Raises:
-        FieldError: The old size is not 1 to the new one.
+        FieldError: `old_size` is not between 1 and `size`.
     """
     if not 1 <= old_size <= size:
         raise FieldError(f"no tree of {old_size} leaves within one of {size}")
     path, start, end = _descend(read, old_size - 1, size, lambda _, end: end == old_size)
-    if start:  # else what is left is the old tree, whose root the verifier has
+    if start:  # otherwise the range is the old tree, whose root the verifier already has
         path.append(_root_of_range(read, start, end))
     return path[::-1]
 
@@ -57,11 +57,7 @@ def consistency_proof(read: ReadHashes, old_size: int, size: int) -> list[bytes]
 def _descend(
     read: ReadHashes, index: int, size: int, is_there: Callable[[int, int], bool]
 ) -> tuple[list[bytes], int, int]:
-    """Descends from the root towards a leaf, down to a node whose hash is stored.
-
-    Returns:
-        The siblings on the way, and the range of leaves below that node.
-    """
+    """Descends toward leaf `index` and returns the sibling hashes and the final range."""
     start, end = 0, size
     siblings = []
     while not is_there(start, end):
@@ -76,7 +72,7 @@ def _descend(
 
 
 def _root_of_range(read: ReadHashes, start: int, end: int) -> bytes:
-    """The tree hash over the leaves from `start` to `end`, which stand under one node."""
+    """Returns the root of the subtree over the leaves from `start` up to `end`."""
     roots = []
     while start < end:
         count = merkle.left_size(end - start + 1)  # the largest power of two that fits
@@ -89,6 +85,6 @@ def _root_of_range(read: ReadHashes, start: int, end: int) -> bytes:
 
 
 def _root_of_full(read: ReadHashes, start: int, count: int) -> bytes:
-    """The same over a power of two of leaves that starts at a multiple of it."""
+    """Returns the root of the perfect subtree of `count` leaves that begins at `start`."""
     level, bits = divmod(count.bit_length() - 1, LEVEL_BITS)
     return merkle.root_of_full(read(level, start >> (LEVEL_BITS * level), 1 << bits))

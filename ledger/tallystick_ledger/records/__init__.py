@@ -1,6 +1,7 @@
-"""Records: one frozen dataclass per kind, and `decode`, which picks the right one.
+"""The ledger's record types and the functions that decode them.
 
-Source: format.md section 6. `base` explains what is checked where.
+There is one frozen dataclass per kind. `base` explains where each check happens. Source: format.md
+section 6.
 """
 
 from dataclasses import dataclass
@@ -83,9 +84,9 @@ RECORD_TYPES: Final[dict[int, type[Record]]] = {
     for each in list(globals().values())
     if isinstance(each, type) and issubclass(each, Record) and each is not Record
 }
-# The flags that a kind may have, for the kinds that have any.
+# The allowed flags of each kind that has any.
 ALLOWED_FLAGS: Final = {each.KIND: each.FLAGS for each in RECORD_TYPES.values() if each.FLAGS}
-# Kinds whose last 16 bytes belong to their layout, because they hold a signature.
+# Kinds that hold a signature and use the last 16 bytes for fields instead of a nonce.
 KINDS_WITHOUT_NONCE: Final = frozenset(
     kind for kind, record in RECORD_TYPES.items() if not record.LAYOUT.nonce_bytes
 )
@@ -93,35 +94,34 @@ KINDS_WITHOUT_NONCE: Final = frozenset(
 
 @dataclass(frozen=True, slots=True)
 class Raw:
-    """A head of a kind that this version does not know: it is ordered, and refused.
+    """An undecoded record of an unknown kind, which the ledger sequences and rejects.
 
     Attributes:
-        data: The head's 128 bytes, and 128 more for each CONT.
+        data: The 128-byte head, followed by 128 bytes per CONT record.
     """
 
     data: bytes
 
     @property
     def kind(self) -> int:
-        """Bytes 0 to 2."""
+        """The numeric record kind."""
         return head_fields(self.data)[0]
 
     @property
     def record_count(self) -> int:
-        """The head and its CONTs."""
+        """The number of 128-byte records, including CONT records."""
         return len(self.data) // limits.RECORD_BYTES
 
 
 def decode(data: BytesLike, rules_version: int = rules.NEWEST) -> Record | Raw:
-    """Reads a head with its CONTs.
+    """Decodes and validates a record with its CONT records under a rules version.
 
-    Args:
-        data: 128 bytes, and 128 more for each CONT; the grid of format.md section 6 holds.
-        rules_version: What this version does not know is refused, as it was before the next.
+    `data` must follow the grid rules of format.md section 6. Features newer than `rules_version`
+    are rejected exactly as they were under that version.
 
     Raises:
-        RecordError: The kernel would refuse it by its shape; `code` says how.
-        FieldError: The length is not what the head says.
+        RecordError: The record is invalid. `code` is the result that the kernel would return.
+        FieldError: The length does not match the head's CONT count.
     """
     if len(data) < limits.RECORD_BYTES or len(data) % limits.RECORD_BYTES:
         raise FieldError(f"{len(data)} bytes are no records")
@@ -141,18 +141,15 @@ def decode(data: BytesLike, rules_version: int = rules.NEWEST) -> Record | Raw:
 
 
 def decode_head(data: BytesLike) -> Record | Raw:
-    """Reads what a head says, where its CONTs are not at hand.
+    """Decodes a head record whose CONT records are not available.
 
-    Of a RESERVE the `terms` are None, of a CAPTURE the `usage`, of a TRANSFER the `exchange`, of a
-    METER and REPRICE card, model and mandate are zero and the usage is empty; heads of other kinds
-    say little without their CONTs and are returned as they are.
-
-    Args:
-        data: 128 bytes.
+    Fields stored in CONT records get empty values: `terms` of a RESERVE, `usage` of a CAPTURE and
+    `exchange` of a TRANSFER are None, and a METER or REPRICE has zero ids and an empty usage. Other
+    kinds with CONT records are returned as `Raw`.
 
     Raises:
-        RecordError: As `decode`.
-        FieldError: As `decode`.
+        RecordError: See `decode`.
+        FieldError: See `decode`.
     """
     kind, _, cont_count = head_fields(data)
     if cont_count == 0:
@@ -167,7 +164,7 @@ def decode_head(data: BytesLike) -> Record | Raw:
 
 
 def head_fields(data: BytesLike, offset: int = 0) -> tuple[int, int, int]:
-    """Returns kind, flags and cont_count of the record at `offset`."""
+    """Returns the kind, flags and CONT count of the record at `offset`."""
     kind, flags, cont_count = HEAD.unpack_from(data, offset)
     return kind, flags, cont_count
 

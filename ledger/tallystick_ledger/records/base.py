@@ -1,16 +1,16 @@
-"""What all kinds of records share: the head's fixed bytes, and the checks of its shape.
+"""The base class and shared validation helpers for all record kinds.
 
-A record is a frozen dataclass. Making one checks its values, `encode` turns it into bytes,
-`decode` back. Both raise `RecordError` with the code that the kernel would give: together they are
-stage 1 ("shape") of semantics.md section 3, in the order that it fixes:
+A record is a frozen dataclass that validates its values on construction. Construction and `decode`
+raise `RecordError` with the code that the kernel would return. Together they implement stage 1
+("shape") of semantics.md section 3, in its order:
 
     decode:  flags, cont_count, reserved bytes, then the values in the dataclass's `__post_init__`
 
-An argument that does not fit its field at all (15 bytes for an id, 2**128 for an amount) has no
-code, since no bytes say it: it raises `FieldError`.
+An argument that cannot be encoded at all (a 15-byte id, an amount of 2**128) has no result code and
+raises `FieldError`.
 
-Nonces come from the caller, 16 random bytes for each of the `nonce_bytes // 16` records that have
-one. They keep a record from being guessed by somebody who sees only its hash in a receipt.
+The caller supplies the nonces: 16 random bytes for each record that has one. They prevent guessing
+a record from its hash in a receipt.
 """
 
 import struct
@@ -30,7 +30,7 @@ Ranges: TypeAlias = tuple[tuple[int, int], ...]
 HEAD: Final = struct.Struct("<HHH")
 CONT_HASH_RANGE: Final = (80, 112)
 NONCE_OFFSET: Final = 112
-# What stands in all heads, before the own fields of a kind and behind them.
+# Fields common to all heads, before and after the kind's own fields.
 _BEFORE: Final = {"kind": u16_at(0), "flags": u16_at(2), "cont_count": u16_at(4)}
 _BEHIND: Final = {
     "cont_hash": bytes_at(CONT_HASH_RANGE[0], limits.HASH_BYTES),
@@ -44,18 +44,18 @@ _Enum = TypeVar("_Enum", bound=IntEnum)
 
 
 class Head(Layout):
-    """The layout of a kind: what it has of its own in the 128 bytes of its head.
+    """The layout of a record kind's 128-byte head, with its reserved byte ranges.
 
     Attributes:
-        whole: With what all kinds have: kind, flags and count of CONTs before the own fields, and
-            behind them the hash over CONTs and the nonce, unless fields have their places.
-        nonce_bytes: 16, or none in a kind whose fields have the nonce's place.
-        reserved: What has to be zero in a head without CONTs.
-        reserved_with_conts: Likewise with CONTs: their hash then has its place.
+        whole: The layout including the common fields: kind, flags and CONT count at the start, and
+            the CONT hash and nonce at the end unless the kind's fields use that space.
+        nonce_bytes: 16, or 0 if the kind's fields use the nonce's space.
+        reserved: The byte ranges that must be zero in a head without CONT records.
+        reserved_with_conts: The same for a head with CONT records, which excludes their hash.
     """
 
     def __init__(self, **fields: Field) -> None:
-        """Raises ValueError if fields overlap or leave the head."""
+        """Builds the full layout from the kind's own fields and the common ones."""
         super().__init__(limits.RECORD_BYTES, **fields)
         end = max((field.end for field in fields.values()), default=0)
         behind = {name: field for name, field in _BEHIND.items() if field.start >= end}
@@ -71,33 +71,33 @@ class Head(Layout):
 
 
 def _within(ranges: Ranges, first: int, last: int) -> Ranges:
-    """The parts of ranges that lie between two offsets."""
+    """Clips byte ranges to the interval from `first` to `last`."""
     cut = ((max(start, first), min(end, last)) for start, end in ranges)
     return tuple((start, end) for start, end in cut if start < end)
 
 
 class Record:
-    """A head, with its CONT records where the kind takes any.
+    """Base class for all record kinds. Instances are validated on construction.
 
-    A kind declares its fields and checks their values, and is written and read by that. One with
-    CONTs writes and reads these itself.
+    A subclass declares its layout and its checks, and inherits encoding and decoding. Kinds with
+    CONT records override both.
 
     Attributes:
-        KIND: Its number.
-        SINCE: First version of the rules that knows it.
-        GROUP: Upper byte of that: references are unique in a group.
-        FLAGS: Those that it may have.
-        LAYOUT: Its fields; the record has an attribute or property for each.
-        BOOKED: How statements book it.
-        SIGNERS: Scopes of the keys that may sign it, by its cases.
-        SAID: What it did, in words.
-        ACCOUNTS: Fields that name accounts, or units, whose issuance accounts have their ids: a
-            refused record is in the history of those that its signer owns.
-        HISTORY_TAG: Its number in the history index, below 63, which stands for kinds without one.
+        KIND: The kind's number.
+        SINCE: The first rules version that supports the kind.
+        GROUP: The high byte of `KIND`. Idempotency keys are unique within a group.
+        FLAGS: The allowed flags.
+        LAYOUT: The head's fields. The record has an attribute or property for each.
+        BOOKED: How the record is posted in statements.
+        SIGNERS: The key scopes that may sign the record, for each case.
+        SAID: A past-tense description of the record, for display.
+        ACCOUNTS: The fields that name accounts, or units standing for their issuance accounts. A
+            rejected record appears in the history of those that its signer owns.
+        HISTORY_TAG: The kind's tag in the history index, below 63. 63 means that it has none.
     """
 
     __slots__ = ()
-    __match_args__: ClassVar[tuple[str, ...]]  # names of the arguments of a dataclass
+    __match_args__: ClassVar[tuple[str, ...]]  # the dataclass's constructor argument names
 
     KIND: ClassVar[Kind]
     SINCE: ClassVar[int] = rules.FIRST
@@ -111,93 +111,89 @@ class Record:
     HISTORY_TAG: ClassVar[int] = 63
 
     def __init_subclass__(cls) -> None:
-        """Sets the group."""
+        """Derives the subclass's `GROUP` from its `KIND`."""
         super().__init_subclass__()
         cls.GROUP = Group(cls.KIND >> 8)
 
     def __post_init__(self) -> None:
-        """Checks the values; raises what `decode` lists."""
+        """Validates the fields, raising `FieldError` or `RecordError`."""
         self.LAYOUT.check(self)
         if getattr(self, "unique", False) and getattr(self, "reference", 0) == 0:
             raise RecordError(Code.BAD_FIELD, "UNIQUE needs a reference that is not 0")
         self._check()
 
     def _check(self) -> None:
-        """Checks what the kind asks of values that fit in their fields, and those in CONTs."""
+        """Runs the kind-specific validation, raising `RecordError` on failure."""
 
     @property
     def flags(self) -> Flags:
-        """As in the head."""
+        """The flags to write in the record's head."""
         is_unique = self.FLAGS is Flags.UNIQUE and getattr(self, "unique", False)
         return Flags.UNIQUE if is_unique else Flags.NONE
 
     def case(self, _signing_key: PublicKey, /) -> str:
-        """Which case of `SIGNERS` this record is, signed by this key."""
+        """Returns the key of the `SIGNERS` entry that applies to this record."""
         return ""
 
     @property
     def record_count(self) -> int:
-        """Records of 128 bytes that this takes in an envelope."""
+        """The number of 128-byte records in the encoding, including CONT records."""
         return 1
 
     @property
     def nonce_bytes(self) -> int:
-        """Length of the random bytes that `encode` needs: 16 a record, or none."""
+        """The number of random bytes that `encode` needs: 16 per 128-byte record, or 0."""
         return self.LAYOUT.nonce_bytes * self.record_count
 
     def encode(self, nonce: bytes = b"") -> bytes:
-        """Returns the record's bytes: 128, and 128 more for each CONT.
+        """Encodes the record as a 128-byte head followed by any CONT records.
 
         Args:
-            nonce: `nonce_bytes` random bytes, the head's 16 first; no 16 of them all zero.
+            nonce: `nonce_bytes` random bytes, starting with the head's 16.
 
         Raises:
-            FieldError: The nonce has another length, or 16 zero bytes.
+            FieldError: The nonce has the wrong length, or a 16-byte part of it is all zero.
         """
         require_nonce(nonce, self.nonce_bytes)
         return self.head(nonce)
 
     @classmethod
     def decode(cls, data: BytesLike) -> Self:
-        """Reads a head and its CONTs.
+        """Decodes and validates a record of this kind.
 
         Args:
-            data: 128 bytes, and 128 more for each CONT; the grid of format.md section 6 holds.
+            data: The head and its CONT records, following the grid rules of format.md section 6.
 
         Raises:
-            RecordError: The kernel would refuse it by its shape; `code` says how.
-            FieldError: Another length or another kind.
+            RecordError: The record is invalid. `code` is the result that the kernel would return.
+            FieldError: The length or record kind is wrong.
         """
         return cls._of(data, check_head(cls, data))
 
     def check_rules(self, version: int) -> None:
-        """Checks what only some versions of the rules know in this kind.
-
-        Raises:
-            RecordError: This one does not.
-        """
+        """Raises `RecordError` if the record is not valid under the given rules version."""
 
     def head(self, nonce: bytes, cont_count: int = 0, cont_hash: bytes = b"") -> bytes:
-        """Returns the head's 128 bytes. The hash of the CONTs is zero unless it is passed."""
+        """Encodes the 128-byte head. The CONT hash is zero unless `cont_hash` is given."""
         whole, before = self.LAYOUT.whole, (self.KIND, self.flags, cont_count, *self._values())
         behind = (b"", nonce)[len(_BEHIND) + len(before) - len(whole.fields) :]
         head = whole.pack(*before, *behind)
         if not cont_hash:
             return head
-        # Not through the layout: a RESERVE without CONTs has its destination in these bytes.
+        # Bypass the layout: a RESERVE without CONT records stores its destination in these bytes.
         require_length("cont_hash", cont_hash, limits.HASH_BYTES)
         return head[: CONT_HASH_RANGE[0]] + cont_hash + head[CONT_HASH_RANGE[1] :]
 
     def _values(self) -> list[object]:
-        """What its own fields hold, as `struct` takes it."""
+        """Returns the values of the kind's own fields, ready for packing."""
         return self.LAYOUT.values_of(self)
 
     @classmethod
     def _of(cls, head: BytesLike, flags: int, **content: object) -> Self:
-        """Makes the record of what stands in its head, and of its content in CONTs.
+        """Creates a record from its head, its flags and the fields of its CONT records.
 
         Raises:
-            RecordError: A value is none of its field's, or does not fit the others.
+            RecordError: A field is invalid or inconsistent with the others.
         """
         try:
             fields = cls.LAYOUT.read(head)
@@ -211,15 +207,11 @@ class Record:
 
 
 def check_head(record: type[Record], data: BytesLike) -> int:
-    """Checks the bytes that all kinds share, and returns the flags.
-
-    Args:
-        record: The class that is about to read `data`.
-        data: The head's 128 bytes; more only if its cont_count is refused.
+    """Validates the head of a kind that has no CONT records and returns its flags.
 
     Raises:
-        RecordError: UNKNOWN_FLAGS, CONT_NOT_ALLOWED or RESERVED_NONZERO, in this order.
-        FieldError: Another length or another kind.
+        RecordError: UNKNOWN_FLAGS, CONT_NOT_ALLOWED or RESERVED_NONZERO, checked in this order.
+        FieldError: The length or record kind is wrong.
     """
     if len(data) < limits.RECORD_BYTES:
         raise FieldError(f"a record has 128 bytes, not {len(data)}")
@@ -233,16 +225,16 @@ def check_head(record: type[Record], data: BytesLike) -> int:
 
 
 def check_kind_and_flags(record: type[Record], data: BytesLike) -> tuple[int, int]:
-    """Checks kind and flags, and returns flags and `cont_count`.
+    """Validates a head's kind and flags, and returns its flags and CONT count.
 
     Raises:
         RecordError: UNKNOWN_FLAGS.
-        FieldError: Another kind.
+        FieldError: The record kind is wrong.
     """
     kind, flags, cont_count = HEAD.unpack_from(data)
     if kind != record.KIND:
         raise FieldError(f"kind {kind:#06x} is not {record.KIND.name}")
-    # int(): inverting an IntFlag keeps only the flags that it has names for.
+    # Convert to int first, because inverting an IntFlag keeps only its named flags.
     unknown = flags & ~int(record.FLAGS)
     if unknown:
         raise RecordError(Code.UNKNOWN_FLAGS, f"{record.KIND.name} has no flags {unknown:#x}")
@@ -250,24 +242,20 @@ def check_kind_and_flags(record: type[Record], data: BytesLike) -> tuple[int, in
 
 
 def check_zero(data: BytesLike, ranges: Iterable[tuple[int, int]]) -> None:
-    """Raises RecordError (RESERVED_NONZERO) unless all bytes in the ranges are zero."""
+    """Raises RESERVED_NONZERO unless all bytes in `ranges` are zero."""
     for start, end in ranges:
         if any(data[start:end]):
             raise RecordError(Code.RESERVED_NONZERO, f"bytes {start} to {end} must be zero")
 
 
 def require(condition: bool, code: Code, detail: str) -> None:
-    """Raises RecordError unless the condition holds."""
+    """Raises `RecordError` with `code` and `detail` unless `condition` holds."""
     if not condition:
         raise RecordError(code, detail)
 
 
 def enum_field(enumeration: type[_Enum], value: int) -> _Enum:
-    """Returns the member with this number.
-
-    Raises:
-        RecordError: BAD_FIELD, there is none.
-    """
+    """Converts an integer to an enum member, raising BAD_FIELD if it is unknown."""
     try:
         return enumeration(value)
     except ValueError:
@@ -275,28 +263,26 @@ def enum_field(enumeration: type[_Enum], value: int) -> _Enum:
 
 
 def require_id(name: str, value: bytes) -> None:
-    """Raises FieldError unless `value` is 16 bytes."""
+    """Raises `FieldError` unless `value` is a 16-byte id."""
     require_length(name, value, limits.ID_BYTES)
 
 
 def require_u64(name: str, value: int) -> None:
-    """Raises FieldError unless `value` is a whole number that fits in 64 bits."""
     require_uint(name, value, limits.MAX_U64)
 
 
 def require_u128(name: str, value: int) -> None:
-    """Raises FieldError unless `value` is a whole number that fits in 128 bits."""
     require_uint(name, value, limits.MAX_U128)
 
 
 def require_payment(amount: int, payer: bytes, payee: bytes) -> None:
-    """Raises RecordError for an amount of zero, and if both sides are one account."""
+    """Checks that the amount is positive and that the two accounts differ."""
     require(amount > 0, Code.ZERO_AMOUNT, "the amount is zero")
     require(payer != payee, Code.SELF_TRANSFER, "both sides are one account")
 
 
 def require_nonce(nonce: bytes, length: int = limits.NONCE_BYTES) -> None:
-    """Raises FieldError unless `nonce` has this length and no 16 bytes of it are all zero."""
+    """Checks that `nonce` has `length` bytes and that no 16-byte part is all zero."""
     require_length("nonce", nonce, length)
     for start in range(0, length, limits.NONCE_BYTES):
         if nonce[start : start + limits.NONCE_BYTES] == _ZERO_NONCE:
@@ -304,10 +290,9 @@ def require_nonce(nonce: bytes, length: int = limits.NONCE_BYTES) -> None:
 
 
 def u128_bytes(value: int) -> bytes:
-    """Returns 16 bytes, little-endian."""
     return value.to_bytes(16, "little")
 
 
 def u128(data: bytes) -> int:
-    """Reads 16 bytes, little-endian."""
+    """Decodes a little-endian unsigned integer."""
     return int.from_bytes(data, "little")

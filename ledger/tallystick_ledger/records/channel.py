@@ -1,8 +1,8 @@
-"""Records of channels: CHANNEL deposits, VOUCHER redeems, TOP_UP adds, CHANNEL_CLOSE ends.
+"""Records that open, fund, redeem and close payment channels.
 
-A channel pays for a stream of usage with signatures instead of records: the payer hands the payee
-a voucher for the sum so far whenever it has grown, and the payee redeems the last one alone. Making
-and checking vouchers is in `tallystick_ledger.signing.vouchers`. Source: format.md section 6.
+A channel pays for a stream of usage with signatures instead of records. The payer sends the payee a
+voucher for the running total whenever it grows, and the payee redeems only the latest.
+`tallystick_ledger.signing.vouchers` signs and verifies vouchers. Source: format.md section 6.
 """
 
 from dataclasses import dataclass
@@ -18,16 +18,16 @@ from tallystick_ledger.records.kinds import Booking, Flags, Kind, Said, Scope, s
 
 @dataclass(frozen=True, slots=True)
 class Channel(Record):
-    """Deposits money of the payer for vouchers of the payee. Signed by the payer.
+    """Opens a payment channel by reserving a deposit for a payee. Signed by the payer.
 
     Attributes:
         payer_account: The account that pays.
-        payee_account: The account that is paid; its owner redeems vouchers.
-        deposit: 1 to 2**128 - 1, in the unit's smallest step.
-        challenge_ns: How long the payee may still redeem once the payer closes; at least a second.
-        key: The key that signs the vouchers, of the payer's principal, with scope CHANNEL.
-        reference: The caller's own number, free; not 0 with `unique`.
-        unique: Refuse it if the reference was used within the ledger's window.
+        payee_account: The account that is paid. Its owner redeems the vouchers.
+        deposit: The amount to reserve in minor units, from 1 to 2**128 - 1.
+        challenge_ns: How long the payee can still redeem after the payer closes; at least 1 s.
+        key: The payer's CHANNEL key, which signs the vouchers.
+        reference: A caller-defined number. Must be non-zero if `unique` is set.
+        unique: Whether `reference` is an idempotency key.
     """
 
     KIND = Kind.CHANNEL
@@ -56,18 +56,18 @@ class Channel(Record):
 
     def _check(self) -> None:
         require_payment(self.deposit, self.payer_account, self.payee_account)
-        # The genesis has the upper bound; see `spec.channels`.
+        # The upper limit comes from the genesis; see `spec.channels`.
         long_enough = self.challenge_ns >= limits.MIN_CHALLENGE_NS
         require(long_enough, Code.BAD_FIELD, "the challenge period is below a second")
 
 
 @dataclass(frozen=True, slots=True)
 class TopUp(Record):
-    """Adds to the deposit of an open channel. Signed by the payer.
+    """Adds funds to an open channel's deposit. Signed by the payer.
 
     Attributes:
-        channel: The channel, by the id that its CHANNEL derived.
-        amount: 1 to 2**128 - 1, in the unit's smallest step.
+        channel: The channel's id.
+        amount: The amount to add in minor units, from 1 to 2**128 - 1.
     """
 
     KIND = Kind.TOP_UP
@@ -86,13 +86,13 @@ class TopUp(Record):
 
 @dataclass(frozen=True, slots=True)
 class Voucher(Record):
-    """Redeems a voucher. Signed by the payee; what is inside was signed by the payer.
+    """Redeems a voucher that the payer signed. The record is signed by the payee.
 
     Attributes:
-        channel: The channel, by the id that its CHANNEL derived.
-        cumulative: What the channel pays so far, earlier vouchers included; at least 1.
-        commitment: 24 bytes, signed by the payer, that commit to what the amount is for.
-        signature: Signature of the channel's key; see `vouchers.sign_voucher`.
+        channel: The channel's id.
+        cumulative: The channel's running total, including earlier vouchers; at least 1.
+        commitment: A 24-byte commitment, signed by the payer, to the usage being paid for.
+        signature: The signature by the channel's key; see `vouchers.sign_voucher`.
     """
 
     KIND = Kind.VOUCHER
@@ -118,10 +118,10 @@ class Voucher(Record):
 
 @dataclass(frozen=True, slots=True)
 class ChannelClose(Record):
-    """Closes a channel: the payee's at once, the payer's after the challenge period.
+    """Closes a channel: immediately for the payee, after the challenge period for the payer.
 
     Attributes:
-        channel: The channel, by the id that its CHANNEL derived.
+        channel: The channel's id.
     """
 
     KIND = Kind.CHANNEL_CLOSE

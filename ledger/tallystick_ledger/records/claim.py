@@ -1,4 +1,4 @@
-"""PAY_CLAIM: the payer pays what a hold left owing, or the payee waives it.
+"""The record that pays or waives a claim, the unpaid overrun of a hold.
 
 Source: format.md section 6.
 """
@@ -15,13 +15,13 @@ from tallystick_ledger.records.kinds import Booking, ClaimOperation, Kind, Said,
 
 @dataclass(frozen=True, slots=True)
 class PayClaim(Record):
-    """Pays a claim, wholly or in part, or waives what is left of it.
+    """Pays all or part of a claim, or waives the remainder.
 
     Attributes:
-        operation: PAY is signed by the payer, WAIVE by the payee.
-        claim: The claim: the id of the hold that it comes from.
-        amount: What is paid, in the unit's smallest step; 0 with WAIVE.
-        debit_account: An account of the payer that pays; zero with WAIVE.
+        operation: PAY, signed by the payer, or WAIVE, signed by the payee.
+        claim: The claim's id, which equals the id of the originating hold.
+        amount: The amount to pay in minor units; 0 for WAIVE.
+        debit_account: The payer's account to pay from; zero for WAIVE.
     """
 
     KIND = Kind.PAY_CLAIM
@@ -52,5 +52,5 @@ class PayClaim(Record):
             require(self.amount > 0, Code.ZERO_AMOUNT, "a payment of nothing")
 
     def case(self, _signing_key: PublicKey, /) -> str:
-        """See `Record.case`."""
+        """Returns the `SIGNERS` key: "PAY" or "WAIVE"."""
         return self.operation.name

@@ -1,9 +1,7 @@
-"""Records of corrections: REFUND gives back, DISPUTE asks for it, DISPUTE_ANSWER says how much.
+"""Records that correct an earlier payment: refunds, disputes and reprices.
 
-REPRICE gives back what a record cost above its new price.
-
-All of them cite a record by its sequence number; nothing that stands in the ledger is rewritten.
-Source: format.md section 6.
+Each cites the payment by its sequence number. The original record is never modified. Source:
+format.md section 6.
 """
 
 from dataclasses import dataclass
@@ -38,15 +36,15 @@ def _require_cited(cited: int) -> None:
 
 @dataclass(frozen=True, slots=True)
 class Refund(Record):
-    """Returns a part of what a record paid. Signed by its payee.
+    """Returns all or part of an earlier payment to its payer. Signed by the payee.
 
     Attributes:
-        cited: Sequence number of that record.
-        amount: 1 to 2**128 - 1, in the unit's smallest step; not above what is left of it.
-        reason: The reason.
-        reference: The caller's own number, free; not 0 with `unique`.
-        unique: Refuse it if the reference was used within the ledger's window.
-        occurred_at_ns: The time at which the reason for it arose; 0 for unknown.
+        cited: The sequence number of the payment.
+        amount: The amount in minor units, from 1 up to the payment's unrefunded remainder.
+        reason: The reason for the refund.
+        reference: A caller-defined number. Must be non-zero if `unique` is set.
+        unique: Whether `reference` is an idempotency key.
+        occurred_at_ns: The time of the event that caused the refund; 0 if unknown.
     """
 
     KIND = Kind.REFUND
@@ -77,13 +75,13 @@ class Refund(Record):
 
 @dataclass(frozen=True, slots=True)
 class Dispute(Record):
-    """Asks for a part of what a record paid. Signed by its payer; moves nothing.
+    """Disputes all or part of a payment, without moving money. Signed by the payer.
 
     Attributes:
-        cited: Sequence number of that record.
-        amount: 1 to 2**128 - 1, in the unit's smallest step; not above what is left of it.
-        reason: The reason.
-        deadline_ns: The last time for an answer; without one the dispute is rejected then.
+        cited: The sequence number of the payment.
+        amount: The amount in minor units, from 1 up to the payment's unrefunded remainder.
+        reason: The reason for the dispute.
+        deadline_ns: The deadline for a response, after which the dispute is rejected.
     """
 
     KIND = Kind.DISPUTE
@@ -110,11 +108,11 @@ class Dispute(Record):
 
 @dataclass(frozen=True, slots=True)
 class DisputeAnswer(Record):
-    """Answers the dispute about a record. Signed by the record's payee.
+    """Accepts all, part or none of a disputed amount. Signed by the payee.
 
     Attributes:
-        cited: Sequence number of the disputed record.
-        amount: What is given back, at most what is disputed; 0 rejects the dispute.
+        cited: The sequence number of the disputed payment.
+        amount: The amount to refund, at most the disputed amount; 0 rejects the dispute.
     """
 
     KIND = Kind.DISPUTE_ANSWER
@@ -133,16 +131,16 @@ class DisputeAnswer(Record):
 
 @dataclass(frozen=True, slots=True)
 class Reprice(Record):
-    """Prices a record again and returns what it cost above that. Signed by its payee.
+    """Reprices an earlier charge and refunds the difference. Signed by the payee.
 
     Attributes:
-        cited: Sequence number of a CAPTURE or METER that a card or quote priced.
-        amount: What the usage costs by the card, in the unit's smallest step; the ledger computes
-            it again and refuses any other. 0 if it costs nothing.
-        card: The published card that should have priced it; of the payee.
-        model: A NAME that the card has lines for.
-        usage: What was served; of a CAPTURE, since the one before.
-        occurred_at_ns: The time at which the reason for it arose; 0 for unknown.
+        cited: The sequence number of a CAPTURE or METER priced by a rate card or quote.
+        amount: The new price in minor units, possibly 0. The ledger recomputes it and rejects a
+            mismatch.
+        card: The payee's published rate card that should have applied.
+        model: The name id of a model on the rate card.
+        usage: The usage to price. For a CAPTURE, only the usage since the previous capture.
+        occurred_at_ns: The time of the event that caused the correction; 0 if unknown.
     """
 
     KIND = Kind.REPRICE
@@ -165,25 +163,23 @@ class Reprice(Record):
 
     @property
     def record_count(self) -> int:
-        """The head, and the CONTs of card, model and usage."""
+        """The number of 128-byte records in the encoding, including CONT records."""
         return 1 + cont.cont_count(_TERMS.size + ServedUsage.size_of(len(self.usage.lines)))
 
     def encode(self, nonce: bytes = b"") -> bytes:
-        """See `Record.encode`."""
         return cont.join(self, _TERMS.write(self) + self.usage.encode(), nonce)
 
     @classmethod
     def decode(cls, data: BytesLike) -> Self:
-        """See `Record.decode`."""
         head, flags, content = cont.read(cls, data, range(1, MAX_REPRICE_CONTS + 1))
         usage = ServedUsage.decode(content, _TERMS.size)
         return cls._of(head, flags, usage=usage, **_TERMS.read(content[: _TERMS.size]))
 
     @classmethod
     def of_head(cls, head: BytesLike) -> Self:
-        """Reads the head alone: card and model are zero, the usage is empty.
+        """Decodes only the head, leaving the card, model and usage empty.
 
         Raises:
-            RecordError: As `decode`, of what stands in the head.
+            RecordError: A field of the head is invalid.
         """
         return cls._of(head, Flags.NONE, card=NO_ID, model=NO_ID, usage=ServedUsage())

@@ -1,4 +1,4 @@
-"""DELEGATE puts a key under another, KILL revokes a key with all that is under it.
+"""Records that delegate keys and revoke whole delegation trees.
 
 Source: format.md section 6.
 """
@@ -15,11 +15,11 @@ from tallystick_ledger.records.kinds import Booking, Kind, Said, Scope, signed_b
 
 @dataclass(frozen=True, slots=True)
 class Delegate(Record):
-    """Puts a SPEND key under another: what it spends counts for both. Signed by OWNER or SPEND.
+    """Places a SPEND key under a parent whose limits also apply. Signed by OWNER or SPEND.
 
     Attributes:
-        key: The agent's key.
-        parent: The key above it; zero: none any more.
+        key: The delegated key, typically an agent's.
+        parent: The parent key, or zero to remove the delegation.
     """
 
     KIND = Kind.DELEGATE
@@ -37,10 +37,10 @@ class Delegate(Record):
 
 @dataclass(frozen=True, slots=True)
 class Kill(Record):
-    """Revokes a SPEND key and all keys under it at once. Signed by OWNER or a SPEND key above.
+    """Revokes a SPEND key and all its descendants. Signed by OWNER or a SPEND ancestor.
 
     Attributes:
-        key: The key.
+        key: The key to revoke.
     """
 
     KIND = Kind.KILL

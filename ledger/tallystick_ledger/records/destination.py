@@ -1,7 +1,7 @@
-"""Where a hold's money is meant to go on another ledger, and why a payee gives a hold back.
+"""The destination of a cross-ledger payment, and the reasons for returning one.
 
-A ledger knows no other ledger. It keeps the destination with the hold, and lets a CAPTURE name no
-other one. So the receipt of that CAPTURE proves whom the payer wanted to pay.
+A ledger knows nothing about other ledgers. It stores the destination with the hold and requires a
+CAPTURE to name the same one, so the capture's receipt proves whom the payer intended to pay.
 
 Source: format.md section 6.
 """
@@ -24,12 +24,12 @@ _NONE: Final = bytes(_BYTES)
 
 @dataclass(frozen=True, slots=True)
 class Destination:
-    """An account on another ledger, and what it is to get.
+    """The ledger, account and amount that a cross-ledger payment must deliver.
 
     Attributes:
-        ledger: The first 4 bytes of that ledger's id.
-        account: The account there; not zero.
-        amount: 1 to 2**96 - 1, in the smallest step of that account's unit.
+        ledger: The first 4 bytes of the destination ledger's id.
+        account: The account on the destination ledger; not zero.
+        amount: The amount in that account's minor units, from 1 to 2**96 - 1.
     """
 
     ledger: bytes
@@ -37,7 +37,6 @@ class Destination:
     amount: int
 
     def __post_init__(self) -> None:
-        """Raises FieldError for what does not fit its field, RecordError for zeros."""
         require_length("the ledger of a destination", self.ledger, _LEDGER_BYTES)
         require_id("the account of a destination", self.account)
         require_uint("the amount of a destination", self.amount, 256**_AMOUNT_BYTES - 1)
@@ -46,33 +45,32 @@ class Destination:
 
     @classmethod
     def of(cls, ledger_id: LedgerId, account: AccountId, amount: int) -> Self:
-        """Makes one from the whole id of the other ledger.
+        """Creates a destination from a full 32-byte ledger id.
 
         Raises:
-            FieldError: A value does not fit its field.
-            RecordError: BAD_FIELD, the account or the amount is zero.
+            FieldError: A value is out of range for its field.
+            RecordError: BAD_FIELD if the account or the amount is zero.
         """
         require_length("ledger_id", ledger_id, limits.HASH_BYTES)
         return cls(ledger_id[:_LEDGER_BYTES], account, amount)
 
     def is_on(self, ledger_id: LedgerId) -> bool:
-        """Whether the id of that ledger begins as this destination says."""
+        """Returns whether `ledger_id` matches the destination's 4-byte ledger prefix."""
         return ledger_id[:_LEDGER_BYTES] == self.ledger
 
     def encode(self) -> bytes:
-        """Returns 32 bytes: account, amount, ledger."""
         return self.account + self.amount.to_bytes(_AMOUNT_BYTES, "little") + self.ledger
 
     @classmethod
     def decode(cls, data: bytes) -> Self:
-        """Reads 32 bytes. Raises what `of` lists."""
+        """Decodes and validates a 32-byte destination."""
         require_length("a destination", data, _BYTES)
         amount = int.from_bytes(data[limits.ID_BYTES : -_LEDGER_BYTES], "little")
         return cls(bytes(data[-_LEDGER_BYTES:]), AccountId(bytes(data[: limits.ID_BYTES])), amount)
 
 
 def destination_at(start: int, *, is_optional: bool = True) -> Field:
-    """A destination in a layout; if it is optional, zeros stand for None."""
+    """Declares a destination field. If it is optional, all zeros decode to None."""
 
     def pack(destination: Destination | None) -> bytes:
         return _NONE if destination is None else destination.encode()
@@ -84,7 +82,10 @@ def destination_at(start: int, *, is_optional: bool = True) -> Field:
 
 
 class ReturnReason(IntEnum):
-    """Why an agent gives back a hold with a destination. The rules take any other number, too."""
+    """The reason why a relayer released a cross-ledger hold without delivering it.
+
+    The ledger also accepts numbers that are not listed here.
+    """
 
     NONE = 0
     NO_ROUTE = 1
@@ -100,12 +101,12 @@ class ReturnReason(IntEnum):
 
     @property
     def text(self) -> str:
-        """The reason as a sentence."""
+        """A human-readable description of the reason."""
         return _TEXTS[self]
 
     @classmethod
     def text_of(cls, reason: int) -> str:
-        """Returns the sentence for any number that a RELEASE may have."""
+        """Returns the description of a reason code, including an unknown one."""
         return _TEXTS.get(reason, f"Number {reason}, which this release does not know.")
 
 

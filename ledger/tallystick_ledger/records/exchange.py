@@ -1,8 +1,8 @@
-"""Exchange quotes: so much of one unit for so much of another, signed by a maker off the ledger.
+"""Signed exchange quotes and the part of a TRANSFER that accepts one.
 
-A TRANSFER that takes one brings it along in its CONTs, whole, each time: it pays the maker in one
-unit, and the ledger pays the taker in the other. What is handed over before is the same with the
-ledger's id: format.md section 15.
+A maker signs a quote off the ledger. Every TRANSFER that accepts it carries the whole quote in its
+CONT records. The taker pays the maker in one unit, and the ledger pays the taker from the maker's
+account in the other. The off-ledger form also includes the ledger id: format.md section 15.
 """
 
 import hashlib
@@ -37,19 +37,19 @@ EXCHANGE_DOMAIN: Final = b"tallystick/exchange/v1\0"
 
 @dataclass(frozen=True, slots=True)
 class SignedExchange(Packed):
-    """What a maker offers: `give` of one unit for each `take` of another.
+    """A maker's signed offer to pay `give` of one unit for every `take` of another.
 
     Attributes:
         key: An OWNER or SPEND key of the maker.
-        give_account: The maker's account that it pays from; its unit is what it gives.
-        take_account: The maker's account that it is paid to; its unit is what it takes.
-        taker: The only principal that may take it; zero for anyone.
-        give: In the smallest step of what it gives.
-        take: In the smallest step of what it takes.
-        cap: How much it gives in all.
-        not_after_ns: Until when it may be taken.
-        nonce: 16 bytes that make it another quote than one with the same content.
-        signature: By `key`, over `message`.
+        give_account: The account from which the maker pays.
+        take_account: The account into which the maker is paid.
+        taker: The only principal that may accept the quote; zero for anyone.
+        give: The rate's numerator, in minor units of `give_account`.
+        take: The rate's denominator, in minor units of `take_account`.
+        cap: The maximum total that the maker pays under this quote.
+        not_after_ns: The last time at which the quote can be accepted.
+        nonce: 16 bytes that distinguish otherwise identical quotes.
+        signature: The signature by `key` over `message`.
     """
 
     LAYOUT = Layout(
@@ -78,47 +78,46 @@ class SignedExchange(Packed):
     signature: Signature
 
     def __post_init__(self) -> None:
-        """Checks the values; raises what `Record.decode` lists."""
         self.LAYOUT.check(self)
         are_amounts = self.give > 0 and self.take > 0 and self.cap > 0
         require(are_amounts, Code.ZERO_AMOUNT, "an exchange of nothing")
 
     @property
     def quote_id(self) -> QuoteId:
-        """Its id: 16 bytes of a hash over everything but the signature."""
+        """The quote's id, derived from a hash of its body."""
         return QuoteId(hashlib.sha256(EXCHANGE_DOMAIN + self.body).digest()[: limits.ID_BYTES])
 
     @property
     def body(self) -> bytes:
-        """All of it but the signature."""
+        """The encoded quote without its signature."""
         return self.encode()[: -limits.SIGNATURE_BYTES]
 
     def message(self, ledger_id: LedgerId) -> bytes:
-        """What is signed: the domain prefix, the ledger's id, and `body`."""
+        """Returns the bytes that the quote's issuer signs for the given ledger."""
         return EXCHANGE_DOMAIN + ledger_id + self.body
 
     def is_for(self, principal: PrincipalId) -> bool:
-        """Whether a principal may take it."""
+        """Returns whether `principal` may accept the quote."""
         return self.taker in (NO_ID, principal)
 
     def output_of(self, amount: int) -> int:
-        """What it gives for an amount: never more than the exact ratio."""
+        """Returns the amount received in exchange for `amount`, rounded down."""
         return amount * self.give // self.take
 
     @classmethod
     def of_body(cls, data: bytes) -> Self:
-        """Reads `body` and the signature behind it; raises what `Record.decode` lists."""
+        """Decodes a quote from its body followed by its signature."""
         return cls.decode(data)
 
 
 @dataclass(frozen=True, slots=True)
 class Exchange(Packed):
-    """The other half of a TRANSFER that takes an exchange quote.
+    """The part of a TRANSFER that accepts an exchange quote.
 
     Attributes:
-        receiving_account: The taker's account that the maker pays to.
-        output: What the maker pays; the ledger computes it again and refuses any other.
-        quote: What the maker has signed.
+        receiving_account: The taker's account into which the maker pays.
+        output: The amount that the maker pays. The ledger recomputes it and rejects a mismatch.
+        quote: The maker's signed quote.
     """
 
     LAYOUT = Layout(
@@ -130,13 +129,12 @@ class Exchange(Packed):
     quote: SignedExchange
 
     def __post_init__(self) -> None:
-        """Checks the values; raises what `Record.decode` lists."""
         self.LAYOUT.check(self)
         require(self.output > 0, Code.ZERO_AMOUNT, "an output of zero")
 
     @classmethod
     def decode(cls, content: bytes) -> Self:
-        """Reads the payloads of 3 CONTs; raises what `Record.decode` lists."""
+        """Decodes an exchange from the zero-padded payload of a TRANSFER's CONT records."""
         size = cls.LAYOUT.size
         check_zero(content, ((size, len(content)),))
         return cls._read(content[:size])

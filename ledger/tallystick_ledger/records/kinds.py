@@ -1,4 +1,4 @@
-"""The numbers that stand in records: kinds, flags, groups, scopes and the fields' enumerations.
+"""Record kinds, flags, key scopes and the other enums used in records.
 
 Source: format.md section 6.
 """
@@ -9,7 +9,7 @@ from typing import Final, TypeAlias
 
 
 class Kind(IntEnum):
-    """Bytes 0 to 2 of a record."""
+    """The kind of a record, stored in bytes 0 to 2. The high byte is its `Group`."""
 
     PRINCIPAL = 0x0101
     KEY = 0x0102
@@ -65,19 +65,19 @@ class Kind(IntEnum):
 
 
 class Flags(IntFlag):
-    """Bytes 2 to 4 of a record. Each kind has its own set, see `Record.FLAGS`."""
+    """The flags in bytes 2 to 4 of a record. `Record.FLAGS` lists those a kind allows."""
 
     NONE = 0
-    UNIQUE = 1  # of kinds with a reference, which must be new within the window then
-    FINAL = 2  # CAPTURE: ends the hold and frees its rest
-    FREE = 4  # PRICE: zero is the price
-    SAME_AS = 8  # PRICE: the price is that of another meter
-    DEFERRED = 16  # UNIT: of obligations, which are netted and paid in another unit
-    MANDATED = 32  # RESERVE, EXTEND: signed by the payee, under a mandate of the payer
+    UNIQUE = 1  # kinds with a reference: the reference is an idempotency key
+    FINAL = 2  # CAPTURE: closes the hold and releases the remainder
+    FREE = 4  # PRICE: the price is explicitly zero
+    SAME_AS = 8  # PRICE: uses the price of another meter
+    DEFERRED = 16  # UNIT: tracks debts that are netted and paid in another unit
+    MANDATED = 32  # RESERVE, EXTEND: signed by the payee under the payer's mandate
 
 
 class Group(IntEnum):
-    """References are unique per principal and group."""
+    """A family of record kinds. Idempotency keys are unique per principal and group."""
 
     REGISTRY = 1
     UNIT = 2
@@ -94,7 +94,7 @@ class Group(IntEnum):
 
 
 class Booking(IntEnum):
-    """What a record itself does to the accounts that it names; what rules compute is in effects."""
+    """How a record changes balances directly, apart from its effects."""
 
     NOTHING = 0
     POSTED = 1  # moves its amount
@@ -102,7 +102,7 @@ class Booking(IntEnum):
 
 
 class Scope(IntEnum):
-    """What a key may sign; see semantics.md section 3."""
+    """The set of operations that a key may sign; see semantics.md section 3."""
 
     OWNER = 1
     SPEND = 2
@@ -117,16 +117,16 @@ class Scope(IntEnum):
     REGISTER = 11
 
 
-# Scopes of the keys that may sign a kind of record, by its cases. Most kinds have one, "".
+# The key scopes that may sign a record kind, for each case. Most kinds have only the case "".
 Signers: TypeAlias = Mapping[str, frozenset[Scope]]
 
 
 def signed_by(*scopes: Scope) -> Signers:
-    """Says that keys of these scopes may sign all records of a kind."""
+    """Returns a `SIGNERS` table that allows the given scopes in every case."""
     return {"": frozenset(scopes)}
 
 
-# A payer, or a payee under a mandate of the payer.
+# Signed by the payer, or by the payee under the payer's mandate.
 BY_EITHER_SIDE: Final[Signers] = {
     "without a mandate": frozenset({Scope.OWNER, Scope.SPEND}),
     "under a mandate": frozenset({Scope.OWNER, Scope.METER}),
@@ -134,17 +134,21 @@ BY_EITHER_SIDE: Final[Signers] = {
 
 
 def side_of(*, is_mandated: bool) -> str:
-    """Returns which case of `BY_EITHER_SIDE` a record is."""
+    """Returns the `BY_EITHER_SIDE` key for a payer-signed or mandated record."""
     return "under a mandate" if is_mandated else "without a mandate"
 
 
-# What a record did, in words for people, by the name of its operation; "" of one without, and
-# "payee" where the other side of a payment calls it something else.
+# Past-tense descriptions for display, keyed by operation name: "" for kinds without operations, and
+# "payee" where the payee's view differs.
 Said: TypeAlias = Mapping[str, str]
 
 
 class PrincipalType(IntEnum):
-    """What a principal is. No PRINCIPAL registers a NODE: it comes from a genesis or an order."""
+    """The type of a principal.
+
+    A PRINCIPAL record cannot register a NODE. Nodes come from the genesis or from an operator
+    proposal.
+    """
 
     ORGANISATION = 1
     INDIVIDUAL = 2
@@ -154,7 +158,7 @@ class PrincipalType(IntEnum):
 
 
 class KeyOperation(IntEnum):
-    """What a KEY record does."""
+    """The operation that a KEY record performs."""
 
     ADD = 1
     REVOKE = 2
@@ -162,7 +166,7 @@ class KeyOperation(IntEnum):
 
 
 class AccountOperation(IntEnum):
-    """What an ACCOUNT record does."""
+    """The operation that an ACCOUNT record performs."""
 
     OPEN = 1
     FREEZE = 2
@@ -171,14 +175,14 @@ class AccountOperation(IntEnum):
 
 
 class SuspendOperation(IntEnum):
-    """What a SUSPEND record does."""
+    """The operation that a SUSPEND record performs."""
 
     SUSPEND = 1
     RESUME = 2
 
 
 class NodeOperation(IntEnum):
-    """What a NODE record does."""
+    """The membership change that a NODE record requests."""
 
     INVITE = 1
     CHANGE = 2
@@ -187,23 +191,23 @@ class NodeOperation(IntEnum):
 
 
 class NodeRole(IntEnum):
-    """What a node is to a ledger."""
+    """A node's role in the cluster."""
 
-    INVITED = 1  # it may connect, and is no member yet
-    LEARNER = 2  # it gets the log, and does not vote
+    INVITED = 1  # may connect, but is not yet a member
+    LEARNER = 2  # replicates the log but does not vote
     VOTER = 3
-    GONE = 4  # for good
+    GONE = 4  # permanently removed
 
 
 class AuthorityOperation(IntEnum):
-    """What an AUTHORITY record does."""
+    """The operation that an AUTHORITY record performs."""
 
     ADD = 1
     END = 2
 
 
 class NameKind(IntEnum):
-    """The kind of thing that a name names."""
+    """The category of a registered name."""
 
     MODEL = 1
     METER = 2
@@ -215,7 +219,7 @@ class NameKind(IntEnum):
 
 
 class ReserveMode(IntEnum):
-    """How a hold is priced."""
+    """How a hold is priced: by a flat amount, a rate card or a quote."""
 
     FLAT = 0
     CARD = 1
@@ -223,7 +227,7 @@ class ReserveMode(IntEnum):
 
 
 class Overrun(IntEnum):
-    """What becomes of a charge above the maximum of a priced hold."""
+    """The policy for a capture that exceeds its hold's maximum."""
 
     REJECT = 1
     CAP = 2
@@ -231,14 +235,14 @@ class Overrun(IntEnum):
 
 
 class ClaimOperation(IntEnum):
-    """What a PAY_CLAIM record does."""
+    """The operation that a PAY_CLAIM record performs."""
 
     PAY = 1
     WAIVE = 2
 
 
 class CaptureSource(IntEnum):
-    """The source of the counts in a CAPTURE or METER."""
+    """How the usage behind a charge was measured."""
 
     PROVIDER_REPORTED = 1
     GATEWAY_COUNTED = 2
@@ -246,37 +250,37 @@ class CaptureSource(IntEnum):
 
     @property
     def is_estimate(self) -> bool:
-        """Whether the counts were estimated, and not reported by the model server."""
+        """Whether the usage was counted or estimated instead of reported by the provider."""
         return self is not CaptureSource.PROVIDER_REPORTED
 
 
 class LimitTarget(IntEnum):
-    """Whose spending a limit bounds."""
+    """The type of subject to which a spending limit applies."""
 
-    KEY = 1  # a SPEND key, and all that it delegated to; or what a METER key gives back
+    KEY = 1  # a SPEND key and its descendants, or the refunds of a METER key
     ACCOUNT = 2
-    PRINCIPAL = 3  # all its accounts of one unit
-    PAYEE = 4  # what one payee account keeps on hold of one payer account
+    PRINCIPAL = 3  # all of the principal's accounts in one unit
+    PAYEE = 4  # the amount on hold from one payer account for one payee account
 
 
 class LimitWindow(IntEnum):
-    """Over what a limit counts."""
+    """The period over which a spending limit is counted."""
 
     DAY = 1
     MONTH = 2
     TOTAL = 3  # since the limit was set
-    HELD = 4  # what is on hold now: of PAYEE alone
+    HELD = 4  # the amount currently on hold; PAYEE only
 
 
 class LimitOperation(IntEnum):
-    """What a LIMIT record does."""
+    """The operation that a LIMIT record performs."""
 
     SET = 1
     END = 2
 
 
 class CorrectionReason(IntEnum):
-    """Why something is given back, or asked back."""
+    """The reason given for a refund or dispute."""
 
     DUPLICATE = 1
     ERROR = 2
@@ -287,7 +291,7 @@ class CorrectionReason(IntEnum):
 
 
 class RelationOperation(IntEnum):
-    """What a RELATION record does."""
+    """The operation that a RELATION record performs."""
 
     STATE = 1
     END = 2
@@ -315,5 +319,5 @@ ADDABLE_SCOPES: Final = frozenset(
         Scope.OPERATE,
     }
 )
-# Keys of operators' principals, which operators add and revoke together.
+# Scopes of operator keys, which are added and revoked by a quorum of operators.
 OPERATORS_SCOPES: Final = frozenset({Scope.AUDIT, Scope.REGISTER, Scope.OPERATE})

@@ -1,4 +1,4 @@
-"""LIMIT: what a key, an account, a principal may spend, or a payee keep on hold.
+"""The record that sets or removes a spending limit.
 
 Source: format.md section 6.
 """
@@ -25,17 +25,17 @@ from tallystick_ledger.records.kinds import (
 
 @dataclass(frozen=True, slots=True)
 class Limit(Record):
-    """Bounds what is spent of a unit, or ends such a bound. Signed by OWNER, to narrow by SPEND.
+    """Sets or removes a spending limit. Signed by OWNER, or by SPEND to tighten one.
 
     Attributes:
-        target: What the limit is for.
-        window: The time over which it counts. HELD is for PAYEE, and PAYEE for HELD only.
-        subject: 32 bytes: the key; or the principal or account and 16 zero bytes; or the payer's
-            account and the payee's. See `of_key`, `of_one` and `of_pair`.
-        unit: The unit that it counts.
-        amount: The most in one window; 0 permits nothing. Also 0 with END.
-        zone: The zone of its days and months; zero for UTC and for other windows.
-        operation: SET replaces an earlier limit, END removes it.
+        target: The type of subject that is limited.
+        window: The period over which spending is counted. HELD and PAYEE require each other.
+        subject: 32 bytes: a key, a zero-padded principal or account id, or the payer's and payee's
+            account ids. See `of_key`, `of_one` and `of_pair`.
+        unit: The unit in which spending is counted.
+        amount: The maximum per window; 0 blocks all spending. Must be 0 for END.
+        zone: The time zone that defines days and months; zero for UTC and for other windows.
+        operation: SET creates or replaces the limit, and END removes it.
     """
 
     KIND = Kind.LIMIT
@@ -78,20 +78,20 @@ class Limit(Record):
         require(not of_payee or first != second, Code.BAD_FIELD, "one account pays itself")
 
     def case(self, _signing_key: PublicKey, /) -> str:
-        """See `Record.case`."""
+        """Returns the `SIGNERS` key, which depends on whether the target is a key."""
         return "of target KEY" if self.target is LimitTarget.KEY else "of other targets"
 
     @staticmethod
     def of_key(key: PublicKey) -> bytes:
-        """Returns the subject of a limit of a key."""
+        """Returns the `subject` for a limit on a key."""
         return key
 
     @staticmethod
     def of_one(owner: AccountId | PrincipalId) -> bytes:
-        """Returns the subject of a limit of an account or a principal."""
+        """Returns the `subject` for a limit on an account or principal."""
         return owner + NO_ID
 
     @staticmethod
     def of_pair(payer_account: AccountId, payee_account: AccountId) -> bytes:
-        """Returns the subject of a limit of what a payee keeps on hold of a payer."""
+        """Returns the `subject` for a limit on one payer account's holds for one payee."""
         return payer_account + payee_account

@@ -1,7 +1,7 @@
-"""LIST registers an immutable set of ids, so that another record can name all of them by one id.
+"""The record that creates an allowlist for grants.
 
-Which ids they are is not asked: a GRANT compares those of a list with principals or with names,
-and one that names nothing matches nothing. Source: format.md section 6.
+The ids are not validated. A GRANT compares them with principals or names, and an unknown id simply
+never matches. Source: format.md section 6.
 """
 
 from dataclasses import dataclass
@@ -25,10 +25,10 @@ from tallystick_ledger.records.kinds import Booking, Kind, Said, Scope, signed_b
 
 @dataclass(frozen=True, slots=True)
 class List(Record):
-    """Registers a set of ids; the record's derived id is the list's. Signed by OWNER.
+    """Creates an immutable set of ids for use in grants. Signed by OWNER.
 
     Attributes:
-        ids: 1 to 256 of 16 bytes, ascending, none of them zero.
+        ids: 1 to 256 non-zero 16-byte ids, in ascending order.
     """
 
     KIND = Kind.LIST
@@ -49,21 +49,19 @@ class List(Record):
 
     @property
     def record_count(self) -> int:
-        """The head and its CONTs."""
+        """The number of 128-byte records in the encoding, including CONT records."""
         return 1 + _conts(len(self.ids))
 
     @property
     def count(self) -> int:
-        """How many ids there are, 1 to 256."""
+        """The number of ids in the list, from 1 to 256."""
         return len(self.ids)
 
     def encode(self, nonce: bytes = b"") -> bytes:
-        """See `Record.encode`."""
         return cont.join(self, b"".join(self.ids), nonce)
 
     @classmethod
     def decode(cls, data: BytesLike) -> Self:
-        """See `Record.decode`."""
         head, content = cont.head_and_content(data)
         _, cont_count = check_kind_and_flags(cls, head)
         (count,) = cls.LAYOUT.unpack(head)

@@ -1,4 +1,4 @@
-"""MANDATE lets a payee meter against an account of the payer, up to caps; MANDATE_END ends that.
+"""Records that create and cancel mandates.
 
 Source: format.md section 6.
 """
@@ -19,15 +19,15 @@ _ANY: Final = CardId(NO_ID)
 
 @dataclass(frozen=True, slots=True)
 class Mandate(Record):
-    """Permits a payee to METER against an account, without the payer's signature for each charge.
+    """Authorizes a payee to charge an account without a signature for each charge.
 
     Attributes:
-        payer_account: The account that pays; its owner signs.
-        payee: The principal that may meter.
-        cap: Of all charges together, in the unit's smallest step.
-        cap_each: Of each charge; at most `cap`.
-        expires_at_ns: The time from which it permits nothing.
-        card: The only card that may price the charges; zero for any of the payee's.
+        payer_account: The account that pays. Its owner signs the mandate.
+        payee: The principal that may charge the account.
+        cap: The maximum total of all charges, in minor units.
+        cap_each: The maximum of each charge; at most `cap`.
+        expires_at_ns: The time at which the mandate expires.
+        card: The only rate card that may price the charges; zero for any of the payee's.
     """
 
     KIND = Kind.MANDATE
@@ -58,16 +58,14 @@ class Mandate(Record):
 
     @property
     def record_count(self) -> int:
-        """The head, and a CONT with the card, if there is one."""
+        """The number of 128-byte records in the encoding: 2 with a rate card, otherwise 1."""
         return 1 if self.card == _ANY else 2
 
     def encode(self, nonce: bytes = b"") -> bytes:
-        """See `Record.encode`."""
         return cont.join(self, b"" if self.card == _ANY else self.card, nonce)
 
     @classmethod
     def decode(cls, data: BytesLike) -> Self:
-        """See `Record.decode`."""
         head, flags, content = cont.read(cls, data, (0, 1))
         check_zero(content, ((limits.ID_BYTES, len(content)),))
         card = content[: limits.ID_BYTES] or _ANY
@@ -77,10 +75,10 @@ class Mandate(Record):
 
 @dataclass(frozen=True, slots=True)
 class MandateEnd(Record):
-    """Ends a mandate. Signed by the payer or by the payee.
+    """Cancels a mandate. Signed by the payer or the payee.
 
     Attributes:
-        mandate: By the id that its MANDATE derived.
+        mandate: The mandate's id.
     """
 
     KIND = Kind.MANDATE_END

@@ -1,6 +1,7 @@
-"""NODE, MEMBERS, QUORUM and AUTHORITY: who runs a ledger, and who decides about it.
+"""Records that change the cluster's nodes, operator quorum and TLS authorities.
 
-Operators say which nodes there are to be, and the leader takes the ledger there step by step.
+Operators declare the desired membership, and the leader moves the cluster there one change at a
+time.
 
 Sources: format.md section 6; semantics.md, "Nodes".
 """
@@ -53,19 +54,19 @@ from tallystick_ledger.records.kinds import (
 )
 from tallystick_ledger.signing.keys import SigningKey, prove_possession
 
-# Addresses, `host:port` in most cases: one for the other nodes, then those for clients.
+# Space-separated addresses, usually `host:port`: the peer address, then the client addresses.
 _ADDRESSES: Final = re.compile(r"[!-~]+( [!-~]+)+")
 _WITH_DETAILS: Final = frozenset({NodeOperation.INVITE, NodeOperation.CHANGE})
 
 
 @dataclass(frozen=True, slots=True)
 class NodeKeys(Packed):
-    """The keys by which others know a node.
+    """A node's TLS identity, ledger key and cosigner key.
 
     Attributes:
-        transport_identity: SHA-256 of its TLS certificate's DER SubjectPublicKeyInfo.
-        ledger_key: Signs system records.
-        cosigner_key: Cosigns checkpoints.
+        transport_identity: SHA-256 of the DER SubjectPublicKeyInfo of the node's TLS certificate.
+        ledger_key: The key that signs system records.
+        cosigner_key: The key that cosigns checkpoints.
     """
 
     LAYOUT = Layout(
@@ -80,30 +81,29 @@ class NodeKeys(Packed):
     cosigner_key: PublicKey
 
     def __post_init__(self) -> None:
-        """Raises FieldError for a value of another length."""
         for name in self.LAYOUT.fields:
             require_length(name, getattr(self, name), limits.KEY_BYTES)
 
 
 def encode_addresses(addresses: str) -> bytes:
-    """Returns the bytes of a node's addresses."""
+    """Encodes a node's addresses as a zero-padded field."""
     return addresses.encode().ljust(limits.ADDRESSES_BYTES, b"\0")
 
 
 def decode_addresses(data: bytes) -> str:
-    """Reads these bytes; what are no addresses stays recognisable as none."""
+    """Decodes the address field without validating it."""
     return data.rstrip(b"\0").decode("latin-1")
 
 
 @dataclass(frozen=True, slots=True)
 class NodeDetails(Packed):
-    """What operators have to know of a node; it fills 5 CONTs.
+    """A node's keys, their proofs of possession and its addresses, in 5 CONT records.
 
     Attributes:
-        keys: Its keys.
-        ledger_possession: Proof by the ledger key for the node's principal.
-        cosigner_possession: The same by the cosigner key.
-        addresses: That for other nodes, then one or more for clients, with one space between.
+        keys: The node's keys.
+        ledger_possession: The ledger key's proof of possession for the node's principal.
+        cosigner_possession: The cosigner key's proof of possession for the node's principal.
+        addresses: The peer address, then one or more client addresses, separated by spaces.
     """
 
     LAYOUT = Layout(
@@ -120,7 +120,6 @@ class NodeDetails(Packed):
     addresses: str
 
     def __post_init__(self) -> None:
-        """Raises RecordError (BAD_FIELD) for addresses that are none."""
         require_length("possession", self.ledger_possession, limits.SIGNATURE_BYTES)
         require_length("possession", self.cosigner_possession, limits.SIGNATURE_BYTES)
         is_text = _ADDRESSES.fullmatch(self.addresses) is not None
@@ -136,14 +135,10 @@ class NodeDetails(Packed):
         signing_keys: tuple[SigningKey, SigningKey],
         addresses: str,
     ) -> Self:
-        """Makes what a node shows to operators who are to invite it, or to change its keys.
+        """Creates a node's details, signing a proof of possession with each of its keys.
 
-        Args:
-            ledger_id: Of the ledger.
-            raft_id: The node's id; the proofs are good for no other.
-            transport_identity: See `NodeKeys`.
-            signing_keys: Its ledger key and its cosigner key.
-            addresses: See the class.
+        Operators need these details to invite the node or change its keys. The proofs are valid
+        only for `raft_id`. `signing_keys` holds the ledger key and the cosigner key.
         """
         principal = node_principal(ledger_id, raft_id)
         ledger_key, cosigner_key = signing_keys
@@ -157,14 +152,13 @@ class NodeDetails(Packed):
 
 @dataclass(frozen=True, slots=True)
 class Node(Record):
-    """Says which nodes the ledger is to have. Signed by OPERATE, as an order.
+    """Invites, updates, promotes or removes a node. Signed by OPERATE, as a proposal.
 
     Attributes:
-        operation: INVITE a node, CHANGE keys and addresses of one, PROMOTE one, so that it may
-            vote, or REMOVE one.
-        role: INVITE only: LEARNER, or VOTER for a node that is to vote once it has caught up.
-        raft_id: 1 to 65,535. A new node gets one that no other ever had.
-        details: INVITE and CHANGE only, in CONTs.
+        operation: INVITE a node, CHANGE its keys and addresses, PROMOTE it to voter, or REMOVE it.
+        role: INVITE only: LEARNER, or VOTER to promote the node once it has caught up.
+        raft_id: The node's id, from 1 to 65,535. A new node needs an id that was never used.
+        details: INVITE and CHANGE only: the keys and addresses, stored in CONT records.
     """
 
     KIND = Kind.NODE
@@ -187,7 +181,6 @@ class Node(Record):
     details: NodeDetails | None = None
 
     def __post_init__(self) -> None:
-        """Checks the values; raises what `Record.decode` lists."""
         require_uint("Raft id", self.raft_id, limits.MAX_RAFT_ID)
         require(self.raft_id > 0, Code.BAD_FIELD, "Raft ids count from 1")
         roles = {NodeRole.LEARNER, NodeRole.VOTER}
@@ -198,16 +191,14 @@ class Node(Record):
 
     @property
     def record_count(self) -> int:
-        """The head and its CONTs."""
+        """The number of 128-byte records in the encoding, including CONT records."""
         return 1 + _conts(self.operation)
 
     def encode(self, nonce: bytes = b"") -> bytes:
-        """See `Record.encode`."""
         return cont.join(self, b"" if self.details is None else self.details.encode(), nonce)
 
     @classmethod
     def decode(cls, data: BytesLike) -> Self:
-        """See `Record.decode`."""
         head, content = cont.head_and_content(data)
         _, cont_count = check_kind_and_flags(cls, head)
         number, role, raft_id = cls.LAYOUT.unpack(head)
@@ -225,16 +216,16 @@ def _conts(operation: NodeOperation) -> int:
 
 @dataclass(frozen=True, slots=True)
 class Members(Record):
-    """Takes the ledger from one configuration to the next, which differs by one node.
+    """Commits a Raft membership change that affects exactly one node.
 
-    Signed by the leader's ledger key, and alone in its block.
+    Signed by the leader's ledger key. It must be the only record in its block.
 
     Attributes:
-        role: LEARNER, VOTER or GONE: what the node is from now on.
-        raft_id: The node.
-        number: Of the new configuration: that of the present one plus 1.
-        keys: The node's from now on, as operators wish. So a receipt of this record says whose
-            signatures count.
+        role: The node's new role: LEARNER, VOTER or GONE.
+        raft_id: The node's id.
+        number: The new configuration number: the current one plus 1.
+        keys: The node's keys from now on, as set by the operators. A receipt for this record
+            therefore proves whose signatures count.
     """
 
     KIND = Kind.MEMBERS
@@ -255,7 +246,6 @@ class Members(Record):
     keys: NodeKeys
 
     def __post_init__(self) -> None:
-        """Checks the values; raises what `Record.decode` lists."""
         require_uint("Raft id", self.raft_id, limits.MAX_RAFT_ID)
         require_uint("number", self.number, limits.MAX_U32)
         require(self.role is not NodeRole.INVITED, Code.BAD_FIELD, "NODE invites")
@@ -263,10 +253,10 @@ class Members(Record):
 
 @dataclass(frozen=True, slots=True)
 class Quorum(Record):
-    """Changes how many operators have to sign an order. Signed by OPERATE, as an order.
+    """Sets how many operators must approve a proposal. Signed by OPERATE, as a proposal.
 
     Attributes:
-        quorum: 1 to 16, and at most as many as there are operators.
+        quorum: From 1 to 16, and at most the number of operators.
     """
 
     KIND = Kind.QUORUM
@@ -279,7 +269,6 @@ class Quorum(Record):
     quorum: int
 
     def __post_init__(self) -> None:
-        """Checks the values; raises what `Record.decode` lists."""
         require_uint("quorum", self.quorum, limits.MAX_U16)
         fits = 1 <= self.quorum <= limits.MAX_OPERATORS
         require(fits, Code.BAD_FIELD, f"a quorum of {self.quorum}")
@@ -287,11 +276,11 @@ class Quorum(Record):
 
 @dataclass(frozen=True, slots=True)
 class Authority(Record):
-    """Names a TLS authority whose certificates clients trust, or ends one. An order, by OPERATE.
+    """Adds or removes a trusted TLS authority. Signed by OPERATE, as a proposal.
 
     Attributes:
-        operation: ADD an authority beside those there are, or END one.
-        certificate_hash: SHA-256 of its own certificate, DER.
+        operation: ADD a certificate authority for clients to trust, or END to remove one.
+        certificate_hash: SHA-256 of the authority's DER certificate.
     """
 
     KIND = Kind.AUTHORITY
@@ -305,5 +294,4 @@ class Authority(Record):
     certificate_hash: bytes
 
     def __post_init__(self) -> None:
-        """Checks the values; raises what `Record.decode` lists."""
         require_length("certificate hash", self.certificate_hash, limits.HASH_BYTES)

@@ -1,4 +1,4 @@
-"""METER prices a usage by a published card and pays for it, in one step and without a hold.
+"""The record that prices and pays for usage in one step.
 
 Source: format.md section 6.
 """
@@ -40,24 +40,23 @@ MAX_METER_CONTS: Final = -(-_MAX_BYTES // limits.CONT_PAYLOAD_BYTES)
 
 @dataclass(frozen=True, slots=True)
 class Meter(Record):
-    """Pays what a usage costs. Signed by the payer, or by the payee under a mandate.
+    """Prices and pays for usage. Signed by the payer, or by the payee under a mandate.
 
     Attributes:
-        payer_account: The account that pays; its owner signs, or has signed a mandate.
-        payee_account: The account that is paid, of the card's owner.
-        amount: What the usage costs by the card, in the unit's smallest step; the ledger computes
-            it again and refuses any other.
-        card: A published card in force, or the quote that prices it.
-        model: A NAME that the card has lines for.
-        usage: What was served, and how much of each meter.
-        source: The source of the counts.
-        reference: The caller's own number, free; not 0 with `unique`.
-        unique: Refuse it if the reference was used within the ledger's window.
-        occurred_at_ns: The time of the usage; 0 for unknown.
-        end_user: A salted tag of the end user; zero for none.
-        mandate: The mandate by which the payee signs; zero if the payer signs.
-        by_quote: Whether a quote prices it.
-        quote: That quote, the first time that it is redeemed.
+        payer_account: The account that pays. Its owner signs the record or a mandate.
+        payee_account: The account that is paid. It must belong to the rate card's owner.
+        amount: The price in minor units. The ledger recomputes it and rejects a mismatch.
+        card: The id of a rate card in effect, or of the quote that prices the usage.
+        model: The name id of a model on the rate card.
+        usage: The tier, region and quantity of each meter.
+        source: How the usage was measured.
+        reference: A caller-defined number. Must be non-zero if `unique` is set.
+        unique: Whether `reference` is an idempotency key.
+        occurred_at_ns: The time of the usage; 0 if unknown.
+        end_user: A salted tag that identifies the end user; zero for none.
+        mandate: The mandate under which the payee signs; zero if the payer signs.
+        by_quote: Whether `card` is the id of a quote.
+        quote: The full signed quote, required on its first use.
     """
 
     KIND = Kind.METER
@@ -97,12 +96,12 @@ class Meter(Record):
         require_payment(self.amount, self.payer_account, self.payee_account)
 
     def case(self, _signing_key: PublicKey, /) -> str:
-        """See `Record.case`."""
+        """Returns the `SIGNERS` key, which depends on whether a mandate is used."""
         return side_of(is_mandated=self.mandate != NO_ID)
 
     @property
     def record_count(self) -> int:
-        """The head, and the CONTs of terms, usage and quote."""
+        """The number of 128-byte records in the encoding, including CONT records."""
         return 1 + self._usage_conts + (0 if self.quote is None else self.quote.cont_count)
 
     @property
@@ -110,7 +109,6 @@ class Meter(Record):
         return cont.cont_count(_TERMS.size + ServedUsage.size_of(len(self.usage.lines)))
 
     def encode(self, nonce: bytes = b"") -> bytes:
-        """See `Record.encode`."""
         content = _TERMS.write(self) + self.usage.encode()
         if self.quote is not None:
             content = content.ljust(self._usage_conts * limits.CONT_PAYLOAD_BYTES, b"\0")
@@ -119,7 +117,6 @@ class Meter(Record):
 
     @classmethod
     def decode(cls, data: BytesLike) -> Self:
-        """See `Record.decode`."""
         priced_by = int.from_bytes(data[cls.LAYOUT.slice_of("by_quote")], "little")
         by_quote = priced_by == 1
         most = MAX_METER_CONTS + (MAX_QUOTE_CONTS if by_quote else 0)
@@ -134,10 +131,10 @@ class Meter(Record):
 
     @classmethod
     def of_head(cls, head: BytesLike) -> Self:
-        """Reads the head alone: card, model and mandate are zero, the usage is empty.
+        """Decodes only the head, leaving the card, model, mandate and usage empty.
 
         Raises:
-            RecordError: As `decode`, of what stands in the head.
+            RecordError: A field of the head is invalid.
         """
         _, flags, _ = HEAD.unpack_from(head)
         return cls._of(head, flags, usage=ServedUsage(), **_TERMS.read(bytes(_TERMS.size)))

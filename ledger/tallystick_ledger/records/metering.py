@@ -1,7 +1,7 @@
-"""Records of metering: RESERVE pins money, EXTEND adds to it, CAPTURE bills it, RELEASE frees it.
+"""Records that reserve, extend, capture and release holds.
 
-A hold is FLAT, or priced by a card: its RESERVE then has `terms` in CONTs, its CAPTUREs `usage`.
-A FLAT hold can have a `destination`, which stands where the others have the hash over their CONTs.
+A hold is either FLAT or priced. A priced hold's RESERVE carries `terms` in CONT records, and its
+CAPTUREs carry `usage`. A FLAT hold may have a `destination`, stored in place of the CONT hash.
 
 Source: format.md section 6.
 """
@@ -48,21 +48,21 @@ _CONT_HASH: Final = slice(*CONT_HASH_RANGE)
 
 @dataclass(frozen=True, slots=True)
 class Reserve(Record):
-    """Pins up to `maximum` of the payer's money for the payee, until the expiry.
+    """Creates a hold, which reserves funds for a payee until it expires.
 
-    The payer signs it, or the payee under a mandate, which its terms name.
+    Signed by the payer, or by the payee under a mandate named in the terms.
 
     Attributes:
-        payer_account: The account that pays; its owner signs, or has signed a mandate.
-        payee_account: The account that is paid; its owner captures.
-        maximum: 1 to 2**128 - 1, in the unit's smallest step.
-        expires_at_ns: The time at which the rest returns by itself.
-        reference: The caller's own number, free; not 0 with `unique`.
-        unique: Refuse it if the reference was used within the ledger's window.
-        terms: What it is priced by; None for FLAT, where the payee names amounts.
-        quote: The quote that the terms name, the first time that it is redeemed.
-        destination: Of a FLAT hold: whom the payee is to pay on another ledger; zero for nobody.
-            Since version 3 of the rules. With CONTs, their hash stands here.
+        payer_account: The account that pays. Its owner signs the record or a mandate.
+        payee_account: The account that is paid. Its owner captures the hold.
+        maximum: The amount to reserve in minor units, from 1 to 2**128 - 1.
+        expires_at_ns: The time at which uncaptured funds are released automatically.
+        reference: A caller-defined number. Must be non-zero if `unique` is set.
+        unique: Whether `reference` is an idempotency key.
+        terms: The pricing terms; None for a FLAT hold, whose payee chooses the amounts.
+        quote: The full signed quote named in the terms, required on its first use.
+        destination: FLAT holds only: the recipient on another ledger; zero for none. Since rules
+            version 3. With CONT records, these bytes hold their hash.
     """
 
     KIND = Kind.RESERVE
@@ -99,34 +99,33 @@ class Reserve(Record):
 
     @property
     def flags(self) -> Flags:
-        """As in the head."""
+        """The flags to write in the record's head."""
         unique = Flags.UNIQUE if self.unique else Flags.NONE
         return unique | (Flags.MANDATED if self.is_mandated else Flags.NONE)
 
     @property
     def is_mandated(self) -> bool:
-        """Whether the payee signs."""
+        """Whether the payee creates the hold under a mandate."""
         return self.terms is not None and self.terms.mandate != NO_ID
 
     def case(self, _signing_key: PublicKey, /) -> str:
-        """See `Record.case`."""
+        """Returns the `SIGNERS` key, which depends on whether a mandate is used."""
         return side_of(is_mandated=self.is_mandated)
 
     @property
     def mode(self) -> ReserveMode:
-        """How it is priced."""
+        """How the hold is priced: by a flat amount, a rate card or a quote."""
         if self.terms is None:
             return ReserveMode.FLAT
         return ReserveMode.CARD if self.terms.quote == NO_ID else ReserveMode.QUOTE
 
     @property
     def record_count(self) -> int:
-        """The head, and the CONTs of its terms and quote."""
+        """The number of 128-byte records in the encoding, including CONT records."""
         quote = 0 if self.quote is None else self.quote.cont_count
         return 1 if self.terms is None else 1 + TERMS_CONTS + quote
 
     def encode(self, nonce: bytes = b"") -> bytes:
-        """See `Record.encode`."""
         content = b"" if self.terms is None else self.terms.encode()
         if self.quote is not None:
             content = content.ljust(TERMS_CONTS * limits.CONT_PAYLOAD_BYTES, b"\0")
@@ -135,7 +134,6 @@ class Reserve(Record):
 
     @classmethod
     def decode(cls, data: BytesLike) -> Self:
-        """See `Record.decode`."""
         mode, head, flags, content = _read_reserve(data)
         is_quote = enum_field(ReserveMode, mode) is ReserveMode.QUOTE
         is_mandated = bool(flags & Flags.MANDATED)
@@ -152,15 +150,15 @@ class Reserve(Record):
 
 @dataclass(frozen=True, slots=True)
 class Extend(Record):
-    """Raises a hold's maximum, extends its expiry, or both.
+    """Increases a hold's maximum, postpones its expiry, or both.
 
-    The payer signs it, or the payee if the hold was made under a mandate.
+    Signed by the payer, or by the payee if the hold was created under a mandate.
 
     Attributes:
-        hold: The hold, by the id that its RESERVE derived.
-        additional: What the maximum grows by, in the unit's smallest step; may be 0.
-        expires_at_ns: The new expiry; 0 leaves it as it is.
-        is_mandated: Whether the payee signs.
+        hold: The hold's id.
+        additional: The amount to add to the maximum, in minor units; may be 0.
+        expires_at_ns: The new expiry; 0 leaves it unchanged.
+        is_mandated: Whether the payee signs under a mandate.
     """
 
     KIND = Kind.EXTEND
@@ -185,29 +183,29 @@ class Extend(Record):
 
     @property
     def flags(self) -> Flags:
-        """As in the head."""
+        """The flags to write in the record's head."""
         return Flags.MANDATED if self.is_mandated else Flags.NONE
 
     def case(self, _signing_key: PublicKey, /) -> str:
-        """See `Record.case`."""
+        """Returns the `SIGNERS` key, which depends on whether a mandate is used."""
         return side_of(is_mandated=self.is_mandated)
 
 
 @dataclass(frozen=True, slots=True)
 class Capture(Record):
-    """Bills a hold up to `amount` in all. Signed by the payee.
+    """Charges a hold up to a cumulative total of `amount`. Signed by the payee.
 
     Attributes:
-        hold: The hold, by the id that its RESERVE derived.
-        amount: Cumulative: what the hold pays so far, earlier captures included.
-        source: The source of the counts.
-        final: Ends the hold and frees its rest; alone may have amount 0.
-        occurred_at_ns: The time of the usage; 0 for unknown.
-        usage: What the amount is for, so far in all; None for a FLAT hold.
-        destination: That of the hold, if paid; else zero. It needs FINAL. Since version 3 of the
-            rules. With CONTs, their hash stands here.
-        delivered: With a destination: the sequence number of the TRANSFER that paid it on the other
-            ledger, not 0. Otherwise 0.
+        hold: The hold's id.
+        amount: The running total, including earlier captures.
+        source: How the usage was measured.
+        final: Whether to close the hold and release the remainder. Required if `amount` is 0.
+        occurred_at_ns: The time of the usage; 0 if unknown.
+        usage: The cumulative usage being charged; None for a FLAT hold.
+        destination: The hold's destination if it was paid, otherwise zero. Requires FINAL. Since
+            rules version 3. With CONT records, these bytes hold their hash.
+        delivered: The sequence number of the TRANSFER that paid the destination on the other
+            ledger; 0 if and only if there is no destination.
     """
 
     KIND = Kind.CAPTURE
@@ -245,21 +243,19 @@ class Capture(Record):
 
     @property
     def record_count(self) -> int:
-        """The head, and the CONTs of its usage."""
+        """The number of 128-byte records in the encoding, including CONT records."""
         return 1 if self.usage is None else 1 + self.usage.cont_count
 
     @property
     def flags(self) -> Flags:
-        """As in the head."""
+        """The flags to write in the record's head."""
         return Flags.FINAL if self.final else Flags.NONE
 
     def encode(self, nonce: bytes = b"") -> bytes:
-        """See `Record.encode`."""
         return cont.join(self, b"" if self.usage is None else self.usage.encode(), nonce)
 
     @classmethod
     def decode(cls, data: BytesLike) -> Self:
-        """See `Record.decode`."""
         head, flags, content = _read_capture(data)
         usage = ServedUsage.decode(content) if content else None
         head = _without_hash(head) if content else head
@@ -268,11 +264,11 @@ class Capture(Record):
 
 @dataclass(frozen=True, slots=True)
 class Release(Record):
-    """Ends a hold and frees its rest. Signed by the payee.
+    """Closes a hold and releases its uncaptured funds. Signed by the payee.
 
     Attributes:
-        hold: The hold, by the id that its RESERVE derived.
-        reason: Any number; 0 for none. `ReturnReason` names some. Since version 3 of the rules.
+        hold: The hold's id.
+        reason: Any number, such as a `ReturnReason`; 0 for none. Since rules version 3.
     """
 
     KIND = Kind.RELEASE
@@ -286,14 +282,18 @@ class Release(Record):
     reason: int = 0
 
     def __post_init__(self) -> None:
-        """Takes a `ReturnReason` as its number."""
+        """Converts an enum `reason` to a plain integer, then validates the fields."""
         if isinstance(self.reason, IntEnum):
             object.__setattr__(self, "reason", int(self.reason))
         Record.__post_init__(self)
 
 
 def needs_crossing(data: BytesLike) -> bool:
-    """Whether a head has a destination, `delivered` or a reason: bytes that were reserved once."""
+    """Returns whether an encoded record uses any cross-ledger payment field.
+
+    These are the destination, `delivered` and the release reason, which were reserved bytes before
+    rules version 3.
+    """
     kind, _, cont_count = HEAD.unpack_from(data)
     if kind == Kind.RELEASE:
         return any(data[Release.LAYOUT.slice_of("reason")])
@@ -303,10 +303,10 @@ def needs_crossing(data: BytesLike) -> bool:
 
 
 def refuse_crossing(data: BytesLike) -> NoReturn:
-    """Refuses a record that `needs_crossing`, as rules do for which those bytes are reserved.
+    """Raises the error that a cross-ledger record gets under older rules versions.
 
     Raises:
-        RecordError: UNKNOWN_FLAGS, CONT_NOT_ALLOWED, or else RESERVED_NONZERO.
+        RecordError: UNKNOWN_FLAGS, CONT_NOT_ALLOWED, or otherwise RESERVED_NONZERO.
     """
     kind, _, _ = HEAD.unpack_from(data)
     if kind == Kind.RESERVE:
@@ -319,7 +319,7 @@ def refuse_crossing(data: BytesLike) -> NoReturn:
 
 
 def _read_reserve(data: BytesLike) -> tuple[int, BytesLike, int, bytes]:
-    """Returns the mode, which says how many CONTs may follow, and what `cont.read` returns."""
+    """Validates a RESERVE's structure and returns its mode, head, flags and payload."""
     mode = int.from_bytes(data[Reserve.LAYOUT.slice_of("mode")], "little")
     fewest = TERMS_CONTS if mode in (ReserveMode.CARD, ReserveMode.QUOTE) else 0
     most = fewest + (MAX_QUOTE_CONTS if mode == ReserveMode.QUOTE else 0)
@@ -337,18 +337,14 @@ def _check_destination(destination: object, *, is_flat: bool) -> None:
 
 
 def _without_hash(head: BytesLike) -> bytearray:
-    """The head of a record with CONTs, whose hash is no destination."""
+    """Returns a head with its CONT hash zeroed, so that it is not read as a destination."""
     bare = bytearray(head)
     bare[_CONT_HASH] = _NO_CONT_HASH
     return bare
 
 
 def without_conts(head: BytesLike) -> bytes:
-    """Returns the head of a RESERVE or CAPTURE that has CONTs as if it were FLAT.
-
-    Args:
-        head: 128 bytes.
-    """
+    """Rewrites a head so that it decodes as a record without CONT records."""
     flat = _without_hash(head)
     flat[4:6] = bytes(2)
     if int.from_bytes(flat[:2], "little") == Kind.RESERVE:

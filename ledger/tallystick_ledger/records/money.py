@@ -1,7 +1,7 @@
-"""Records that move money at once: ISSUE, BURN (from and to a unit's issuance account), TRANSFER.
+"""Records that issue, burn and transfer money.
 
-All have one layout: two 16-byte ids, amount, reference. A TRANSFER with CONTs is an exchange.
-Source: format.md section 6.
+All three share one layout: two 16-byte ids, an amount and a reference. A TRANSFER with CONT records
+is an exchange. Source: format.md section 6.
 """
 
 from dataclasses import dataclass
@@ -18,14 +18,14 @@ from tallystick_ledger.records.kinds import Booking, Flags, Kind, Said, Scope, s
 
 @dataclass(frozen=True, slots=True)
 class Issue(Record):
-    """Issues new money of a unit. Signed by its issuer.
+    """Creates money in a unit and credits it to an account. Signed by the issuer.
 
     Attributes:
         unit: The unit, whose issuance account is debited.
-        credit_account: The account that gets it.
-        amount: 1 to 2**128 - 1, in the unit's smallest step.
-        reference: The caller's own number, free; not 0 with `unique`.
-        unique: Refuse it if the reference was used within the ledger's window.
+        credit_account: The account that receives the money.
+        amount: The amount in minor units, from 1 to 2**128 - 1.
+        reference: A caller-defined number. Must be non-zero if `unique` is set.
+        unique: Whether `reference` is an idempotency key.
     """
 
     KIND = Kind.ISSUE
@@ -51,14 +51,14 @@ class Issue(Record):
 
 @dataclass(frozen=True, slots=True)
 class Burn(Record):
-    """Destroys money of a unit that its issuer owns. Signed by the issuer.
+    """Destroys money that the unit's issuer owns. Signed by the issuer.
 
     Attributes:
         unit: The unit, whose issuance account is credited.
-        debit_account: The issuer's account that loses it.
-        amount: 1 to 2**128 - 1, in the unit's smallest step.
-        reference: The caller's own number, free; not 0 with `unique`.
-        unique: Refuse it if the reference was used within the ledger's window.
+        debit_account: The issuer's account to debit.
+        amount: The amount in minor units, from 1 to 2**128 - 1.
+        reference: A caller-defined number. Must be non-zero if `unique` is set.
+        unique: Whether `reference` is an idempotency key.
     """
 
     KIND = Kind.BURN
@@ -82,16 +82,15 @@ class Burn(Record):
 
 @dataclass(frozen=True, slots=True)
 class Transfer(Record):
-    """Moves money between two accounts of one unit. Signed by the owner of the first.
+    """Moves money between two accounts in the same unit. Signed by the payer.
 
     Attributes:
         debit_account: The account that pays.
-        credit_account: The account that gets it.
-        amount: 1 to 2**128 - 1, in the unit's smallest step.
-        reference: The caller's own number, free; not 0 with `unique`.
-        unique: Refuse it if the reference was used within the ledger's window.
-        exchange: What the owner of the second account pays for it, in another unit; None for
-            nothing.
+        credit_account: The account that is paid.
+        amount: The amount in minor units, from 1 to 2**128 - 1.
+        reference: A caller-defined number. Must be non-zero if `unique` is set.
+        unique: Whether `reference` is an idempotency key.
+        exchange: The payment that the payee makes in return, in another unit, or None.
     """
 
     KIND = Kind.TRANSFER
@@ -122,15 +121,13 @@ class Transfer(Record):
 
     @property
     def record_count(self) -> int:
-        """The head, and the CONTs of an exchange."""
+        """The number of 128-byte records in the encoding, including CONT records."""
         return 1 if self.exchange is None else 1 + EXCHANGE_CONTS
 
     def encode(self, nonce: bytes = b"") -> bytes:
-        """See `Record.encode`."""
         return cont.join(self, b"" if self.exchange is None else self.exchange.encode(), nonce)
 
     @classmethod
     def decode(cls, data: BytesLike) -> Self:
-        """See `Record.decode`."""
         head, flags, content = cont.read(cls, data, (0, EXCHANGE_CONTS))
         return cls._of(head, flags, exchange=Exchange.decode(content) if content else None)

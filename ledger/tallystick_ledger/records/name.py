@@ -1,7 +1,7 @@
-"""NAME: text that others refer to by its id, such as a model's or a region's.
+"""The record that registers a name.
 
-Up to 64 bytes of UTF-8 stand in the head, the rest in CONT records.
-Source: format.md section 6; the order of checks is that of semantics.md, NAME.
+Other records refer to a name by its id. The first 64 bytes of UTF-8 are stored in the head and the
+rest in CONT records. Source: format.md section 6; semantics.md, NAME, for the order of checks.
 """
 
 from dataclasses import dataclass
@@ -28,10 +28,10 @@ _DELETE: Final = 0x7F
 
 @dataclass(frozen=True, slots=True)
 class Name(Record):
-    """Registers a name. Signed by an OWNER key; the record's derived id is the name's id.
+    """Registers a name, such as a model's or a region's. Signed by OWNER.
 
     Attributes:
-        name_kind: The kind of thing that it names.
+        name_kind: The category of the name.
         text: 1 to 256 bytes of UTF-8, without control characters.
     """
 
@@ -49,38 +49,35 @@ class Name(Record):
     text: str
 
     def __post_init__(self) -> None:
-        """Checks the values; raises what `Record.decode` lists."""
         if not isinstance(self.text, str):
             raise FieldError(f"text must be str, not {type(self.text).__name__}")
         _check_text(self.text.encode("utf-8", "surrogatepass"))
 
     @property
     def cont_count(self) -> int:
-        """CONTs behind the head."""
+        """The number of CONT records needed for the text that does not fit in the head."""
         return _cont_count(len(self.text.encode()))
 
     @property
     def record_count(self) -> int:
-        """The head and its CONTs."""
+        """The number of 128-byte records in the encoding, including CONT records."""
         return 1 + self.cont_count
 
     @property
     def length(self) -> int:
-        """Bytes of the text, 1 to 256."""
+        """The length of the text in UTF-8 bytes, from 1 to 256."""
         return len(self.text.encode())
 
     @property
     def head_text(self) -> bytes:
-        """The first bytes of the text; the others stand in CONTs."""
+        """The first 64 bytes of the text, which are stored in the head."""
         return self.text.encode()[: limits.NAME_HEAD_TEXT_BYTES]
 
     def encode(self, nonce: bytes = b"") -> bytes:
-        """See `Record.encode`."""
         return cont.join(self, self.text.encode()[limits.NAME_HEAD_TEXT_BYTES :], nonce)
 
     @classmethod
     def decode(cls, data: BytesLike) -> Self:
-        """See `Record.decode`."""
         head, content = cont.head_and_content(data)
         _, cont_count = check_kind_and_flags(cls, head)
         check_zero(head, cls.LAYOUT.reserved_with_conts if cont_count else cls.LAYOUT.reserved)
@@ -104,7 +101,7 @@ def _cont_count(length: int) -> int:
 
 
 def _check_text(raw: bytes) -> str:
-    """Returns the text; raises RecordError (BAD_FIELD) unless it is what a name may be."""
+    """Decodes a name, checking its length and that it has no control characters."""
     require(
         1 <= len(raw) <= limits.MAX_NAME_BYTES, Code.BAD_FIELD, f"length {len(raw)} of the text"
     )

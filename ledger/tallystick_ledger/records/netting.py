@@ -1,4 +1,4 @@
-"""Records of netting: JOIN says how far a member may owe; the operator closes, settles or fails.
+"""Records for netting the debts in a deferred unit.
 
 Source: format.md section 6.
 """
@@ -20,12 +20,12 @@ def _require_window(window: int) -> None:
 
 @dataclass(frozen=True, slots=True)
 class Join(Record):
-    """Makes an account a member of its deferred unit, or changes its terms. Signed by its owner.
+    """Enrolls an account in netting, or changes its terms. Signed by its owner.
 
     Attributes:
-        account: In the deferred unit.
-        settlement_account: Of the same owner, in the settlement unit: it pays and is paid.
-        maximum_debit: How far the account may go below zero, at most 2**80.
+        account: The member's account in the deferred unit.
+        settlement_account: The same owner's account in the settlement unit, for net payments.
+        maximum_debit: How far below zero the account may go; at most 2**80.
     """
 
     KIND = Kind.JOIN
@@ -49,11 +49,11 @@ class Join(Record):
 
 @dataclass(frozen=True, slots=True)
 class WindowClose(Record):
-    """Closes a window: later payments belong to the next one. Signed by the unit's issuer.
+    """Closes a netting window and opens the next. Signed by the unit's issuer.
 
     Attributes:
-        unit: A deferred unit.
-        window: Number of its open window, from 1.
+        unit: The deferred unit.
+        window: The number of the open window, starting at 1.
     """
 
     KIND = Kind.WINDOW_CLOSE
@@ -72,12 +72,12 @@ class WindowClose(Record):
 
 @dataclass(frozen=True, slots=True)
 class Settle(Record):
-    """Pays all net positions of a closed window at once. Signed by the unit's issuer.
+    """Atomically pays all net positions of a closed window. Signed by the unit's issuer.
 
     Attributes:
-        unit: A deferred unit.
-        window: Number of its closed window.
-        positions_hash: Over the net positions that it expects (`netting.positions_hash`).
+        unit: The deferred unit.
+        window: The number of the closed window.
+        positions_hash: The hash of the expected net positions (`netting.positions_hash`).
     """
 
     KIND = Kind.SETTLE
@@ -97,11 +97,11 @@ class Settle(Record):
 
 @dataclass(frozen=True, slots=True)
 class Fail(Record):
-    """Takes a member that cannot settle out of a closed window. Signed by the unit's issuer.
+    """Excludes a defaulting member from a closed window. Signed by the unit's issuer.
 
     Attributes:
-        unit: A deferred unit.
-        window: Number of its closed window.
+        unit: The deferred unit.
+        window: The number of the closed window.
         account: The member's account in the deferred unit.
     """
 

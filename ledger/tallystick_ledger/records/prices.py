@@ -1,7 +1,7 @@
-"""Records of prices: CARD drafts a card, PRICE adds its lines, CARD_PUBLISH makes it binding.
+"""Records that draft, fill and publish rate cards.
 
-A card is published whole or not at all: CARD commits to how many lines it has and to their tree
-hash, and names the meters whose sum is a request's *length*. Source: format.md section 6.
+A rate card is published whole or not at all: CARD commits to the number of lines and their Merkle
+root. It also names the meters whose sum is a request's *length*. Source: format.md section 6.
 """
 
 import struct
@@ -36,20 +36,20 @@ from tallystick_ledger.records.terms import check_names
 
 # tier; region; same_as; start, end, weekdays
 _PRICE_CONT: Final = struct.Struct("<16s16s16sHHB51x")
-_PRICE_FIXED_BYTES: Final = 80  # of the head: all but cont_hash and nonce
+_PRICE_FIXED_BYTES: Final = 80  # the head without its cont_hash and nonce
 
 
 @dataclass(frozen=True, slots=True)
 class Card(Record):
-    """Drafts a card; the record's derived id is the card's. Signed by OWNER or PRICE.
+    """Creates a draft rate card. Signed by OWNER or PRICE.
 
     Attributes:
-        unit: The unit of its prices.
-        effective_from_ns: The time from which RESERVE may name it.
-        line_count: How many PRICE records follow, 1 to 4,096.
-        lines_root: Tree hash over these lines, in order (`Price.leaf_hash`).
-        length_meters: Meters whose sum is a request's length, at most 16, ascending.
-        supersedes: A card of the same owner and unit that ends when this one begins; zero: none.
+        unit: The unit of the card's prices.
+        effective_from_ns: The time from which a RESERVE may use the card.
+        line_count: The number of PRICE records that will follow, from 1 to 4,096.
+        lines_root: The Merkle root of those lines, in order (`Price.leaf_hash`).
+        length_meters: Up to 16 meters, in ascending order, whose sum is a request's length.
+        supersedes: A card with the same owner and unit that this one replaces; zero for none.
     """
 
     KIND = Kind.CARD
@@ -81,21 +81,19 @@ class Card(Record):
 
     @property
     def record_count(self) -> int:
-        """The head and its CONTs."""
+        """The number of 128-byte records in the encoding, including CONT records."""
         return 1 + _card_conts(len(self.length_meters))
 
     @property
     def meter_count(self) -> int:
-        """How many length meters it has, at most 16."""
+        """The number of length meters, at most 16."""
         return len(self.length_meters)
 
     def encode(self, nonce: bytes = b"") -> bytes:
-        """See `Record.encode`."""
         return cont.join(self, self.supersedes + b"".join(self.length_meters), nonce)
 
     @classmethod
     def decode(cls, data: BytesLike) -> Self:
-        """See `Record.decode`."""
         head, conts = cont.split(data)
         flags, cont_count = check_kind_and_flags(cls, head)
         count = int.from_bytes(head[cls.LAYOUT.slice_of("meter_count")], "little")
@@ -111,19 +109,19 @@ class Card(Record):
 
 @dataclass(frozen=True, slots=True)
 class Price(Record):
-    """One line of a draft. Signed by OWNER or PRICE of the card's owner.
+    """Adds one price line to a draft rate card. Signed by its owner's OWNER or PRICE.
 
     Attributes:
-        card: The draft.
-        model: NAME of the model.
-        meter: NAME of the meter.
-        price: Per million of the meter, in the unit's smallest step; 0 with FREE or SAME_AS only.
-        tier: NAME of the service tier; zero for ANY.
-        region: NAME of the region; zero for ANY.
-        above: Applies to requests whose length is greater; 0 also to those of length 0.
-        window: When, in UTC.
-        free: Zero is the price.
-        same_as: The meter whose price applies; zero for none.
+        card: The draft's id.
+        model: The model's name id.
+        meter: The meter's name id.
+        price: Minor units per million metered units; 0 only with FREE or SAME_AS.
+        tier: The service tier's name id; zero for ANY.
+        region: The region's name id; zero for ANY.
+        above: The request length above which the line applies; 0 for any length.
+        window: The weekly time window in which the line applies, in UTC.
+        free: Whether the price is explicitly zero.
+        same_as: The meter whose price applies instead; zero for none.
     """
 
     KIND = Kind.PRICE
@@ -159,27 +157,25 @@ class Price(Record):
 
     @property
     def record_count(self) -> int:
-        """The head and its CONT."""
+        """The number of 128-byte records in the encoding: the head and one CONT record."""
         return 2
 
     @property
     def flags(self) -> Flags:
-        """As in the head."""
+        """The flags to write in the record's head."""
         free = Flags.FREE if self.free else Flags.NONE
         return free | Flags.SAME_AS if self.same_as != NO_ID else free
 
     @property
     def leaf_hash(self) -> bytes:
-        """The line's leaf in the card's tree: over all that it says, and no nonce."""
+        """The line's leaf hash in the card's `lines_root` tree. It excludes the nonces."""
         return leaf_hash(self.head(b"", 1)[:_PRICE_FIXED_BYTES] + self._content())
 
     def encode(self, nonce: bytes = b"") -> bytes:
-        """See `Record.encode`."""
         return cont.join(self, self._content(), nonce)
 
     @classmethod
     def decode(cls, data: BytesLike) -> Self:
-        """See `Record.decode`."""
         head, flags, content = cont.read(cls, data, (1,))
         check_zero(content, ((53, len(content)),))
         tier, region, same_as, start, end, weekdays = _PRICE_CONT.unpack(content)
@@ -209,10 +205,10 @@ class Price(Record):
 
 @dataclass(frozen=True, slots=True)
 class CardPublish(Record):
-    """Makes a draft with all its lines binding, for good. Signed by OWNER or PRICE.
+    """Publishes a complete draft, which is then immutable. Signed by OWNER or PRICE.
 
     Attributes:
-        card: The draft.
+        card: The draft's id.
     """
 
     KIND = Kind.CARD_PUBLISH

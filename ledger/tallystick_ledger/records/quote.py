@@ -1,7 +1,7 @@
-"""Quotes: prices that a provider signs, off the ledger, for one principal.
+"""Signed quotes: prices that a provider offers to one principal, off the ledger.
 
-The record that redeems a quote first brings it along in CONTs, whole; its id names it from then on.
-What is handed over before is the same with the ledger's id: format.md section 14.
+The first record that redeems a quote carries it in full in CONT records. Later records refer to it
+by id. The off-ledger form also includes the ledger id: format.md section 14.
 """
 
 import hashlib
@@ -37,21 +37,21 @@ _TERMS: Final = Layout(
     not_after_ns=u64_at(80),
     nonce=id_at(88),
 )
-# count of lines; the terms, the lines and the signature follow
+# line count; followed by the terms, the lines and the signature
 _HEAD: Final = struct.Struct("<H6x")
 _LINES_AT: Final = _HEAD.size + _TERMS.size
 
 
 @dataclass(frozen=True, slots=True)
 class QuoteLine(Packed):
-    """A price of a quote: always the same, whatever the hour and the length of the request.
+    """One price in a quote. It does not depend on the time or the request's length.
 
     Attributes:
-        model: NAME of the model.
-        meter: NAME of the meter.
-        price: For a million of the meter, in the unit's smallest step; at least 1.
-        tier: NAME of the tier, zero for any.
-        region: NAME of the region, zero for any.
+        model: The model's name id.
+        meter: The meter's name id.
+        price: Minor units per million metered units; at least 1.
+        tier: The tier's name id; zero for any.
+        region: The region's name id; zero for any.
     """
 
     LAYOUT = Layout(
@@ -70,45 +70,44 @@ class QuoteLine(Packed):
     region: NameId = ANY
 
     def __post_init__(self) -> None:
-        """Checks the values; raises what `Record.decode` lists."""
         self.LAYOUT.check(self)
         named = NO_ID not in (self.model, self.meter)
         require(named, Code.BAD_FIELD, "a line of no model or meter")
 
     @property
     def place(self) -> bytes:
-        """What lines are ordered by, and distinct in."""
+        """The line's sort key: its model, meter, tier and region ids, concatenated."""
         return self.model + self.meter + self.tier + self.region
 
     @property
     def above(self) -> int:
-        """No threshold; see `pricing.Line`."""
+        """Always 0, since quote lines have no length threshold."""
         return 0
 
     @property
     def window(self) -> Window:
-        """Always; see `pricing.Line`."""
+        """Always `ALWAYS`, since quote lines apply at all times."""
         return ALWAYS
 
     @property
     def same_as(self) -> NameId:
-        """No other meter; see `pricing.Line`."""
+        """Always zero, since a quote line cannot refer to another meter's price."""
         return ANY
 
 
 @dataclass(frozen=True, slots=True)
 class SignedQuote:
-    """A quote as a record brings it along.
+    """A provider's signed price offer to one principal, with a cap and an expiry.
 
     Attributes:
         key: An OWNER or PRICE key of the provider.
-        beneficiary: The only principal that may redeem it.
-        unit: The unit of its prices.
-        cap: How much may be agreed under it in all, in the unit's smallest step.
-        not_after_ns: Until when it may be redeemed; holds made before keep its prices.
-        nonce: 16 bytes that make it another quote than one with the same content.
-        lines: 1 to 16, ascending by `place`.
-        signature: By `key`, over `message`.
+        beneficiary: The only principal that may redeem the quote.
+        unit: The unit of the quote's prices.
+        cap: The maximum total that can be committed under the quote, in minor units.
+        not_after_ns: The last time at which it can be redeemed. Earlier holds keep its prices.
+        nonce: 16 bytes that distinguish otherwise identical quotes.
+        lines: 1 to 16 price lines, in ascending order of `place`.
+        signature: The signature by `key` over `message`.
     """
 
     key: PublicKey
@@ -121,7 +120,6 @@ class SignedQuote:
     signature: Signature
 
     def __post_init__(self) -> None:
-        """Checks the values; raises what `Record.decode` lists."""
         _TERMS.check(self)
         require_length("signature", self.signature, limits.SIGNATURE_BYTES)
         is_count = 1 <= len(self.lines) <= limits.MAX_QUOTE_LINES
@@ -134,30 +132,30 @@ class SignedQuote:
 
     @property
     def quote_id(self) -> QuoteId:
-        """Its id: 16 bytes of a hash over everything but the signature."""
+        """The quote's id, derived from a hash of its body."""
         return QuoteId(hashlib.sha256(QUOTE_DOMAIN + self.body).digest()[: limits.ID_BYTES])
 
     @property
     def body(self) -> bytes:
-        """All of it but the signature."""
+        """The encoded terms and lines, without the signature."""
         return _TERMS.write(self) + b"".join(line.encode() for line in self.lines)
 
     def message(self, ledger_id: LedgerId) -> bytes:
-        """What is signed: the domain prefix, the ledger's id, and `body`."""
+        """Returns the bytes that the provider signs for the given ledger."""
         return QUOTE_DOMAIN + ledger_id + self.body
 
     @property
     def cont_count(self) -> int:
-        """CONTs that it takes."""
+        """The number of CONT records needed to carry the quote."""
         return -(-_size_of(len(self.lines)) // limits.CONT_PAYLOAD_BYTES)
 
     def encode(self) -> bytes:
-        """Returns the content of the CONTs, without its padding."""
+        """Encodes the quote for CONT records: line count, body and signature."""
         return _HEAD.pack(len(self.lines)) + self.body + self.signature
 
     @classmethod
     def decode(cls, content: bytes) -> Self:
-        """Reads the payloads of the CONTs; raises what `Record.decode` lists."""
+        """Decodes a quote from the zero-padded payload of CONT records."""
         (count,) = _HEAD.unpack_from(content)
         is_count = 1 <= count <= limits.MAX_QUOTE_LINES
         require(is_count, Code.BAD_FIELD, f"{count} lines")
@@ -170,7 +168,7 @@ class SignedQuote:
 
     @classmethod
     def of_body(cls, data: bytes) -> Self:
-        """Reads `body` and the signature behind it; raises what `Record.decode` lists."""
+        """Decodes a quote from its body followed by its signature."""
         body, signature = data[: -limits.SIGNATURE_BYTES], data[-limits.SIGNATURE_BYTES :]
         key, beneficiary, unit, cap, not_after, nonce = _TERMS.unpack(body[: _TERMS.size])
         lines = body[_TERMS.size :]
@@ -195,14 +193,10 @@ MAX_QUOTE_CONTS: Final = -(-_size_of(limits.MAX_QUOTE_LINES) // limits.CONT_PAYL
 
 
 def decode_named(content: bytes, quote_id: bytes) -> SignedQuote | None:
-    """Reads the quote that a record brings along; None if there is none.
-
-    Args:
-        content: The payloads of the CONTs that are left for it.
-        quote_id: The quote that the record names.
+    """Decodes an attached quote and checks its id, or returns None if there is none.
 
     Raises:
-        RecordError: As `SignedQuote.decode`; BAD_FIELD, it is another.
+        RecordError: The quote is invalid, or BAD_FIELD if its id is not `quote_id`.
     """
     if not content:
         return None

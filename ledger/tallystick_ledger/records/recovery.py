@@ -1,7 +1,7 @@
-"""RECOVER announces a new OWNER key in place of all others, VETO takes that back.
+"""Records that start and veto a key recovery.
 
-RECOVER holds a proof that the new key is possessed, as KEY does; it fills the place of the nonce.
-Source: format.md section 6.
+Like KEY, RECOVER holds a proof of possession for the new key in place of the nonce. Source:
+format.md section 6.
 """
 
 from dataclasses import dataclass
@@ -17,15 +17,15 @@ from tallystick_ledger.records.kinds import Booking, Kind, Said, Scope, signed_b
 
 @dataclass(frozen=True, slots=True)
 class Recover(Record):
-    """Begins a recovery: after a delay a new key takes the place of all OWNER keys.
+    """Starts a key recovery: after a delay, a new key replaces all OWNER keys.
 
     Signed by a RECOVERY key of the principal.
 
     Attributes:
         key: The new OWNER key.
-        possession: Proof by `key` for `principal`.
+        possession: The proof of possession of `key` for `principal`.
         principal: The signer's principal.
-        delay_ns: How long an OWNER key can veto, 72 h to 30 days.
+        delay_ns: How long an OWNER key can veto the recovery, from 72 hours to 30 days.
     """
 
     KIND = Kind.RECOVER
@@ -48,10 +48,10 @@ class Recover(Record):
 
 @dataclass(frozen=True, slots=True)
 class Veto(Record):
-    """Ends the pending recovery and revokes the key that began it. Signed by OWNER.
+    """Cancels a key recovery and revokes the key that started it. Signed by OWNER.
 
     Attributes:
-        key: The key that was to become OWNER.
+        key: The key that would have become the OWNER key.
     """
 
     KIND = Kind.VETO

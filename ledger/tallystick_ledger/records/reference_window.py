@@ -1,4 +1,4 @@
-"""REFERENCE_WINDOW: operators change for how long references are remembered.
+"""The record that changes how long idempotency keys are retained.
 
 Source: semantics.md.
 """
@@ -15,11 +15,11 @@ from tallystick_ledger.records.kinds import Booking, Kind, Said, Scope, signed_b
 
 @dataclass(frozen=True, slots=True)
 class ReferenceWindow(Record):
-    """Changes how long UNIQUE references are remembered, and how many a principal may have.
+    """Sets the retention period and per-principal quota of idempotency keys.
 
     Attributes:
-        window_ns: From now on, 1 s to 400 days. What was promised longer is kept longer.
-        cap: Of each principal, at least 1.
+        window_ns: The new retention, from 1 s to 400 days. Existing keys keep a longer one.
+        cap: The maximum number of retained idempotency keys per principal; at least 1.
     """
 
     KIND = Kind.REFERENCE_WINDOW

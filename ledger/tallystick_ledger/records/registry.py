@@ -1,7 +1,7 @@
-"""Records of the registry: PRINCIPAL, KEY and ACCOUNT. NAME has a file of its own.
+"""Records that register principals, manage keys and manage accounts.
 
-PRINCIPAL and KEY hold a proof that the new key is possessed, made with `keys.prove_possession`;
-it fills the place of the nonce. Source: format.md section 6.
+PRINCIPAL and KEY hold a proof of possession for the new key, from `keys.prove_possession`, in place
+of the nonce. NAME has its own module. Source: format.md section 6.
 """
 
 from dataclasses import dataclass
@@ -42,13 +42,13 @@ _ROTATE: Final = frozenset({Scope.OWNER, Scope.SPEND, Scope.METER, Scope.PRICE, 
 
 @dataclass(frozen=True, slots=True)
 class Principal(Record):
-    """Registers a principal with its first OWNER key. Signed by an operator.
+    """Registers a principal with its first key. Signed by an operator.
 
     Attributes:
-        principal_type: OPERATOR takes an order; a NODE comes from the genesis only.
-        key: The first key, which gets scope OWNER, that of an operator OPERATE.
-        possession: Proof by `key` for `principal`.
-        principal: The id that this record derives; of an operator, that of its key (section 4).
+        principal_type: The principal's type. OPERATOR requires a proposal; NODE is not allowed.
+        key: The first key. Its scope is OWNER, or OPERATE for an operator.
+        possession: The proof of possession of `key` for `principal`.
+        principal: The id derived from this record, or from the key for an operator (section 4).
     """
 
     KIND = Kind.PRINCIPAL
@@ -78,11 +78,11 @@ class Principal(Record):
         )
 
     def case(self, _signing_key: PublicKey, /) -> str:
-        """See `Record.case`."""
+        """Returns the `SIGNERS` key, which depends on whether an operator is registered."""
         return "of type operator" if self.principal_type is PrincipalType.OPERATOR else ""
 
     def check_rules(self, version: int) -> None:
-        """See `Record.check_rules`."""
+        """Rejects the OPERATOR type under rules versions that do not support it."""
         knows_operators = Rules.of(version).operators_agree
         is_known = knows_operators or self.principal_type is not PrincipalType.OPERATOR
         require(is_known, Code.BAD_FIELD, "operators stand in the genesis only")
@@ -90,16 +90,16 @@ class Principal(Record):
 
 @dataclass(frozen=True, slots=True)
 class Key(Record):
-    """Adds, revokes or rotates a key of the signer's principal.
+    """Adds, revokes or rotates a key of a principal.
 
     Attributes:
-        operation: ADD a key, REVOKE one, or ROTATE: replace the signing key by `key`.
-        key: The key that is added or revoked, or that takes over.
-        principal: The signer's principal, or an operator's, by an order.
-        scope: ADD only: what the key may do; not NODE.
-        possession: ADD and ROTATE: proof by `key` for `principal`.
-        until_ns: ADD: when the key expires, 0 for never. ROTATE: when the old key's overlap
-            ends, 0 for at once.
+        operation: ADD a key, REVOKE one, or ROTATE to replace the signing key with `key`.
+        key: The key to add or revoke, or the replacement key.
+        principal: The signer's principal, or an operator's in a proposal.
+        scope: ADD only: the new key's scope, which cannot be NODE.
+        possession: ADD and ROTATE only: the proof of possession of `key` for `principal`.
+        until_ns: ADD: the key's expiry, or 0 for none. ROTATE: the old key's expiry, or 0 to expire
+            it immediately.
     """
 
     KIND = Kind.KEY
@@ -117,9 +117,9 @@ class Key(Record):
         "ADD of other scopes": frozenset({Scope.OWNER}),
         "ADD by an order": frozenset({Scope.OPERATE}),
         "REVOKE of another key": frozenset({Scope.OWNER, Scope.OPERATE}),
-        # Operators decide together about their own.
+        # Operator keys can only be revoked by a quorum of operators.
         "REVOKE of the signing key": frozenset(Scope) - {Scope.NODE, Scope.OPERATE},
-        # READ and AUDIT keys manage nothing, and a thief makes no second RECOVERY key.
+        # READ and AUDIT keys are read-only, and a stolen RECOVERY key must not create another.
         "ROTATE": _ROTATE,
         "ROTATE in version 1": _ROTATE | {Scope.READ, Scope.AUDIT},
     }
@@ -145,7 +145,7 @@ class Key(Record):
             )
 
     def case(self, signing_key: PublicKey, /) -> str:
-        """See `Record.case`."""
+        """Returns the `SIGNERS` key for this operation, scope and signing key."""
         if self.operation is KeyOperation.ADD:
             of_operators = self.scope in OPERATORS_SCOPES
             return "ADD by an order" if of_operators else "ADD of other scopes"
@@ -155,7 +155,7 @@ class Key(Record):
         return "ROTATE"
 
     def check_rules(self, version: int) -> None:
-        """See `Record.check_rules`."""
+        """Rejects the OPERATE and REGISTER scopes under rules versions without them."""
         is_known = self.scope not in {Scope.OPERATE, Scope.REGISTER}
         is_known |= Rules.of(version).operators_agree
         require(is_known, Code.BAD_FIELD, "operators' keys stand in the genesis only")
@@ -166,9 +166,9 @@ class Account(Record):
     """Opens, freezes, unfreezes or closes an account of the signer's principal.
 
     Attributes:
-        operation: The operation.
-        unit: OPEN only: the unit of the new account, which gets the derived id.
-        account: All but OPEN: the account.
+        operation: The operation to perform.
+        unit: OPEN only: the unit of the new account, whose id is derived from this record.
+        account: All other operations: the account's id.
     """
 
     KIND = Kind.ACCOUNT

@@ -1,7 +1,8 @@
-"""Records of subsidies: GRANT funds one, CLAW_BACK ends it, RELATION says who is related to whom.
+"""Records that create and claw back grants and declare related parties.
 
-A grant is a sponsor's money set aside for one principal. Nobody spends it by name: it pays a share
-of what that principal reserves wherever its earmarks fit. Source: format.md section 6.
+A grant is a sponsor's money set aside for one principal. It is never spent explicitly: it
+automatically pays a share of the principal's holds that meet its restrictions. Source: format.md
+section 6.
 """
 
 from dataclasses import dataclass
@@ -46,23 +47,23 @@ _GRANT_CONTS: Final = 1
 
 @dataclass(frozen=True, slots=True)
 class Grant(Record):
-    """Sets money of a pool aside for a principal. Signed by OWNER of the pool's owner.
+    """Sets money aside to subsidize a principal's charges. Signed by the sponsor's OWNER.
 
     Attributes:
-        pool_account: The sponsor's account that the money comes from and returns to.
-        grantee: The principal whose holds it pays for.
-        amount: 1 to 2**128 - 1, in the pool's unit.
-        expires_at_ns: The time at which the rest returns by itself.
-        ratio: Share of each charge that it pays, in parts per million, 1 to 1,000,000.
-        priority: Grants with a lower number pay first.
-        cap: What it pays of one charge at most; 0 for no cap.
-        providers: LIST of principals that it pays to; zero for any.
-        models: LIST of NAMEs of models that it pays for; zero for any, without a card, too.
-        regions: LIST of NAMEs of regions; all that a hold permits must stand there. Zero: any.
-        registrar: Its RELATIONs keep the grant from paying related parties; zero for none.
-        exclusivity: No two live grants to one principal have the same; zero for none.
-        reference: The caller's own number, free; not 0 with `unique`.
-        unique: Refuse it if the reference was used within the ledger's window.
+        pool_account: The sponsor's account that funds the grant and receives the remainder.
+        grantee: The principal whose holds the grant subsidizes.
+        amount: The amount in the pool's minor units, from 1 to 2**128 - 1.
+        expires_at_ns: The time at which the remainder is returned automatically.
+        ratio: The grant's share of each charge, in parts per million, from 1 to 1,000,000.
+        priority: The payment order. Grants with a lower number pay first.
+        cap: The maximum that the grant pays per charge; 0 for no cap.
+        providers: A LIST of the principals that may be paid; zero for any.
+        models: A LIST of eligible models; zero for any, including holds without a rate card.
+        regions: A LIST that must contain every region that a hold permits; zero for any.
+        registrar: The principal whose RELATION records exclude related parties; zero for none.
+        exclusivity: A tag that no two active grants to one principal may share; zero for none.
+        reference: A caller-defined number. Must be non-zero if `unique` is set.
+        unique: Whether `reference` is an idempotency key.
     """
 
     KIND = Kind.GRANT
@@ -106,16 +107,14 @@ class Grant(Record):
 
     @property
     def record_count(self) -> int:
-        """The head and its CONT."""
+        """The number of 128-byte records in the encoding: the head and one CONT record."""
         return 1 + _GRANT_CONTS
 
     def encode(self, nonce: bytes = b"") -> bytes:
-        """See `Record.encode`."""
         return cont.join(self, _GRANT_CONT.write(self), nonce)
 
     @classmethod
     def decode(cls, data: BytesLike) -> Self:
-        """See `Record.decode`."""
         head, flags, content = cont.read(cls, data, (_GRANT_CONTS,))
         check_zero(content, _GRANT_CONT.gaps)
         return cls._of(head, flags, **_GRANT_CONT.read(content))
@@ -123,10 +122,10 @@ class Grant(Record):
 
 @dataclass(frozen=True, slots=True)
 class ClawBack(Record):
-    """Ends a grant: what no hold pins goes back at once. Signed by OWNER of its sponsor.
+    """Ends a grant and returns its unreserved funds. Signed by the sponsor's OWNER.
 
     Attributes:
-        grant: The grant.
+        grant: The grant's id.
     """
 
     KIND = Kind.CLAW_BACK
@@ -141,12 +140,12 @@ class ClawBack(Record):
 
 @dataclass(frozen=True, slots=True)
 class Relation(Record):
-    """States that two principals are related, or that they no longer are. Signed by a registrar.
+    """Declares that two principals are related, or no longer are. Signed by a registrar.
 
     Attributes:
-        operation: The operation.
-        first: A principal.
-        second: Another one, with a higher id: a relation has no direction.
+        operation: STATE declares the relation, and END withdraws it.
+        first: The principal with the lower id.
+        second: The principal with the higher id. A relation has no direction.
     """
 
     KIND = Kind.RELATION

@@ -1,4 +1,4 @@
-"""SUSPEND: operators stop somebody's account by order, and let it go on. See semantics.md."""
+"""The record with which operators suspend or resume an account. See semantics.md."""
 
 from dataclasses import dataclass
 from typing import ClassVar, Final
@@ -14,7 +14,7 @@ _REFERENCE_BYTES: Final = 56
 
 
 def _encode(reference: str) -> bytes:
-    """Returns the field; raises RecordError (BAD_FIELD) for no text, or too much."""
+    """Validates a case reference and encodes it as zero-padded ASCII."""
     if not isinstance(reference, str):
         raise FieldError(f"reference must be str, not {type(reference).__name__}")
     raw = reference.encode("utf-8", "surrogatepass")
@@ -25,12 +25,12 @@ def _encode(reference: str) -> bytes:
 
 @dataclass(frozen=True, slots=True)
 class Suspend(Record):
-    """Suspends or resumes an account, with a reference that anybody can look up.
+    """Suspends or resumes an account, citing a publicly verifiable reference.
 
     Attributes:
-        operation: The operation.
-        account: Any principal's account.
-        reference: Of the court's or authority's order: 1 to 56 printable ASCII characters.
+        operation: SUSPEND or RESUME.
+        account: The account, which may belong to any principal.
+        reference: The reference of the legal order: 1 to 56 printable ASCII characters.
     """
 
     KIND = Kind.SUSPEND

@@ -1,4 +1,4 @@
-"""TICK, by which a node lets log time pass while nobody writes.
+"""The TICK record, which only nodes write.
 
 Source: format.md section 6.
 """
@@ -12,7 +12,7 @@ from tallystick_ledger.records.kinds import Booking, Kind, Said, Scope, signed_b
 
 @dataclass(frozen=True, slots=True)
 class Tick(Record):
-    """Changes nothing but log time. Signed by a node's ledger key."""
+    """Advances log time when there is no other traffic. Signed by a node's ledger key."""
 
     KIND = Kind.TICK
     LAYOUT = Head()

@@ -1,8 +1,8 @@
-"""What the CONTs of priced records say: a hold's terms, and the usage that a capture bills.
+"""The pricing terms of a hold and the usage reported with a charge.
 
-RESERVE of mode CARD pins which card and model apply and which tiers and regions may be served;
-CAPTURE of such a hold, and METER, say what was served and how much of each meter was used. All have
-a fixed layout inside the payloads of the CONTs. Source: format.md section 6.
+A priced RESERVE fixes the rate card, the model and the permitted tiers and regions. Its CAPTUREs,
+and METER records, report the tier, region and quantity of each meter. Both have a fixed layout in
+the CONT payload. Source: format.md section 6.
 """
 
 import struct
@@ -27,7 +27,7 @@ from tallystick_ledger.records.kinds import Overrun
 
 TERMS_CONTS: Final = 3
 
-# tier; region; count of lines
+# tier; region; line count
 _USAGE: Final = struct.Struct("<16s16sH6x")
 # meter; quantity
 _USAGE_LINE: Final = struct.Struct("<16sQ")
@@ -36,7 +36,7 @@ MAX_USAGE_CONTS: Final = -(-_MAX_USAGE_BYTES // limits.CONT_PAYLOAD_BYTES)
 
 
 def check_names(names: tuple[NameId, ...]) -> None:
-    """Raises RecordError (BAD_FIELD) unless the ids ascend strictly and none is zero."""
+    """Raises BAD_FIELD unless the name ids are non-zero and strictly ascending."""
     before: bytes = NO_ID
     for name in names:
         require_id("name", name)
@@ -45,10 +45,10 @@ def check_names(names: tuple[NameId, ...]) -> None:
 
 
 def names_of(field: BytesLike) -> tuple[NameId, ...]:
-    """Reads ids that lie back to back, those before the first zero one.
+    """Decodes a zero-padded array of name ids, rejecting gaps.
 
     Raises:
-        RecordError: BAD_FIELD, something follows after a zero one.
+        RecordError: BAD_FIELD if a non-zero id follows a zero one.
     """
     ids = [bytes(field[at : at + limits.ID_BYTES]) for at in range(0, len(field), limits.ID_BYTES)]
     count = ids.index(NO_ID) if NO_ID in ids else len(ids)
@@ -63,18 +63,18 @@ def _names_at(start: int) -> Field:
 
 @dataclass(frozen=True, slots=True)
 class CardTerms(Packed):
-    """What a priced hold is bound to.
+    """The terms of a priced hold: its rate card or quote, model and overrun policy.
 
     Attributes:
-        card: The published card that prices it; zero where a quote does.
-        model: A NAME that the card has lines for.
-        tiers: NAMEs that may be served, at most 4, ascending; none: only lines for ANY apply.
-        regions: Likewise.
-        end_user: A salted tag of the end user; zero for none.
-        overrun: What becomes of a charge above the maximum.
-        debt_limit: With DEBT, how much may be charged above the maximum, at least 1; else 0.
-        quote: The quote that prices it; zero where a card does.
-        mandate: The mandate by which the payee signs; zero if the payer signs.
+        card: The published rate card that prices the hold; zero if a quote does.
+        model: The name id of a model on the rate card.
+        tiers: Up to 4 permitted tiers, in ascending order. If empty, only ANY lines apply.
+        regions: Up to 4 permitted regions, in ascending order. If empty, only ANY lines apply.
+        end_user: A salted tag that identifies the end user; zero for none.
+        overrun: The policy for a charge above the hold's maximum.
+        debt_limit: With DEBT, how much may be charged above the maximum, at least 1; otherwise 0.
+        quote: The quote that prices the hold; zero if a rate card does.
+        mandate: The mandate under which the payee signs; zero if the payer signs.
     """
 
     LAYOUT = Layout(
@@ -101,7 +101,6 @@ class CardTerms(Packed):
     mandate: MandateId = MandateId(NO_ID)  # noqa: RUF009
 
     def __post_init__(self) -> None:
-        """Checks the values; raises what `Record.decode` lists."""
         self.LAYOUT.check(self)
         is_one = NO_ID in (self.quote, self.card)
         require(is_one, Code.RESERVED_NONZERO, "a card and a quote")
@@ -115,12 +114,12 @@ class CardTerms(Packed):
 
     @property
     def priced_by(self) -> CardId:
-        """The id of what prices it, card or quote."""
+        """The id of the quote, if there is one, or else of the rate card."""
         return CardId(self.quote) if self.quote != NO_ID else self.card
 
     @classmethod
     def decode(cls, content: bytes, *, is_quote: bool = False, is_mandated: bool = False) -> Self:
-        """Reads the payloads of the CONTs; raises what `Record.decode` lists."""
+        """Decodes terms from a RESERVE's CONT payload, given the head's mode and flags."""
         size, unused = cls.LAYOUT.size, cls.LAYOUT.slice_of("card" if is_quote else "quote")
         used = size if is_mandated else cls.LAYOUT.slice_of("mandate").start
         reserved = (*cls.LAYOUT.gaps, (used, len(content)), (unused.start, unused.stop))
@@ -136,12 +135,12 @@ class CardTerms(Packed):
 
 @dataclass(frozen=True, slots=True)
 class ServedUsage:
-    """What was served so far, and how much of it.
+    """The metered usage of a request, with the tier and region that served it.
 
     Attributes:
-        tier: The NAME of the tier that was served; zero where the hold permits none.
-        region: Likewise.
-        lines: (meter, quantity so far), ascending by meter, quantities of at least 1.
+        tier: The name id of the tier that served it; zero if the hold permits no tiers.
+        region: The name id of the region that served it; zero if the hold permits no regions.
+        lines: (meter, cumulative quantity) pairs in ascending order of meter, each at least 1.
     """
 
     tier: NameId = NameId(NO_ID)  # noqa: RUF009 - a constant
@@ -149,7 +148,6 @@ class ServedUsage:
     lines: tuple[tuple[NameId, int], ...] = ()
 
     def __post_init__(self) -> None:
-        """Checks the values; raises what `Record.decode` lists."""
         require_id("tier", self.tier)
         require_id("region", self.region)
         require(len(self.lines) <= limits.MAX_USAGE_LINES, Code.BAD_FIELD, "too many meters")
@@ -160,25 +158,25 @@ class ServedUsage:
 
     @property
     def cont_count(self) -> int:
-        """CONTs that it takes."""
+        """The number of CONT records needed to carry the usage."""
         return cont.cont_count(self.size_of(len(self.lines)))
 
     def encode(self) -> bytes:
-        """Returns the content of the CONTs, without its padding."""
         head = _USAGE.pack(self.tier, self.region, len(self.lines))
         return head + b"".join(_USAGE_LINE.pack(*line) for line in self.lines)
 
     @staticmethod
     def size_of(line_count: int) -> int:
-        """Bytes of the content with so many lines."""
+        """Returns the encoded size in bytes of a usage with `line_count` lines."""
         return _USAGE.size + line_count * _USAGE_LINE.size
 
     @classmethod
     def conts_end(cls, content: bytes, start: int) -> int:
-        """Returns where the CONTs end that the usage behind the first bytes of a content needs.
+        """Returns the payload offset at which the usage's last CONT record ends.
 
         Raises:
-            RecordError: BAD_FIELD, too many meters; CONT_NOT_ALLOWED, there are fewer.
+            RecordError: BAD_FIELD for too many meters, or CONT_NOT_ALLOWED for too few CONT
+                records.
         """
         conts = cont.cont_count(cls._end(content, start))
         end = conts * limits.CONT_PAYLOAD_BYTES
@@ -193,7 +191,7 @@ class ServedUsage:
 
     @classmethod
     def decode(cls, content: bytes, start: int = 0) -> Self:
-        """Reads the payloads of the CONTs from a byte on; raises what `Record.decode` lists."""
+        """Decodes a usage from a zero-padded CONT payload, beginning at offset `start`."""
         end = cls._end(content, start)
         tier, region, _ = _USAGE.unpack_from(content, start)
         conts = len(content) // limits.CONT_PAYLOAD_BYTES

@@ -1,4 +1,4 @@
-"""UNIT: what amounts are counted in; CREDIT_LIMIT: who may owe it.
+"""Records that create units and set credit limits.
 
 Source: format.md section 6.
 """
@@ -18,12 +18,11 @@ _SYMBOL_BYTES: Final = frozenset(b"ABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789.-_")
 
 
 def encode_symbol(symbol: str) -> bytes:
-    """Returns the 16-byte field of a symbol, zero-padded.
+    """Validates a unit symbol and encodes it as a zero-padded field.
 
     Raises:
-        RecordError: BAD_FIELD, it has no or more than 16 characters, or others than
-            `A-Z 0-9 . - _`.
-        FieldError: It is not text.
+        RecordError: BAD_FIELD unless the symbol is 1 to 16 characters from `A-Z 0-9 . - _`.
+        FieldError: The symbol is not a string.
     """
     if not isinstance(symbol, str):
         raise FieldError(f"symbol must be str, not {type(symbol).__name__}")
@@ -34,11 +33,7 @@ def encode_symbol(symbol: str) -> bytes:
 
 
 def decode_symbol(field: bytes) -> str:
-    """Reads the 16-byte field of a symbol.
-
-    Raises:
-        RecordError: BAD_FIELD, see `encode_symbol`.
-    """
+    """Decodes a zero-padded unit symbol, raising BAD_FIELD if it is invalid."""
     raw = field.rstrip(b"\0")
     if not raw or not _SYMBOL_BYTES.issuperset(raw):
         raise RecordError(Code.BAD_FIELD, f"symbol {field!r} is not 1 to 16 of A-Z 0-9 . - _")
@@ -47,13 +42,13 @@ def decode_symbol(field: bytes) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Unit(Record):
-    """Registers a unit and its issuance account. Signed by an operator.
+    """Creates a unit and its issuance account. Signed by an operator.
 
     Attributes:
-        symbol: 1 to 16 characters of `A-Z 0-9 . - _`, unique in the ledger.
-        exponent: Decimal places, 0 to 18: 9 for money in nano steps, 0 for whole tokens.
-        issuer: The principal that may issue it; of a deferred one the operator of its netting.
-        settlement_unit: With DEFERRED only: the unit in which obligations are netted and paid.
+        symbol: 1 to 16 characters from `A-Z 0-9 . - _`, unique in the ledger.
+        exponent: Decimal places, from 0 to 18: for example 9 for nano-USD, 0 for whole tokens.
+        issuer: The principal that may issue the unit, or that runs a deferred unit's netting.
+        settlement_unit: DEFERRED only: the unit in which the net debts are paid.
     """
 
     KIND = Kind.UNIT
@@ -89,12 +84,11 @@ class Unit(Record):
 
     @property
     def flags(self) -> Flags:
-        """As in the head."""
+        """The flags to write in the record's head."""
         return Flags.NONE if self.settlement_unit is None else Flags.DEFERRED
 
     @classmethod
     def decode(cls, data: BytesLike) -> Self:
-        """See `Record.decode`."""
         flags = check_head(cls, data)
         place = cls.LAYOUT.slice_of("settlement_unit")
         if flags & Flags.DEFERRED:
@@ -105,12 +99,12 @@ class Unit(Record):
 
 @dataclass(frozen=True, slots=True)
 class CreditLimit(Record):
-    """Sets how far an account may go below zero. Signed by the unit's issuer.
+    """Sets how far below zero an account may go. Signed by the unit's issuer.
 
     Attributes:
         unit: The account's unit.
-        account: The account that gets the limit.
-        limit: 0 to 2**128 - 1, in the unit's smallest step.
+        account: The account to which the credit limit applies.
+        limit: The credit limit in minor units, from 0 to 2**128 - 1.
     """
 
     KIND = Kind.CREDIT_LIMIT

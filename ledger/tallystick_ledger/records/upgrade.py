@@ -1,7 +1,8 @@
-"""UPGRADE changes a ledger over to the next version of the rules, with the operators' approvals.
+"""The record that upgrades the ledger's rules, and the operators' approvals.
 
-An operator approves by a signature off the ledger, which names ledger and version and does not end.
-Anybody who has enough approvals can send them in one record. Source: format.md section 6.
+An operator approves with an off-ledger signature that names the ledger and the version and never
+expires. Once enough approvals are collected, they are submitted in one record. Source: format.md
+section 6.
 """
 
 from collections.abc import Iterable
@@ -23,11 +24,11 @@ LOST_DOMAIN: Final = b"tallystick/lost/v1\0"
 
 @dataclass(frozen=True, slots=True)
 class Approval(Packed):
-    """One operator's consent; it fills a CONT.
+    """An operator's approval of a rules upgrade, stored in one CONT record.
 
     Attributes:
-        key: The operator's, of the genesis.
-        signature: By it, over `approval_bytes`.
+        key: The operator's key from the genesis.
+        signature: The signature by `key` over `approval_bytes`.
     """
 
     LAYOUT = Layout(limits.CONT_PAYLOAD_BYTES, key=bytes_at(0, 32), signature=bytes_at(32, 64))
@@ -37,24 +38,24 @@ class Approval(Packed):
 
     @classmethod
     def sign(cls, operator: SigningKey, ledger_id: LedgerId, version: int) -> Self:
-        """Approves a version for one ledger."""
+        """Signs an operator's approval of an upgrade to `version`."""
         return cls(operator.public_key, operator.sign(approval_bytes(ledger_id, version)))
 
     @classmethod
     def sign_loss(
         cls, operator: SigningKey, ledger_id: LedgerId, version: int, raft_ids: Iterable[int]
     ) -> Self:
-        """Says that nodes are lost for good, so that a change to a version need not wait."""
+        """Signs an operator's statement that an upgrade may proceed without lost nodes."""
         return cls(operator.public_key, operator.sign(lost_bytes(ledger_id, version, raft_ids)))
 
 
 @dataclass(frozen=True, slots=True)
 class Upgrade(Record):
-    """Changes the ledger to newer rules, as the first record of a block. Signed by OPERATE.
+    """Upgrades the ledger's rules. Must be first in its block. Signed by OPERATE.
 
     Attributes:
-        version: The version that is to apply from this block on.
-        approvals: 1 to 16, ascending by key.
+        version: The rules version that applies from this block on.
+        approvals: 1 to 16 operator approvals, in ascending order of key.
     """
 
     KIND = Kind.UPGRADE
@@ -78,16 +79,14 @@ class Upgrade(Record):
 
     @property
     def record_count(self) -> int:
-        """The head and its CONTs."""
+        """The number of 128-byte records in the encoding: the head and one per approval."""
         return 1 + len(self.approvals)
 
     def encode(self, nonce: bytes = b"") -> bytes:
-        """See `Record.encode`."""
         return cont.join(self, b"".join(each.encode() for each in self.approvals), nonce)
 
     @classmethod
     def decode(cls, data: BytesLike) -> Self:
-        """See `Record.decode`."""
         head, _, content = cont.read(cls, data, range(1, limits.MAX_OPERATORS + 1))
         starts = range(0, len(content), Approval.LAYOUT.size)
         parts = [content[at : at + Approval.LAYOUT.size] for at in starts]
@@ -97,10 +96,10 @@ class Upgrade(Record):
         return cls(version, tuple(Approval.decode(part) for part in parts))
 
     def is_approved(self, ledger_id: LedgerId, operators: Iterable[bytes], quorum: int) -> bool:
-        """Whether enough operators have approved.
+        """Returns whether at least `quorum` of the given operators validly approved.
 
-        Nobody else may be among the approvals of version 2. Since version 3 somebody may, as the
-        ledger counts who is in office then.
+        For version 2, every approval must be valid and from one of `operators`. From version 3 on,
+        other approvals are tolerated, because the ledger counts the current operators.
         """
         message = approval_bytes(ledger_id, self.version)
         known = set(operators)
@@ -112,11 +111,11 @@ class Upgrade(Record):
 
 
 def approval_bytes(ledger_id: LedgerId, version: int) -> bytes:
-    """Returns what an operator signs to approve a version of the rules."""
+    """Returns the message that an operator signs to approve an upgrade."""
     return UPGRADE_DOMAIN + ledger_id + version.to_bytes(2, "little")
 
 
 def lost_bytes(ledger_id: LedgerId, version: int, raft_ids: Iterable[int]) -> bytes:
-    """Returns what an operator signs to say that a version need not wait for lost nodes."""
+    """Returns the message that an operator signs to declare nodes lost for an upgrade."""
     nodes = b"".join(raft_id.to_bytes(2, "little") for raft_id in sorted(set(raft_ids)))
     return LOST_DOMAIN + ledger_id + version.to_bytes(2, "little") + nodes

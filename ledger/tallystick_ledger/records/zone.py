@@ -1,4 +1,4 @@
-"""ZONE: a table of a time zone's offsets, up to a horizon. Source: format.md section 6."""
+"""The record that publishes a time zone table. Source: format.md section 6."""
 
 import re
 import struct
@@ -23,25 +23,25 @@ from tallystick_ledger.records.base import (
 from tallystick_ledger.records.kinds import Booking, Kind, Said, Scope, signed_by
 from tallystick_ledger.zones import ZoneTable
 
-# instant, offset
+# time, UTC offset
 TRANSITION: Final = struct.Struct("<QI")
 _NAME: Final = re.compile(r"[A-Za-z0-9/_+-]{1,32}")
 
 
 @dataclass(frozen=True, slots=True)
 class Zone(Record):
-    """Publishes a zone's table, or replaces it. Signed by OPERATE.
+    """Publishes or replaces a time zone's table of UTC offsets. Signed by OPERATE.
 
     Attributes:
-        name: 1 to 32 of `A-Z a-z 0-9 / _ + -`, such as Asia/Shanghai.
-        version: 1 for a new zone, else that of the table in force plus 1.
-        table: At most 64 transitions.
+        name: 1 to 32 characters from `A-Z a-z 0-9 / _ + -`, such as Asia/Shanghai.
+        version: 1 for a new zone, otherwise the current version plus 1.
+        table: The table, with at most 64 transitions.
 
     Fields of the table:
-        transition_count: How many there are.
-        from_ns: Beginning of the table.
-        horizon_ns: End of the table.
-        first_offset: Seconds to add to UTC from `from_ns` on, plus 86,400.
+        transition_count: The number of transitions.
+        from_ns: The start of the period that the table covers.
+        horizon_ns: The end of the period that the table covers.
+        first_offset: The UTC offset in seconds from `from_ns` on, plus 86,400.
     """
 
     KIND = Kind.ZONE
@@ -62,7 +62,6 @@ class Zone(Record):
     table: ZoneTable
 
     def __post_init__(self) -> None:
-        """Checks the values; raises what `Record.decode` lists."""
         if not isinstance(self.name, str):
             raise FieldError(f"name must be str, not {type(self.name).__name__}")
         require(_NAME.fullmatch(self.name) is not None, Code.BAD_FIELD, "no name of a zone")
@@ -72,11 +71,10 @@ class Zone(Record):
 
     @property
     def record_count(self) -> int:
-        """The head and its CONTs."""
+        """The number of 128-byte records in the encoding, including CONT records."""
         return 1 + _conts(len(self.table.transitions))
 
     def encode(self, nonce: bytes = b"") -> bytes:
-        """See `Record.encode`."""
         return cont.join(self, encode_transitions(self.table), nonce)
 
     def _values(self) -> list[object]:
@@ -92,7 +90,6 @@ class Zone(Record):
 
     @classmethod
     def decode(cls, data: BytesLike) -> Self:
-        """See `Record.decode`."""
         head, content = cont.head_and_content(data)
         _, cont_count = check_kind_and_flags(cls, head)
         count, name, start, horizon, version, offset = cls.LAYOUT.unpack(head)
@@ -110,17 +107,17 @@ class Zone(Record):
 
 
 def encode_zone_name(name: str) -> bytes:
-    """Returns the 32 bytes of a zone's name."""
+    """Encodes a time zone name as a zero-padded field."""
     return name.encode().ljust(limits.ZONE_NAME_BYTES, b"\0")
 
 
 def decode_zone_name(data: bytes) -> str:
-    """Reads 32 bytes; what is no name stays recognisable as none."""
+    """Decodes a time zone name without validating it."""
     return data.rstrip(b"\0").decode("latin-1")
 
 
 def encode_transitions(table: ZoneTable) -> bytes:
-    """Returns 12 bytes for each transition; an offset stands in them plus a day."""
+    """Encodes each transition in 12 bytes, adding one day to make its offset unsigned."""
     return b"".join(
         TRANSITION.pack(instant, offset + limits.MAX_OFFSET_S)
         for instant, offset in table.transitions
@@ -128,7 +125,7 @@ def encode_transitions(table: ZoneTable) -> bytes:
 
 
 def decode_transitions(data: bytes, count: int) -> tuple[tuple[TimestampNs, int], ...]:
-    """Reads what `encode_transitions` wrote."""
+    """Decodes `count` transitions as (time, UTC offset in seconds) pairs."""
     pairs = TRANSITION.iter_unpack(data[: TRANSITION.size * count])
     return tuple((TimestampNs(at), offset - limits.MAX_OFFSET_S) for at, offset in pairs)
 
@@ -138,7 +135,7 @@ def _conts(count: int) -> int:
 
 
 def _check_table(table: ZoneTable) -> None:
-    """Raises RecordError (BAD_FIELD) unless instants ascend and offsets are those of a clock."""
+    """Checks a zone table's size, the order of its times and the range of its offsets."""
     count = len(table.transitions)
     require(count <= limits.MAX_TRANSITIONS, Code.BAD_FIELD, f"{count} transitions")
     instants = [table.from_ns, *(at for at, _ in table.transitions), table.horizon_ns]

@@ -1,17 +1,18 @@
-"""Ed25519 verification by ZIP-215, in plain Python: the reference for the signature rule.
+"""A pure Python reference implementation of Ed25519 verification under ZIP-215.
+
+The verification rule:
 
     accepts (A, M, R || S)  iff  S < L  and  [8][S]B = [8]R + [8][k]A,
                                  k = SHA-512(R || A || M) mod L
 
-where A and R may be any 32 bytes that decompress, non-canonical ones included, and k is taken over
-the bytes as they came. Multiplying by the cofactor 8 is what makes one verification and a batch of
-them agree on every input. Sources: ZIP-215 (zips.z.cash/zip-0215), RFC 8032 section 5.1,
-format.md section 2; the latter adds what admission asks for on top: `is_canonical_signature`
-and `is_acceptable_key`.
+A and R may be any 32 bytes that decompress, even non-canonically, and k is computed over the bytes
+as received. Multiplying by the cofactor 8 makes single and batch verification agree on every input.
+Sources: ZIP-215 (zips.z.cash/zip-0215), RFC 8032 section 5.1, and format.md section 2, which adds
+the admission checks `is_canonical_signature` and `is_acceptable_key`.
 
-Points are in extended coordinates (X, Y, Z, T), x = X/Z, y = Y/Z, x*y = T/Z, on
--x^2 + y^2 = 1 + d*x^2*y^2 over the integers mod P. It handles public data only, so it need not run
-in constant time, and it does not. One verification takes milliseconds; what is fast is in the core.
+Points use extended coordinates (X, Y, Z, T), with x = X/Z, y = Y/Z and x*y = T/Z, on the curve -x^2
++ y^2 = 1 + d*x^2*y^2 mod P. The code handles only public data and is not constant-time. One
+verification takes milliseconds; the fast implementation is in the Rust core.
 """
 
 import hashlib
@@ -28,7 +29,7 @@ _SIGNATURE_BYTES: Final = 64
 
 
 class Point(NamedTuple):
-    """A point of the curve in extended coordinates."""
+    """A point on edwards25519 in extended coordinates."""
 
     x: int
     y: int
@@ -40,12 +41,9 @@ IDENTITY: Final = Point(0, 1, 1, 0)
 
 
 def verify(public_key: bytes, message: bytes, signature: bytes) -> bool:
-    """Returns whether the signature satisfies the ZIP-215 equation.
+    """Returns whether a signature is valid under ZIP-215's cofactored equation.
 
-    Args:
-        public_key: 32 bytes; other lengths verify nothing.
-        message: What was signed.
-        signature: 64 bytes; other lengths are no signature.
+    Returns False unless the key is 32 bytes and the signature 64 bytes.
     """
     if len(signature) != _SIGNATURE_BYTES or len(public_key) != _ENCODED_BYTES:
         return False
@@ -57,15 +55,15 @@ def verify(public_key: bytes, message: bytes, signature: bytes) -> bool:
         return False
     digest = hashlib.sha512(encoded_r + public_key + message).digest()
     challenge = int.from_bytes(digest, "little") % L
-    # [S]B - [k]A - R, which the cofactor must bring to the identity.
+    # Compute [S]B - [k]A - R. Multiplied by the cofactor, it must be the identity.
     difference = add(multiply_both(scalar, BASE, challenge, negate(point_a)), negate(point_r))
     return is_identity(multiply_by_cofactor(difference))
 
 
 def is_canonical_signature(signature: bytes) -> bool:
-    """Returns whether R and S are each the one canonical encoding of a value.
+    """Returns whether a signature's R and S are canonically encoded.
 
-    Whether R is a point at all is for `verify`, which has to decompress it.
+    Does not check that R is on the curve. `verify` does that.
     """
     if len(signature) != _SIGNATURE_BYTES:
         return False
@@ -75,7 +73,7 @@ def is_canonical_signature(signature: bytes) -> bool:
 
 
 def is_acceptable_key(public_key: bytes) -> bool:
-    """Returns whether a key may be registered: canonical, of prime order, not the identity."""
+    """Returns whether a public key is canonically encoded and has prime order."""
     if len(public_key) != _ENCODED_BYTES:
         return False
     point = _decompress_canonical(public_key)
@@ -83,9 +81,9 @@ def is_acceptable_key(public_key: bytes) -> bool:
 
 
 def is_canonical_point(encoded: bytes) -> bool:
-    """Returns whether 32 bytes are the one encoding of their point, should they have one.
+    """Returns whether a point's encoding is canonical, without decoding the point.
 
-    That is y below P, and no sign bit on the two points with x = 0 (y = 1 and y = -1).
+    Canonical means that y is below P, and that the sign bit is clear if x = 0 (y = 1 or y = -1).
     """
     value = int.from_bytes(encoded, "little")
     sign, y = value >> 255, value & _Y_MASK
@@ -93,9 +91,9 @@ def is_canonical_point(encoded: bytes) -> bool:
 
 
 def decompress(encoded: bytes) -> Point | None:
-    """Returns the point of 32 bytes, or None if there is none.
+    """Decodes a point, even if not canonical, or returns None if it is off the curve.
 
-    As ZIP-215 has it: y may be P or more and is reduced; x = 0 may come with the sign bit set.
+    Following ZIP-215, y is reduced mod P, and x = 0 may have the sign bit set.
     """
     value = int.from_bytes(encoded, "little")
     sign = value >> 255
@@ -118,14 +116,14 @@ def decompress(encoded: bytes) -> Point | None:
 
 
 def compress(point: Point) -> bytes:
-    """Returns the canonical 32 bytes of a point."""
+    """Returns a point's canonical 32-byte encoding."""
     inverse = pow(point.z, -1, P)
     x, y = point.x * inverse % P, point.y * inverse % P
     return (y | (x & 1) << 255).to_bytes(_ENCODED_BYTES, "little")
 
 
 def add(left: Point, right: Point) -> Point:
-    """Returns the sum, by the complete formula (valid for every pair of points)."""
+    """Adds two curve points with the complete formula, valid for every pair of points."""
     a = (left.y - left.x) * (right.y - right.x) % P
     b = (left.y + left.x) * (right.y + right.x) % P
     c = 2 * D * left.t * right.t % P
@@ -135,7 +133,7 @@ def add(left: Point, right: Point) -> Point:
 
 
 def double(point: Point) -> Point:
-    """Returns the point added to itself."""
+    """Doubles a curve point."""
     a = point.x * point.x % P
     b = point.y * point.y % P
     c = 2 * point.z * point.z % P
@@ -147,17 +145,16 @@ def double(point: Point) -> Point:
 
 
 def negate(point: Point) -> Point:
-    """Returns the point's inverse."""
     return Point(-point.x % P, point.y, point.z, -point.t % P)
 
 
 def multiply(scalar: int, point: Point) -> Point:
-    """Returns [scalar]point."""
+    """Multiplies a point by a scalar, in variable time."""
     return multiply_both(scalar, point, 0, IDENTITY)
 
 
 def multiply_both(scalar1: int, point1: Point, scalar2: int, point2: Point) -> Point:
-    """Returns [scalar1]point1 + [scalar2]point2 with one chain of doublings."""
+    """Computes `scalar1 * point1 + scalar2 * point2` in one double-and-add pass."""
     summands = (IDENTITY, point1, point2, add(point1, point2))
     result = IDENTITY
     for bit in reversed(range(max(scalar1.bit_length(), scalar2.bit_length()))):
@@ -169,12 +166,11 @@ def multiply_both(scalar1: int, point1: Point, scalar2: int, point2: Point) -> P
 
 
 def multiply_by_cofactor(point: Point) -> Point:
-    """Returns [8]point."""
+    """Multiplies a point by the cofactor, 8."""
     return double(double(double(point)))
 
 
 def is_identity(point: Point) -> bool:
-    """Returns whether the point is the neutral element."""
     return point.x % P == 0 and (point.y - point.z) % P == 0
 
 

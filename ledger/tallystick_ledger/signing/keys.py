@@ -1,8 +1,8 @@
-"""Signing keys, proofs of possession, and the signature rule.
+"""Ed25519 signing keys, signature verification and proofs of possession.
 
-Key material comes in as 32 bytes and leaves as 32 bytes: reading files and drawing random numbers
-is the caller's part. The native core signs where it is installed, else libsodium (PyNaCl): both
-make the same signatures, and the core is quicker. Source: format.md sections 2 and 6.
+Keys are passed as 32 bytes. The caller handles files and randomness. Signing uses the Rust core if
+it is installed, and otherwise libsodium (PyNaCl). Both produce the same signatures, but the core is
+faster. Source: format.md sections 2 and 6.
 """
 
 from functools import lru_cache
@@ -19,18 +19,15 @@ POSSESSION_DOMAIN: Final = b"tallystick/possession/v1\0"
 
 
 class SigningKey:
-    """An Ed25519 key that can sign. Its repr shows the public half only."""
+    """An Ed25519 private key."""
 
     __slots__ = ("_public_key", "_sealer", "_secret")
 
     def __init__(self, seed: bytes) -> None:
-        """Makes the key of a seed.
-
-        Args:
-            seed: 32 secret random bytes.
+        """Derives the key pair from a 32-byte seed.
 
         Raises:
-            FieldError: Not 32 bytes.
+            FieldError: `seed` is not 32 bytes long.
         """
         require_length("seed", seed, limits.SEED_BYTES)
         public_key, self._secret = bindings.crypto_sign_seed_keypair(seed)
@@ -38,55 +35,55 @@ class SigningKey:
         self._sealer: native.core.Sealer | None = None
 
     def __reduce__(self) -> "tuple[type[Self], tuple[bytes]]":
-        """Copies and pickles are made of the seed."""
+        """Pickles the key as its seed."""
         return type(self), (self.seed,)
 
     @property
     def public_key(self) -> PublicKey:
-        """32 bytes, the public half."""
+        """The 32-byte public key."""
         return self._public_key
 
     @property
     def seed(self) -> bytes:
-        """32 secret bytes, to be stored where nobody else can read them."""
+        """The secret 32-byte seed."""
         return self._secret[: limits.SEED_BYTES]
 
     @property
     def sealer(self) -> "native.core.Sealer | None":
-        """This key in the core; None where the core is not installed."""
+        """The Rust core's signer for this key, or None if the core is not installed."""
         if self._sealer is None and native.is_installed:
             self._sealer = native.core.Sealer(self.seed)
         return self._sealer
 
     def sign(self, message: bytes) -> Signature:
-        """Returns the 64-byte signature of a message."""
+        """Returns the 64-byte signature of `message`."""
         sealer = self.sealer
         if sealer is not None:
             return Signature(sealer.sign(message))
         return Signature(bindings.crypto_sign(message, self._secret)[: limits.SIGNATURE_BYTES])
 
     def __repr__(self) -> str:
-        """Names the key without its secret."""
+        """Shows only the public key, never the secret."""
         return f"SigningKey(public_key={self._public_key.hex()})"
 
 
 def possession_bytes(ledger_id: LedgerId, principal: PrincipalId, key: PublicKey) -> bytes:
-    """Returns what a proof of possession signs."""
+    """Returns the message that a key signs to prove possession for a principal."""
     return POSSESSION_DOMAIN + ledger_id + principal + key
 
 
 def prove_possession(
     signing_key: SigningKey, ledger_id: LedgerId, principal: PrincipalId
 ) -> Signature:
-    """Proves to a ledger that the caller has the key to register for `principal`."""
+    """Signs the proof of possession needed to register a key for a principal."""
     return signing_key.sign(possession_bytes(ledger_id, principal, signing_key.public_key))
 
 
 def is_valid_signature(public_key: bytes, message: bytes, signature: bytes) -> bool:
-    """Applies the whole rule for new bytes: the ZIP-215 equation, R and S canonical.
+    """Returns whether a signature is canonical and valid under ZIP-215.
 
-    libsodium answers first, because it is fast: whatever equation it uses, with or without the
-    cofactor, implies ours. Where it says no, the reference decides.
+    libsodium is tried first because it is fast, and anything it accepts also satisfies ZIP-215. If
+    it rejects the signature, the reference implementation decides.
     """
     if len(signature) != limits.SIGNATURE_BYTES or len(public_key) != limits.KEY_BYTES:
         return False
@@ -101,8 +98,8 @@ def is_valid_signature(public_key: bytes, message: bytes, signature: bytes) -> b
 
 @lru_cache(maxsize=1_024)
 def is_acceptable_key(public_key: bytes) -> bool:
-    """Returns whether a key may be registered: canonical and of prime order.
+    """Returns whether a public key can be registered: canonical and of prime order.
 
-    The answers are kept: each takes milliseconds, and a genesis file asks of the same keys again.
+    Results are cached, since each check takes milliseconds and genesis keys are checked repeatedly.
     """
     return ed25519_zip215.is_acceptable_key(public_key)

@@ -1,18 +1,18 @@
-"""The first bytes of a link: who opens it, proved before TLS costs anything.
+"""A cheap handshake that authenticates a direct connection before TLS starts.
 
-Anybody can make a port work for milliseconds on a TLS handshake, with a few bytes. So the node that
-opens a link first sends a proof that takes microseconds to check. Only two parties can make it: the
-owner of the key in it, and the node that is dialled.
+Anyone can trigger milliseconds of TLS work by sending a few bytes. The connecting party therefore
+first sends a proof that takes microseconds to check. Only the owner of the key in the proof and the
+receiving node can create it.
 
-    preface   public key of the sender   nonce   MAC of all before it
+    preface   public key of the sender   nonce   MAC of the preceding fields
     8         32                         16      32 bytes
 
-Each side computes the MAC's key with X25519 from its own secret key and the other's public key,
-once for each pair. The genesis has the public keys of the nodes, the ledger those of everybody
-else. They are Ed25519 keys, and X25519 uses the same curve. E. Thormarker shows that one key may
-serve both: "On using the same key pair for Ed25519 and an X25519 based KEM" (2021).
+Each side derives the MAC key once per pair, by X25519 from its own secret key and the other's
+public key. Node keys are in the genesis, and all others in the ledger. They are Ed25519 keys, which
+can also be used for X25519: see E. Thormarker, "On using the same key pair for Ed25519 and an
+X25519 based KEM" (2021).
 
-The proof hides nothing and replaces nothing: TLS with both certificates follows.
+The proof provides no secrecy and does not replace TLS. Mutual TLS follows it.
 """
 
 import hashlib
@@ -26,7 +26,7 @@ from tallystick_ledger.ids import LedgerId, PublicKey, require_length
 from tallystick_ledger.signing.keys import SigningKey
 
 PREFACE: Final = b"TSLINK2\n"
-"""Begins a link. No TLS connection begins with this byte."""
+"""The first bytes of a direct connection. No TLS record starts with the same byte."""
 NONCE_BYTES: Final = 16
 
 _DOMAIN: Final = b"tallystick/link/v1\0"
@@ -36,12 +36,9 @@ PROOF_BYTES: Final = _SAID.size + hashlib.new(_HASH).digest_size
 
 
 def shared_secret(own: SigningKey, other: PublicKey, ledger_id: LedgerId) -> bytes:
-    """Returns the secret that the owners of two keys share: 32 bytes, the same for both.
+    """Derives the 32-byte secret that two key owners share on a ledger, using X25519.
 
-    Args:
-        own: the key of one.
-        other: the public key of the other, of prime order as all keys of a ledger.
-        ledger_id: the ledger for which it is.
+    `other` must have prime order, as all keys registered in a ledger do.
     """
     _, secret = bindings.crypto_sign_seed_keypair(own.seed)
     met = bindings.crypto_scalarmult(
@@ -52,15 +49,15 @@ def shared_secret(own: SigningKey, other: PublicKey, ledger_id: LedgerId) -> byt
 
 
 def prove(secret: bytes, sender: PublicKey, nonce: bytes) -> bytes:
-    """Makes a proof.
+    """Returns the handshake message, authenticated with an HMAC under `secret`.
 
     Args:
-        secret: what the sender shares with the node that it dials.
-        sender: its public key.
-        nonce: `NONCE_BYTES` that it has never sent before.
+        secret: The secret shared with the receiving node.
+        sender: The sender's public key.
+        nonce: `NONCE_BYTES` bytes that the sender has never used before.
 
     Raises:
-        FieldError: the nonce has another length.
+        FieldError: The nonce has the wrong length.
     """
     require_length("nonce", nonce, NONCE_BYTES)
     said = _SAID.pack(PREFACE, sender, nonce)
@@ -68,13 +65,13 @@ def prove(secret: bytes, sender: PublicKey, nonce: bytes) -> bytes:
 
 
 def sender_of(proof: bytes) -> PublicKey | None:
-    """The sender that a proof names; None if these bytes are no proof."""
+    """Returns the unverified sender of a handshake, or None if it is malformed."""
     if len(proof) != PROOF_BYTES or not proof.startswith(PREFACE):
         return None
     return PublicKey(proof[len(PREFACE) : _SAID.size - NONCE_BYTES])
 
 
 def is_good(secret: bytes, proof: bytes) -> bool:
-    """Whether a proof was made with the secret that is shared with its sender."""
+    """Returns whether a handshake's HMAC is valid under `secret`."""
     said = proof[: _SAID.size]
     return hmac.compare_digest(hmac.digest(secret, said, _HASH), proof[_SAID.size :])

@@ -1,18 +1,19 @@
-"""The read token: it proves who sends a request (format.md section 12).
+"""Read tokens: short-lived signatures that authenticate one read request.
 
-A read changes nothing, so nothing about it is ordered and no id keeps it from being repeated. What
-it needs is proof of who asks. The token is that proof: it goes into the call's metadata, beside the
-request, and is good for this method, these request bytes, this ledger and a minute at most.
+Reads are not sequenced and need no deduplication, only authentication. The token is sent in the
+call's metadata and is valid for one method, request and ledger, for at most a minute (format.md
+section 12).
 
     read = RPC method ─┐
     request bytes ─────┼─▶ signed_bytes ─▶ signature ─▶ token (112 bytes)
     ledger id, expiry ─┘
 
-Somebody who records a call can repeat that very call until it expires, and learns nothing that the
-recording did not tell; TLS keeps him from recording. What the key behind a token may see is not
-decided here but by each node, from its state and its rules (docs/operations/security.md).
+An attacker who captures a call can replay only that call, until it expires, and TLS prevents
+capturing it. Each node decides from its own state what the key may read
+(docs/operations/security.md).
 
-Times are arguments. `verify` is the whole check in plain Python, for programs without the core.
+Times are passed as arguments. `verify` is the complete check in pure Python, for programs without
+the Rust core.
 """
 
 import hashlib
@@ -35,7 +36,7 @@ from tallystick_ledger.signing import keys
 READ_DOMAIN: Final = b"tallystick/read/v1\0"
 MAGIC: Final = b"TSR1"
 FORMAT_VERSION: Final = 1
-# Key in the metadata of the call that carries the token; `-bin` lets gRPC take bytes.
+# The gRPC metadata key for the token. The `-bin` suffix allows binary values.
 METADATA_KEY: Final = "tallystick-read-bin"
 
 _LAYOUT: Final = struct.Struct("<4sHH32sQ64s")
@@ -43,12 +44,12 @@ _LAYOUT: Final = struct.Struct("<4sHH32sQ64s")
 
 @dataclass(frozen=True, slots=True)
 class ReadToken:
-    """What a token says.
+    """A key's signature over one read request, with an expiry time.
 
     Attributes:
-        key: Public key of the caller, 32 bytes.
-        expires_at_ns: From then on, by the node's clock, it is void.
-        signature: By that key over `signed_bytes`, 64 bytes.
+        key: The caller's 32-byte public key.
+        expires_at_ns: The expiry time, by the node's clock.
+        signature: The 64-byte signature by `key` over `signed_bytes`.
     """
 
     key: PublicKey
@@ -56,10 +57,10 @@ class ReadToken:
     signature: Signature
 
     def encode(self) -> bytes:
-        """Returns the 112 bytes.
+        """Returns the 112-byte token.
 
         Raises:
-            FieldError: A field does not fit.
+            FieldError: A field has the wrong length or is out of range.
         """
         require_length("key", self.key, limits.KEY_BYTES)
         require_uint("expires_at_ns", self.expires_at_ns, limits.MAX_U64)
@@ -68,11 +69,7 @@ class ReadToken:
 
     @classmethod
     def parse(cls, data: bytes) -> "ReadToken":
-        """Reads a token's layout; says nothing about signature or time.
-
-        Raises:
-            TokenError: Wrong length, magic, version or reserved bytes.
-        """
+        """Parses a token without verifying it, raising `TokenError` if it is malformed."""
         if len(data) != limits.READ_TOKEN_BYTES:
             raise TokenError(f"it has {len(data)} bytes, not {limits.READ_TOKEN_BYTES}")
         magic, version, reserved, key, expires_at_ns, signature = _LAYOUT.unpack(data)
@@ -83,13 +80,9 @@ class ReadToken:
         return cls(PublicKey(key), TimestampNs(expires_at_ns), Signature(signature))
 
     def check_time(self, now_ns: int) -> None:
-        """Checks the expiry against the clock of the node that got the token.
+        """Raises `TokenError` if the token has expired or expires too far in the future.
 
-        Args:
-            now_ns: Nanoseconds since 1970.
-
-        Raises:
-            TokenError: It has expired, or expires too late to be a token.
+        `now_ns` is the receiving node's clock, in Unix nanoseconds.
         """
         ahead_ns = self.expires_at_ns - now_ns
         if ahead_ns <= 0:
@@ -104,14 +97,10 @@ class ReadToken:
 def signed_bytes(
     ledger_id: LedgerId, key: PublicKey, method: str, request: bytes, expires_at_ns: int
 ) -> bytes:
-    """Returns what a token signs, 155 bytes.
+    """Returns the 155-byte message that a read token signs.
 
-    Args:
-        ledger_id: 32 bytes.
-        key: Public key of the signer, 32 bytes.
-        method: Full name of the RPC as in the call's path, `/package.Service/Method`.
-        request: The request message's bytes exactly as they are sent, before any compression.
-        expires_at_ns: A `u64`.
+    `method` is the full RPC path, `/package.Service/Method`. `request` is the serialized message
+    exactly as sent, before any compression.
     """
     return (
         READ_DOMAIN
@@ -130,10 +119,10 @@ def sign(
     request: bytes,
     expires_at_ns: TimestampNs,
 ) -> ReadToken:
-    """Makes the token for one call; the arguments are those of `signed_bytes`.
+    """Creates a read token for one gRPC method and serialized request.
 
     Raises:
-        FieldError: Ledger id or expiry does not fit.
+        FieldError: The ledger id or the expiry is invalid.
     """
     require_length("ledger_id", ledger_id, limits.HASH_BYTES)
     require_uint("expires_at_ns", expires_at_ns, limits.MAX_U64)
@@ -143,20 +132,13 @@ def sign(
 
 
 def verify(data: bytes, ledger_id: LedgerId, method: str, request: bytes, now_ns: int) -> ReadToken:
-    """Checks a token from its bytes alone: layout, time, signature.
+    """Parses a token and verifies its expiry and signature for the given request.
 
-    Args:
-        data: The token.
-        ledger_id: Of the ledger that is asked.
-        method: Of the call.
-        request: Of the call, as it came.
-        now_ns: Nanoseconds since 1970.
-
-    Returns:
-        The token. The state decides whether its key is registered, and what it may see.
+    The caller must still check that the key is registered and authorized. See `signed_bytes` for
+    `method` and `request`.
 
     Raises:
-        TokenError: It is not good for this call.
+        TokenError: The token is not valid for this call.
     """
     token = ReadToken.parse(data)
     token.check_time(now_ns)

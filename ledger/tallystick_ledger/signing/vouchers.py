@@ -1,9 +1,9 @@
-"""Vouchers: what a payer signs, off the ledger, each time its debt on a channel has grown.
+"""Signs and verifies the vouchers of payment channels.
 
-A voucher names a cumulative amount, so the payee needs to keep the last one only, and a lost or
-repeated one does no harm. The payee should check each when it arrives, since nobody can redeem
-what does not verify: `is_valid_voucher` is the very rule of the ledger.
-Source: format.md section 6.
+The payer signs a voucher off the ledger whenever the amount owed grows. Amounts are cumulative, so
+the payee keeps only the latest voucher, and lost or repeated ones do no harm. The payee should
+check each on arrival with `is_valid_voucher`, which is the ledger's own rule. Source: format.md
+section 6.
 """
 
 import hashlib
@@ -16,7 +16,7 @@ from tallystick_ledger.signing import keys
 from tallystick_ledger.signing.keys import SigningKey
 
 VOUCHER_DOMAIN: Final = b"tallystick/voucher/v1\0"
-# Of a voucher that is handed over (format.md section 13).
+# Header of a voucher's off-ledger form (format.md section 13).
 MAGIC: Final = b"TSV1"
 FORMAT_VERSION: Final = 1
 
@@ -24,10 +24,10 @@ FORMAT_VERSION: Final = 1
 def voucher_bytes(
     ledger_id: LedgerId, channel: ChannelId, cumulative: int, commitment: bytes
 ) -> bytes:
-    """Returns what a voucher signs.
+    """Returns the message that a voucher's signature covers.
 
     Raises:
-        FieldError: A value fits no field.
+        FieldError: An argument has the wrong length or is out of range.
     """
     require_length("ledger id", ledger_id, limits.HASH_BYTES)
     require_id("channel", channel)
@@ -43,17 +43,12 @@ def sign_voucher(
     cumulative: int,
     commitment: bytes,
 ) -> Signature:
-    """Signs a voucher: from now on the payee may redeem `cumulative` in all.
+    """Signs a voucher that lets the payee redeem a total of `cumulative` minor units.
 
-    Args:
-        signing_key: The channel's key.
-        ledger_id: The ledger that the channel is on.
-        channel: The channel.
-        cumulative: What it pays so far, in the unit's smallest step.
-        commitment: 24 bytes; see `commitment_to`.
+    `signing_key` is the channel's key. `commitment` is 24 bytes from `commitment_to`.
 
     Raises:
-        FieldError: A value fits no field.
+        FieldError: An argument has the wrong length or is out of range.
     """
     return signing_key.sign(voucher_bytes(ledger_id, channel, cumulative, commitment))
 
@@ -66,15 +61,15 @@ def is_valid_voucher(
     commitment: bytes,
     signature: Signature,
 ) -> bool:
-    """Returns whether the ledger would accept a voucher's signature.
+    """Returns whether a voucher's signature is valid for the channel's key.
 
     Raises:
-        FieldError: A value fits no field.
+        FieldError: An argument has the wrong length or is out of range.
     """
     message = voucher_bytes(ledger_id, channel, cumulative, commitment)
     return keys.is_valid_signature(key, message, signature)
 
 
 def commitment_to(usage: bytes) -> bytes:
-    """Returns 24 bytes that commit to what an amount is for, such as a usage report."""
+    """Returns the 24-byte commitment to a description of usage."""
     return hashlib.sha256(usage).digest()[: limits.COMMITMENT_BYTES]

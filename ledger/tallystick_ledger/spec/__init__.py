@@ -1,33 +1,36 @@
-"""The executable specification: semantics.md as plain Python, written to be read.
+"""The executable specification of the ledger's state machine.
+
+This package is semantics.md in plain Python, written for readability:
 
     State.from_genesis(genesis)             the state before the first block
     apply_block(state, block, citations) -> AppliedBlock    results, effects and leaves of a block
     digest(state)                           the state digest
 
-What a block cites of the log before it comes from `tallystick_ledger.citations.Postings`.
+`tallystick_ledger.citations.Postings` supplies a block's citations.
 
-A reader starts at `apply`, goes on to `envelopes`, then to the function named like a record's kind:
+Start with `apply`, then `envelopes`, then the function named after a record kind:
 
-| module | has |
+| module | contents |
 |---|---|
-| `apply`, `envelopes`, `prune` | sections 1 and 2: blocks, envelopes, sweeps, forgetting |
+| `apply`, `envelopes`, `prune` | sections 1 and 2: blocks, envelopes, sweeps, pruning |
 | `dispatch`, `signer`, `refusal` | section 3: the stages that all kinds share |
 | `registry` | PRINCIPAL, KEY, NAME, ACCOUNT |
 | `units`, `money` | UNIT, ISSUE; TRANSFER |
-| `metering` | RESERVE, EXTEND, CAPTURE, RELEASE, the sweep of holds |
-| `cards`, `priced` | CARD, PRICE, CARD_PUBLISH; what a priced hold or a METER costs |
+| `reserving`, `metering` | RESERVE; EXTEND, CAPTURE, RELEASE, expiry of holds |
+| `cards`, `card_pricing` | CARD, PRICE, CARD_PUBLISH; pricing of holds and METER |
 | `meters`, `mandates` | METER; MANDATE, MANDATE_END |
-| `channels` | CHANNEL, TOP_UP, VOUCHER, CHANNEL_CLOSE, the sweep of channels |
-| `grants`, `shares` | LIST, GRANT, CLAW_BACK, RELATION, their sweep; what grants pay of holds |
+| `channels` | CHANNEL, TOP_UP, VOUCHER, CHANNEL_CLOSE, timed closing of channels |
+| `grants`, `shares` | LIST, GRANT, CLAW_BACK, RELATION, expiry of grants; grants' shares of holds |
 | `corrections` | REFUND, DISPUTE, DISPUTE_ANSWER |
-| `limits`, `spending` | LIMIT, ZONE; what limits count and get back |
-| `delegation`, `lines` | DELEGATE, KILL; the keys above a key |
+| `limits`, `spending` | LIMIT, ZONE; counting spending against limits |
+| `delegation`, `key_chains` | DELEGATE, KILL; a key's ancestors |
 | `netting` | JOIN, WINDOW_CLOSE, SETTLE, FAIL |
 | `system` | TICK |
-| `accounts`, `amounts` | checks of accounts; amounts that stay in range |
-| `state`, `tables`, `digest` | the state, how it is undone, what covers it |
+| `accounts`, `amounts` | account checks; checked arithmetic |
+| `state`, `tables`, `digest` | the state, its undo journal and its digest |
 
-It is slow and obvious. The kernel in Rust computes the same, and random blocks compare the two.
+The code favours clarity over speed. The Rust kernel computes the same results, and tests compare
+the two on random blocks.
 """
 
 from tallystick_ledger.spec.apply import AppliedBlock, AppliedEnvelope, BlockError, apply_block

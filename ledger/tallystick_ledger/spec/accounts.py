@@ -1,4 +1,4 @@
-"""Checks of accounts, and how money is pinned, freed and moved.
+"""The account checks and balance updates that the rules share.
 
 Source: semantics.md section 3.
 """
@@ -17,10 +17,10 @@ from tallystick_ledger.state_rows import AccountFlags, AccountRow
 def own_account(
     state: State, principal: PrincipalId, account_id: AccountId, code: Code
 ) -> AccountRow:
-    """Returns the account if it is the principal's own.
+    """Returns an account of `principal`, or rejects the record with `code`.
 
     Raises:
-        Refused: With `code`, it does not exist or is somebody else's: the two look alike.
+        Refused: With `code`. A missing account and another principal's are indistinguishable.
     """
     account = found(state.accounts.get(account_id), code)
     require(account.owner == principal, code)
@@ -28,7 +28,7 @@ def own_account(
 
 
 def check_movable(account: AccountRow) -> None:
-    """Checks that TRANSFER, RESERVE and CHANNEL may touch the account.
+    """Checks that an account is open, not frozen, and not an issuance or grant account.
 
     Raises:
         Refused: ACCOUNT_CLOSED, ACCOUNT_FROZEN, ISSUANCE_ACCOUNT or GRANT_ACCOUNT, in this order.
@@ -38,7 +38,7 @@ def check_movable(account: AccountRow) -> None:
 
 
 def check_ordinary(account: AccountRow) -> None:
-    """Checks that the account is neither a unit's nor a grant's.
+    """Rejects issuance accounts and grant accounts.
 
     Raises:
         Refused: ISSUANCE_ACCOUNT or GRANT_ACCOUNT.
@@ -48,7 +48,7 @@ def check_ordinary(account: AccountRow) -> None:
 
 
 def check_open(account: AccountRow) -> None:
-    """Checks that the account may be credited.
+    """Rejects closed and frozen accounts.
 
     Raises:
         Refused: ACCOUNT_CLOSED or ACCOUNT_FROZEN, in this order.
@@ -58,7 +58,7 @@ def check_open(account: AccountRow) -> None:
 
 
 def check_not_kept(state: State, payer: AccountRow, payee: AccountRow) -> None:
-    """Checks that a suspended account does not pay its own owner through an old promise.
+    """Rejects a payment from a suspended account to another account of its owner.
 
     Raises:
         Refused: ACCOUNT_FROZEN.
@@ -68,7 +68,7 @@ def check_not_kept(state: State, payer: AccountRow, payee: AccountRow) -> None:
 
 
 def check_between(state: State, debit: AccountRow, credit: AccountRow) -> None:
-    """Checks that money may go from one account to the other.
+    """Checks that two accounts share a unit and, if it is deferred, are both members.
 
     Raises:
         Refused: UNIT_MISMATCH; in a deferred unit NOT_A_MEMBER.
@@ -80,10 +80,10 @@ def check_between(state: State, debit: AccountRow, credit: AccountRow) -> None:
 
 
 def check_funds(account: AccountRow, amount: Amount) -> None:
-    """Checks that the account can pay.
+    """Checks that an account has `amount` available.
 
     Raises:
-        Refused: FUNDS_HELD, it could if its holds freed all; else INSUFFICIENT_FUNDS.
+        Refused: FUNDS_HELD if releasing all holds would suffice, otherwise INSUFFICIENT_FUNDS.
     """
     with_holds_freed = account.available + account.debits_pending
     require(amount <= with_holds_freed, Code.INSUFFICIENT_FUNDS)
@@ -91,7 +91,7 @@ def check_funds(account: AccountRow, amount: Amount) -> None:
 
 
 def check_credit_room(account: AccountRow, amount: Amount) -> None:
-    """Checks that `credits_posted` can take so much, together with the credit limit.
+    """Checks that crediting `amount` will not overflow the account's totals.
 
     Raises:
         Refused: AMOUNT_OVERFLOW.
@@ -101,7 +101,7 @@ def check_credit_room(account: AccountRow, amount: Amount) -> None:
 
 
 def check_account_cap(state: State, owner: PrincipalId) -> None:
-    """Checks that the principal may own one account more; issuance accounts count.
+    """Checks that a principal is below its account quota, including issuance accounts.
 
     Raises:
         Refused: CAP_EXCEEDED.
@@ -110,16 +110,21 @@ def check_account_cap(state: State, owner: PrincipalId) -> None:
 
 
 def use_of_credit(account: AccountRow) -> Amount:
-    """How far an account is below zero, pins included: the least credit limit that it can have."""
+    """Returns how much of its credit limit an account uses, including pending debits.
+
+    This is the lowest credit limit that the account can be given.
+    """
     used = account.debits_posted + account.debits_pending - account.credits_posted
     return Amount(max(0, used))
 
 
 def check_pinned_cap(state: State, payer: PrincipalId, *, is_mandated: bool = False) -> None:
-    """Checks that the principal may pay one hold or channel more.
+    """Checks that a payer is below its quota of open holds and channels.
+
+    Holds under mandates may use only part of the quota. The rest is reserved for the payer.
 
     Raises:
-        Refused: CAP_EXCEEDED. Its payees, by mandates, leave a part of the cap to itself.
+        Refused: CAP_EXCEEDED.
     """
     count = state.holds.count(payer) + state.channels.count(payer)
     divisor = MANDATED_HOLDS_DIVISOR if is_mandated else 1
@@ -127,13 +132,9 @@ def check_pinned_cap(state: State, payer: PrincipalId, *, is_mandated: bool = Fa
 
 
 def check_can_pin(payer: AccountRow, payee: AccountRow, own: Amount, total: Amount) -> None:
-    """Checks what `pin` needs.
+    """Checks that the payer can reserve `own` and the payee can have `total` pending.
 
-    Args:
-        payer: Pays its own part.
-        payee: Is promised all of it.
-        own: The payer's part.
-        total: With what grants pay.
+    `own` is the payer's part, and `total` includes the parts that grants pay.
 
     Raises:
         Refused: INSUFFICIENT_FUNDS or FUNDS_HELD; AMOUNT_OVERFLOW.
@@ -143,7 +144,7 @@ def check_can_pin(payer: AccountRow, payee: AccountRow, own: Amount, total: Amou
 
 
 def pin(state: State, payer_account: AccountId, payee_account: AccountId, amount: Amount) -> None:
-    """Adds to both pending columns."""
+    """Adds `amount` to the payer's pending debits and the payee's pending credits."""
     payer = state.accounts[payer_account]
     state.put_account(replace(payer, debits_pending=amounts.add(payer.debits_pending, amount)))
     payee = state.accounts[payee_account]
@@ -151,7 +152,7 @@ def pin(state: State, payer_account: AccountId, payee_account: AccountId, amount
 
 
 def free(state: State, payer_account: AccountId, payee_account: AccountId, amount: Amount) -> None:
-    """Takes out of both pending columns."""
+    """Removes `amount` from the payer's pending debits and the payee's pending credits."""
     payer = state.accounts[payer_account]
     state.put_account(replace(payer, debits_pending=amounts.subtract(payer.debits_pending, amount)))
     payee = state.accounts[payee_account]
@@ -160,7 +161,7 @@ def free(state: State, payer_account: AccountId, payee_account: AccountId, amoun
 
 
 def move(state: State, debit: AccountId, credit: AccountId, amount: Amount) -> None:
-    """Adds to both posted columns; in a deferred unit the first now owes it to the second."""
+    """Posts `amount` between two accounts, and records the debt in a deferred unit."""
     payer = state.accounts[debit]
     state.put_account(replace(payer, debits_posted=amounts.add(payer.debits_posted, amount)))
     payee = state.accounts[credit]
@@ -171,6 +172,6 @@ def move(state: State, debit: AccountId, credit: AccountId, amount: Amount) -> N
 
 
 def pay(state: State, payer_account: AccountId, payee_account: AccountId, amount: Amount) -> None:
-    """Moves from pending to posted on both accounts."""
+    """Converts a pending amount into a posted payment."""
     free(state, payer_account, payee_account, amount)
     move(state, payer_account, payee_account, amount)

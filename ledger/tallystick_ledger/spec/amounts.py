@@ -1,8 +1,8 @@
-"""Amounts: whole numbers from 0 to 2**128 - 1 that cannot leave that range unnoticed.
+"""Checked arithmetic on unsigned 128-bit amounts.
 
-A column of an account only changes through `add` and `subtract`. The rules test first whether the
-result fits and answer with a code; these two raise, so that a forgotten test stops the program
-instead of creating or destroying money.
+Account totals change only through `add` and `subtract`. The rules check for overflow first and
+return a result code. These two functions raise, so that a missing check stops the program instead
+of creating or destroying money.
 """
 
 from tallystick_ledger.errors import LedgerError
@@ -11,29 +11,21 @@ from tallystick_ledger.limits import MAX_AMOUNT
 
 
 class AmountRangeError(LedgerError):
-    """A sum or difference left 0 to 2**128 - 1: some rule forgot a check."""
+    """An amount overflowed or became negative, which indicates a bug in a rule."""
 
 
 def fits(value: int) -> bool:
-    """Whether a whole number is an amount."""
+    """Returns whether `value` fits in an unsigned 128-bit integer."""
     return 0 <= value <= MAX_AMOUNT
 
 
 def add(first: Amount, second: Amount) -> Amount:
-    """Returns the sum.
-
-    Raises:
-        AmountRangeError: It is above 2**128 - 1.
-    """
+    """Adds two amounts, raising `AmountRangeError` on overflow."""
     return _checked(first + second)
 
 
 def subtract(first: Amount, second: Amount) -> Amount:
-    """Returns `first - second`.
-
-    Raises:
-        AmountRangeError: It is below 0.
-    """
+    """Subtracts two amounts, raising `AmountRangeError` if the result is negative."""
     return _checked(first - second)
 
 

@@ -1,12 +1,14 @@
-"""Applies a block: `(state, block) -> results, effects, leaves`, and the state is one block on.
+"""Applies one block to the ledger's state.
 
-    1. Prune what log time has made forgettable.
+The steps:
+
+    1. Prune the rows that have expired by log time.
     2. Apply each envelope in order; each record takes one sequence number and one nanosecond.
-    3. Add a leaf per envelope to the log tree.
+    3. Append one leaf per envelope to the log tree.
 
-Nothing here verifies signatures, roots or proofs of possession: that is decided from a block's
-bytes alone, before the block enters the log. What the block cites of the log
-before it is an argument (`citations`). Source: semantics.md section 1.
+Signatures, roots and proofs of possession are not verified here. They are checked from the block's
+bytes before it enters the log. The cited earlier payments are passed in as `citations`. Source:
+semantics.md section 1.
 """
 
 from dataclasses import dataclass
@@ -25,18 +27,12 @@ from tallystick_ledger.spec.state import State
 
 
 class BlockError(LedgerError, ValueError):
-    """The block does not continue this ledger; the state is as it was."""
+    """A block is malformed or does not follow the current state, which is unchanged."""
 
 
 @dataclass(frozen=True, slots=True)
 class AppliedEnvelope:
-    """The outcome of one envelope of a block.
-
-    Attributes:
-        first_sequence: Sequence number of its first record.
-        outcome: Its results and effects.
-        leaf: What the log tree says about it.
-    """
+    """The first sequence number, outcome and log leaf of an applied envelope."""
 
     first_sequence: SequenceNumber
     outcome: Outcome
@@ -45,51 +41,44 @@ class AppliedEnvelope:
 
 @dataclass(frozen=True, slots=True)
 class AppliedBlock:
-    """The outcome of a block.
-
-    Attributes:
-        header: That of the block.
-        envelopes: In order.
-    """
+    """The header of an applied block and the outcome of each envelope."""
 
     header: BlockHeader
     envelopes: tuple[AppliedEnvelope, ...]
 
     @property
     def results(self) -> bytes:
-        """16 bytes for each record of the block."""
+        """The encoded results of all records, in order."""
         outcomes = (envelope.outcome for envelope in self.envelopes)
         return b"".join(result.encode() for outcome in outcomes for result in outcome.results)
 
     @property
     def effects(self) -> bytes:
-        """128 bytes for each effect; `effect_counts` says which envelope they belong to."""
+        """The encoded effects of all envelopes, in order."""
         outcomes = (envelope.outcome for envelope in self.envelopes)
         return b"".join(effect.encode() for outcome in outcomes for effect in outcome.effects)
 
     @property
     def effect_counts(self) -> tuple[int, ...]:
-        """Number of effects of each envelope."""
+        """The number of effects of each envelope."""
         return tuple(len(envelope.outcome.effects) for envelope in self.envelopes)
 
     @property
     def leaf_hashes(self) -> tuple[bytes, ...]:
-        """32 bytes for each envelope: what the log tree grew by."""
+        """The hash of each envelope's log leaf."""
         return tuple(envelope.leaf.leaf_hash() for envelope in self.envelopes)
 
 
 def apply_block(state: State, data: bytes, citations: bytes = b"") -> AppliedBlock:
-    """Applies the next block of the log.
+    """Applies an encoded block to `state` in place and returns its outcome.
 
-    Args:
-        state: Changed in place.
-        data: The block's bytes.
-        citations: 208 bytes for each of its `cited_sequences`, as `Postings.of` gives them.
+    `citations` holds 208 bytes for each of the block's `cited_sequences`, as returned by
+    `Postings.of`. The state is unchanged if an exception is raised.
 
     Raises:
-        BlockError: It is malformed, of another ledger or of other rules, or does not follow the
-            last block; the state is unchanged.
-        CitationError: The citations are not those of the block; the state is unchanged.
+        BlockError: The block is malformed, is for a different ledger or rules version, or does not
+            follow the last block.
+        CitationError: The citations do not match the block.
     """
     block = _parse(state, data)
     cited = Citations(block, citations)

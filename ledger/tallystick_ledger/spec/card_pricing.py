@@ -1,7 +1,7 @@
-"""What a card prices: RESERVE of mode CARD, what their CAPTUREs cost, and what a METER costs.
+"""The checks that price holds and charges by a rate card or quote.
 
-The payer agrees to a card, a model, tiers and regions; the payee says what was served and used; the
-kernel multiplies. Nobody else's arithmetic reaches the ledger. Source: semantics.md section 3.
+The payer agrees to a rate card, a model, tiers and regions. The payee reports the usage, and the
+kernel computes the price itself. Source: semantics.md section 3.
 """
 
 from tallystick_ledger import pricing
@@ -15,7 +15,7 @@ from tallystick_ledger.state_rows import AccountRow, CardRow, HoldRow, QuoteRow,
 
 
 def published_card(state: State, card_id: CardId) -> CardRow:
-    """Returns a published card; a draft looks as if it were not there.
+    """Returns a published rate card. Drafts are treated as not found.
 
     Raises:
         Refused: CARD_NOT_FOUND.
@@ -26,7 +26,7 @@ def published_card(state: State, card_id: CardId) -> CardRow:
 
 
 def check_card(place: Place, card: CardRow, payee: AccountRow) -> None:
-    """Checks that the card prices what is now agreed with the owner of the payee account.
+    """Checks that a rate card is in effect and matches the payee's owner and unit.
 
     Raises:
         Refused: NOT_PROVIDER, UNIT_MISMATCH, CARD_NOT_EFFECTIVE.
@@ -36,7 +36,7 @@ def check_card(place: Place, card: CardRow, payee: AccountRow) -> None:
 
 
 def check_owner(card: CardRow, payee: AccountRow) -> None:
-    """Checks that the card is of the payee account's owner, and prices in its unit.
+    """Checks that a rate card matches the payee account's owner and unit.
 
     Raises:
         Refused: NOT_PROVIDER, UNIT_MISMATCH.
@@ -46,7 +46,9 @@ def check_owner(card: CardRow, payee: AccountRow) -> None:
 
 
 def check_model(state: State, card: CardRow, terms: CardTerms) -> None:
-    """Checks that the card has any price for the model: better now than after it was served.
+    """Checks that a rate card has at least one price line for the hold's model.
+
+    This fails early, before the request is served.
 
     Raises:
         Refused: UNPRICED.
@@ -58,7 +60,7 @@ def check_model(state: State, card: CardRow, terms: CardTerms) -> None:
 def check_price(
     state: State, hold: HoldRow, terms: TermsRow, usage: ServedUsage, expected: int
 ) -> None:
-    """Checks that the usage is what was agreed and costs what is expected.
+    """Checks that a hold permits the usage and that the usage costs `expected`.
 
     Raises:
         Refused: PRICE_NOT_AGREED, UNPRICED, PRICE_MISMATCH.
@@ -69,7 +71,7 @@ def check_price(
 
 
 def prices_of(state: State, hold: HoldRow, terms: TermsRow) -> CardRow | QuoteRow:
-    """Returns what prices an open hold."""
+    """Returns the rate card or quote that prices a hold."""
     if hold.mode is ReserveMode.QUOTE:
         return state.quotes[QuoteId(terms.card)]
     return state.cards[terms.card]
@@ -83,15 +85,7 @@ def check_amount(
     at_ns: TimestampNs,
     expected: int,
 ) -> None:
-    """Checks that a usage has a price, and costs what is expected.
-
-    Args:
-        state: Read only.
-        prices: The card or the quote that prices it.
-        model: A NAME.
-        usage: What was served.
-        at_ns: The instant that decides about windows.
-        expected: In the unit's smallest step.
+    """Checks that the usage costs exactly `expected` at the prices in effect at `at_ns`.
 
     Raises:
         Refused: UNPRICED, PRICE_MISMATCH.
@@ -110,10 +104,10 @@ def check_amount(
 
 
 def billed(hold: HoldRow, terms: TermsRow, amount: int) -> Amount:
-    """Returns the part of an amount that the hold is asked for: with CAP its maximum at most."""
+    """Returns the amount to charge, limited to the hold's maximum under overrun CAP."""
     return Amount(min(amount, hold.maximum) if terms.overrun is Overrun.CAP else amount)
 
 
 def card_of(terms: TermsRow | None) -> CardId:
-    """Returns the card or quote that an effect cites; zero for a FLAT hold."""
+    """Returns the id of the rate card or quote in a hold's terms, or zero if it is flat."""
     return CardId(NO_ID) if terms is None else terms.card

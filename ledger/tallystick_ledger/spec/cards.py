@@ -1,7 +1,7 @@
-"""CARD drafts a card, PRICE adds its lines, CARD_PUBLISH makes it binding; then it never changes.
+"""The rules for CARD, PRICE and CARD_PUBLISH.
 
-A draft that is not published within a day is forgotten. A published card is in force until another
-supersedes it, and is remembered until no hold can need it any more. Source: semantics.md 3.
+A draft is pruned unless it is published within a day. A published card is immutable, stays in
+effect until it is superseded, and is retained until no hold can need it. Source: semantics.md 3.
 """
 
 from dataclasses import replace
@@ -19,13 +19,13 @@ from tallystick_ledger.state_rows import CardRow, CardStatus, PriceLineRow
 
 
 def card(state: State, place: Place, record: Card) -> list[Effect]:
-    """Drafts a card.
+    """Executes CARD, which creates a draft rate card.
 
     Raises:
-        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; UNIT_NOT_FOUND; CARD_NOT_FOUND, of the one
-            to supersede; NAME_NOT_FOUND, of a meter; ID_CONFLICT; CARD_STATE, that one is
-            superseded already; UNIT_MISMATCH, it prices in another; CAP_EXCEEDED, cards of the
-            principal.
+        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; UNIT_NOT_FOUND; CARD_NOT_FOUND for the card
+            to supersede; NAME_NOT_FOUND for a meter; ID_CONFLICT; CARD_STATE if that card is
+            already superseded; UNIT_MISMATCH if its unit differs; CAP_EXCEEDED for the principal's
+            cards.
     """
     check_key_and_scope(state, place, record)
     require(record.unit in state.units, Code.UNIT_NOT_FOUND)
@@ -59,13 +59,13 @@ def card(state: State, place: Place, record: Card) -> list[Effect]:
 
 
 def price(state: State, place: Place, record: Price) -> list[Effect]:
-    """Adds a line to a draft.
+    """Executes PRICE, which adds a line to a draft rate card.
 
     Raises:
-        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; CARD_NOT_FOUND; NAME_NOT_FOUND, of model,
-            meter, tier, region or the meter to follow; ID_CONFLICT; CARD_STATE, it is no draft;
-            LINE_COUNT_MISMATCH, it has all its lines; LINES_OVERLAP; CAP_EXCEEDED, lines of one
-            place or of the principal.
+        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; CARD_NOT_FOUND; NAME_NOT_FOUND for the
+            model, meter, tier, region or `same_as` meter; ID_CONFLICT; CARD_STATE if the card is
+            not a draft; LINE_COUNT_MISMATCH if it is already complete; LINES_OVERLAP; CAP_EXCEEDED
+            for lines per meter or per principal.
     """
     check_key_and_scope(state, place, record)
     draft = _own_card(state, place, record.card)
@@ -107,11 +107,13 @@ def price(state: State, place: Place, record: Price) -> list[Effect]:
 
 
 def card_publish(state: State, place: Place, record: CardPublish) -> list[Effect]:
-    """Publishes a draft with all its lines; the card that it supersedes ends when it begins.
+    """Executes CARD_PUBLISH, which checks a draft's lines and publishes it.
+
+    A superseded card stops applying when the new card takes effect.
 
     Raises:
-        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; CARD_NOT_FOUND, it or the one to
-            supersede; CARD_STATE, it is no draft, or that one is superseded already;
+        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; CARD_NOT_FOUND for the draft or the card to
+            supersede; CARD_STATE if the card is not a draft or the other is already superseded;
             LINE_COUNT_MISMATCH; LINES_ROOT_MISMATCH; NOTICE_TOO_SHORT.
     """
     check_key_and_scope(state, place, record)
@@ -141,7 +143,7 @@ def _own_card(state: State, place: Place, card_id: CardId) -> CardRow:
 
 
 def _to_supersede(state: State, place: Place, card_id: CardId) -> CardRow | None:
-    """The signer's published card with this id; None if the id is zero."""
+    """Returns the signer's published card to supersede, or None if `card_id` is zero."""
     if card_id == NO_ID:
         return None
     row = _own_card(state, place, card_id)
@@ -155,7 +157,7 @@ def _check_name(state: State, name: NameId, kind: NameKind) -> None:
 
 
 def _overlap(line: PriceLineRow, other: PriceLineRow) -> bool:
-    """Whether two lines of one place price the same minute of the same band."""
+    """Returns whether two lines have the same threshold and overlapping windows."""
     return line.above == other.above and line.window.overlaps(other.window)
 
 

@@ -1,9 +1,9 @@
-"""CHANNEL deposits, TOP_UP adds, VOUCHER redeems, CHANNEL_CLOSE ends; sweeps close the due.
+"""The rules for CHANNEL, TOP_UP, VOUCHER and CHANNEL_CLOSE.
 
-A channel is open until its one end. The payee closes at once. The payer can only announce it: for
-the challenge period the channel is closing and still pays, then the next sweep closes it. Until
-then its rest (deposit - paid) stands in debits_pending of the payer's account and in
-credits_pending of the payee's. Source: semantics.md sections 1 and 3.
+The payee can close a channel immediately. When the payer closes it, the channel still pays vouchers
+during the challenge period, and the next sweep after that closes it. Until then its remainder
+(deposit - paid) counts in the payer's debits_pending and the payee's credits_pending. Source:
+semantics.md sections 1 and 3.
 """
 
 from dataclasses import replace
@@ -47,18 +47,15 @@ _NEVER: Final = TimestampNs(0)
 
 
 def channel(state: State, place: Place, record: Channel) -> list[Effect]:
-    """Pins a deposit of the payer for the vouchers that one of its CHANNEL keys signs.
+    """Executes CHANNEL, which opens a channel and reserves its deposit.
 
-    Its shape has one rule that `records` cannot know: the genesis bounds the challenge period.
-
-    Returns:
-        No effects: the record says it all.
+    Also checks the challenge period against the genesis limit, which `records` does not know.
 
     Raises:
         Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; REFERENCE_USED; DEBIT_NOT_FOUND,
-            CREDIT_NOT_FOUND, KEY_NOT_FOUND, ID_CONFLICT; KEY_STATE; for the payer's, then for
-            the payee's account: ACCOUNT_CLOSED, ACCOUNT_FROZEN, ISSUANCE_ACCOUNT, GRANT_ACCOUNT;
-            UNIT_MISMATCH, NOT_A_MEMBER; CAP_EXCEEDED, open holds and channels or references;
+            CREDIT_NOT_FOUND, KEY_NOT_FOUND, ID_CONFLICT; KEY_STATE; for the payer's, then for the
+            payee's account: ACCOUNT_CLOSED, ACCOUNT_FROZEN, ISSUANCE_ACCOUNT, GRANT_ACCOUNT;
+            UNIT_MISMATCH, NOT_A_MEMBER; CAP_EXCEEDED for open holds and channels or for references;
             ZONE_HORIZON, LIMIT_EXCEEDED; INSUFFICIENT_FUNDS or FUNDS_HELD; AMOUNT_OVERFLOW.
     """
     deposit = Amount(record.deposit)
@@ -103,17 +100,14 @@ def channel(state: State, place: Place, record: Channel) -> list[Effect]:
 
 
 def top_up(state: State, place: Place, record: TopUp) -> list[Effect]:
-    """Adds to the deposit of an open channel.
-
-    Returns:
-        No effects: the record says it all.
+    """Executes TOP_UP, which adds to a channel's deposit.
 
     Raises:
         Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; CHANNEL_NOT_FOUND, NOT_PAYER;
-            CHANNEL_ENDED, CHANNEL_CLOSING; KEY_STATE, the channel key is revoked or over; for the
-            payer's, then for the payee's account: ACCOUNT_CLOSED, ACCOUNT_FROZEN; ZONE_HORIZON,
-            LIMIT_EXCEEDED, CAP_EXCEEDED; INSUFFICIENT_FUNDS or FUNDS_HELD; AMOUNT_OVERFLOW, of the
-            deposit or of the payee's account.
+            CHANNEL_ENDED, CHANNEL_CLOSING; KEY_STATE if the channel's key is revoked or expired;
+            for the payer's, then for the payee's account: ACCOUNT_CLOSED, ACCOUNT_FROZEN;
+            ZONE_HORIZON, LIMIT_EXCEEDED, CAP_EXCEEDED; INSUFFICIENT_FUNDS or FUNDS_HELD;
+            AMOUNT_OVERFLOW for the deposit or the payee's account.
     """
     amount = Amount(record.amount)
     check_key_and_scope(state, place, record)
@@ -140,17 +134,17 @@ def top_up(state: State, place: Place, record: TopUp) -> list[Effect]:
 
 
 def voucher(state: State, place: Place, record: Voucher) -> list[Effect]:
-    """Pays the payee up to what a voucher says, or up to the deposit.
+    """Executes VOUCHER, which pays the unpaid part of a voucher, up to the deposit.
 
     Returns:
-        A VOUCHER effect of what is newly paid; none for the replay of the highest voucher when
-        nothing of it is left to pay.
+        A VOUCHER effect for the newly paid amount. Replaying the highest voucher has no effect if
+        nothing more can be paid.
 
     Raises:
         Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; CHANNEL_NOT_FOUND, NOT_PAYEE;
-            CHANNEL_ENDED; ACCOUNT_CLOSED, ACCOUNT_FROZEN of the payee's account; ACCOUNT_FROZEN,
-            the payer's is suspended and of the same owner;
-            VOUCHER_LOWERED; BAD_VOUCHER; CHANNEL_EXHAUSTED; AMOUNT_OVERFLOW.
+            CHANNEL_ENDED; ACCOUNT_CLOSED, ACCOUNT_FROZEN for the payee's account; ACCOUNT_FROZEN if
+            the payer's is suspended and has the same owner; VOUCHER_LOWERED; BAD_VOUCHER;
+            CHANNEL_EXHAUSTED; AMOUNT_OVERFLOW.
     """
     cumulative = Amount(record.cumulative)
     check_key_and_scope(state, place, record)
@@ -179,15 +173,16 @@ def voucher(state: State, place: Place, record: Voucher) -> list[Effect]:
 
 
 def channel_close(state: State, place: Place, record: ChannelClose) -> list[Effect]:
-    """Closes a channel, if the payee asks; if the payer does, after the challenge period.
+    """Executes CHANNEL_CLOSE, which closes a channel or starts its challenge period.
 
-    An owner of both accounts counts as the payee.
+    The payee closes immediately, and the payer starts the challenge period. An owner of both
+    accounts counts as the payee.
 
     Returns:
-        A CHANNEL_CLOSE effect of the rest, if it is freed now and above 0.
+        A CHANNEL_CLOSE effect if a non-zero remainder is released now.
 
     Raises:
-        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; CHANNEL_NOT_FOUND; SCOPE_DENIED, a SPEND
+        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; CHANNEL_NOT_FOUND; SCOPE_DENIED for a SPEND
             key that is not the payer's or a METER key that is not the payee's; CHANNEL_ENDED,
             CHANNEL_CLOSING.
     """
@@ -210,16 +205,10 @@ def channel_close(state: State, place: Place, record: ChannelClose) -> list[Effe
 
 
 def sweep(state: State, timestamp_ns: TimestampNs, index: int, limit: int) -> list[Effect]:
-    """Closes the closing channels that are due, in the order of (closes_at_ns, id).
+    """Closes up to `limit` channels whose challenge period has ended.
 
-    Args:
-        state: Changed in place.
-        timestamp_ns: Time of the record before which the sweep runs.
-        index: The record's index in its envelope.
-        limit: How many channels may still be swept in this block.
-
-    Returns:
-        One CHANNEL_CLOSE effect a channel, also of a rest of 0.
+    Channels are closed in order of (closes_at_ns, id), before the record at `index` runs. Each
+    yields one CHANNEL_CLOSE effect, even for a remainder of 0.
     """
     effects: list[Effect] = []
     while len(effects) < limit:
@@ -232,7 +221,7 @@ def sweep(state: State, timestamp_ns: TimestampNs, index: int, limit: int) -> li
 
 
 def _channel_of_party(state: State, place: Place, channel_id: ChannelId) -> ChannelRow:
-    """CHANNEL_NOT_FOUND to strangers."""
+    """Returns a channel of which the signer is the payer or the payee."""
     row = found(state.channels.get(channel_id), Code.CHANNEL_NOT_FOUND)
     parties = (_payer(state, row), _payee(state, row))
     require(place.principal in parties, Code.CHANNEL_NOT_FOUND)
@@ -248,14 +237,14 @@ def _payee(state: State, row: ChannelRow) -> PrincipalId:
 
 
 def _is_over(row: ChannelRow, timestamp_ns: TimestampNs) -> bool:
-    """Whether it is closed, or its challenge period has passed, swept or not."""
+    """Returns whether a channel is closed or its challenge period has ended."""
     if row.status is ChannelStatus.CLOSING:
         return row.closes_at_ns <= timestamp_ns
     return row.status is ChannelStatus.CLOSED
 
 
 def _end(state: State, row: ChannelRow, timestamp_ns: TimestampNs) -> Amount:
-    """Closes a channel, takes its rest out of both pending columns and returns it."""
+    """Closes a channel, releases its unspent deposit and returns that amount."""
     rest = amounts.subtract(row.deposit, row.paid)
     free(state, row.payer_account, row.payee_account, rest)
     give_back(state, row.channel, rest)

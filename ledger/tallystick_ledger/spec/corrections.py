@@ -1,11 +1,8 @@
-"""REFUND gives back, DISPUTE asks for it, DISPUTE_ANSWER gives back or refuses.
+"""The rules for REFUND, DISPUTE, DISPUTE_ANSWER and REPRICE.
 
-REPRICE gives back what a usage cost above its new price.
-
-They cite a record that paid: a TRANSFER, CAPTURE, METER or VOUCHER of an earlier block. What it
-moved comes in from the log (`citations`). The state keeps what was given back of it so far, and all
-of them together never give back more than it moved. What grants paid of it goes back to them.
-Source: semantics.md section 3.
+Each cites a TRANSFER, CAPTURE, METER or VOUCHER payment in an earlier block, which is looked up in
+the log (`citations`). The state tracks the total refunded, which can never exceed the payment. The
+parts that grants paid are refunded to those grants. Source: semantics.md section 3.
 """
 
 from dataclasses import dataclass, replace
@@ -57,7 +54,7 @@ _NO_CARD: Final = CardId(NO_ID)
 
 @dataclass(frozen=True, slots=True)
 class _Part:
-    """What goes back to one source: its account, and whose money it is unless the payer's."""
+    """The part of a refund that goes to one account: the payer's or a grant's."""
 
     account: AccountId
     grant: GrantId
@@ -65,15 +62,15 @@ class _Part:
 
 
 def refund(state: State, place: Place, record: Refund) -> list[Effect]:
-    """Moves a part of what a record paid from its payee back to its payer.
+    """Executes REFUND, which returns all or part of a cited payment.
 
     Returns:
-        A REFUND effect for each source that gets something back.
+        One REFUND effect for each account that receives money.
 
     Raises:
         Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; REFERENCE_USED; CITED_NOT_FOUND,
-            CITATIONS_FULL, NOT_PAYEE; CORRECTION_TOO_LATE; ACCOUNT_CLOSED, ACCOUNT_FROZEN of the
-            payee's account, ACCOUNT_CLOSED of the payer's; CORRECTION_EXCEEDS; CAP_EXCEEDED,
+            CITATIONS_FULL, NOT_PAYEE; CORRECTION_TOO_LATE; ACCOUNT_CLOSED, ACCOUNT_FROZEN for the
+            payee's account, ACCOUNT_CLOSED for the payer's; CORRECTION_EXCEEDS; CAP_EXCEEDED for
             corrected records or references; LIMIT_EXCEEDED, ZONE_HORIZON; INSUFFICIENT_FUNDS or
             FUNDS_HELD; AMOUNT_OVERFLOW.
     """
@@ -96,15 +93,14 @@ def refund(state: State, place: Place, record: Refund) -> list[Effect]:
 
 
 def dispute(state: State, place: Place, record: Dispute) -> list[Effect]:
-    """Asks for a part of what a record paid.
+    """Executes DISPUTE, which opens a dispute over a cited payment.
 
-    Returns:
-        No effects: nothing moves before the answer.
+    No money moves until the payee responds.
 
     Raises:
-        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; CITED_NOT_FOUND, CITATIONS_FULL,
-            NOT_PAYER; CORRECTION_TOO_LATE; ACCOUNT_CLOSED of the payer's account; DISPUTE_OPEN;
-            CORRECTION_EXCEEDS; EXPIRY_INVALID; CAP_EXCEEDED, disputes.
+        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; CITED_NOT_FOUND, CITATIONS_FULL, NOT_PAYER;
+            CORRECTION_TOO_LATE; ACCOUNT_CLOSED for the payer's account; DISPUTE_OPEN;
+            CORRECTION_EXCEEDS; EXPIRY_INVALID; CAP_EXCEEDED for disputes.
     """
     amount = Amount(record.amount)
     check_key_and_scope(state, place, record)
@@ -148,24 +144,24 @@ def dispute(state: State, place: Place, record: Dispute) -> list[Effect]:
 
 
 def _was_rejected(before: DisputeRow | None) -> bool:
-    """Whether a record had a dispute that got nothing back; a lapsed one is rejected, too."""
+    """Returns whether an earlier dispute over the same payment was rejected or lapsed."""
     if before is None:
         return False
     return before.repeated or before.status is not DisputeStatus.ACCEPTED
 
 
 def dispute_answer(state: State, place: Place, record: DisputeAnswer) -> list[Effect]:
-    """Gives back what was disputed, a part of it, or nothing.
+    """Executes DISPUTE_ANSWER, which refunds the accepted amount or rejects the dispute.
 
     Returns:
-        A DISPUTE effect for each source that gets something back.
+        One DISPUTE effect for each account that receives money.
 
     Raises:
         Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; DISPUTE_NOT_FOUND, NOT_PAYEE,
-            CITATIONS_FULL; DISPUTE_ANSWERED, DISPUTE_LAPSED, ANSWER_EXCEEDS; if it gives something
-            back: ACCOUNT_CLOSED, ACCOUNT_FROZEN of the payee's account, ACCOUNT_CLOSED of the
-            payer's; CORRECTION_EXCEEDS; CAP_EXCEEDED, corrected records; LIMIT_EXCEEDED,
-            ZONE_HORIZON; INSUFFICIENT_FUNDS or FUNDS_HELD; AMOUNT_OVERFLOW.
+            CITATIONS_FULL; DISPUTE_ANSWERED, DISPUTE_LAPSED, ANSWER_EXCEEDS; for a non-zero amount:
+            ACCOUNT_CLOSED, ACCOUNT_FROZEN for the payee's account, ACCOUNT_CLOSED for the payer's;
+            CORRECTION_EXCEEDS; CAP_EXCEEDED for corrected records; LIMIT_EXCEEDED, ZONE_HORIZON;
+            INSUFFICIENT_FUNDS or FUNDS_HELD; AMOUNT_OVERFLOW.
     """
     amount = Amount(record.amount)
     check_key_and_scope(state, place, record)
@@ -192,18 +188,17 @@ def dispute_answer(state: State, place: Place, record: DisputeAnswer) -> list[Ef
 
 
 def reprice(state: State, place: Place, record: Reprice) -> list[Effect]:
-    """Prices again what a card or quote had priced, and gives back what it cost above that.
+    """Executes REPRICE, which refunds the amount paid above the new price.
 
     Returns:
-        A REPRICE effect of what goes back, with the card; one for each source that had paid.
+        One REPRICE effect, naming the rate card, for each account that receives money.
 
     Raises:
-        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; CITED_NOT_FOUND, CITATIONS_FULL,
-            NOT_PAYEE; CARD_NOT_FOUND; CORRECTION_TOO_LATE; CITED_NOT_PRICED; ACCOUNT_CLOSED,
-            ACCOUNT_FROZEN of the payee's account, ACCOUNT_CLOSED of the payer's; NOT_PROVIDER,
-            UNIT_MISMATCH; UNPRICED, PRICE_MISMATCH; PRICE_NOT_LOWER; CAP_EXCEEDED, corrected
-            records; LIMIT_EXCEEDED, ZONE_HORIZON; INSUFFICIENT_FUNDS or FUNDS_HELD;
-            AMOUNT_OVERFLOW.
+        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; CITED_NOT_FOUND, CITATIONS_FULL, NOT_PAYEE;
+            CARD_NOT_FOUND; CORRECTION_TOO_LATE; CITED_NOT_PRICED; ACCOUNT_CLOSED, ACCOUNT_FROZEN
+            for the payee's account, ACCOUNT_CLOSED for the payer's; NOT_PROVIDER, UNIT_MISMATCH;
+            UNPRICED, PRICE_MISMATCH; PRICE_NOT_LOWER; CAP_EXCEEDED for corrected records;
+            LIMIT_EXCEEDED, ZONE_HORIZON; INSUFFICIENT_FUNDS or FUNDS_HELD; AMOUNT_OVERFLOW.
     """
     check_key_and_scope(state, place, record)
     cited = _cited_of_party(state, place, record.cited)
@@ -224,10 +219,10 @@ def reprice(state: State, place: Place, record: Reprice) -> list[Effect]:
 
 
 def _what_goes_back(row: CorrectionRow, repriced: int) -> Amount:
-    """What the record cost, less what was given back before, above its new price.
+    """Returns the refund needed to bring a payment down to the price `repriced`.
 
     Raises:
-        Refused: PRICE_NOT_LOWER, nothing.
+        Refused: PRICE_NOT_LOWER if there is nothing to refund.
     """
     back = row.amount - row.corrected - repriced
     require(back > 0, Code.PRICE_NOT_LOWER)
@@ -235,7 +230,11 @@ def _what_goes_back(row: CorrectionRow, repriced: int) -> Amount:
 
 
 def _cited_of_party(state: State, place: Place, sequence_number: SequenceNumber) -> Citation:
-    """CITED_NOT_FOUND to strangers, and of what is not earlier than the block or paid nothing."""
+    """Returns a cited payment of which the signer is the payer or the payee.
+
+    Other signers get CITED_NOT_FOUND, as do records that paid nothing or are not in an earlier
+    block.
+    """
     citations = place.citations
     require(sequence_number < citations.first_sequence, Code.CITED_NOT_FOUND)
     cited = found(citations.get(sequence_number), Code.CITATIONS_FULL)
@@ -252,13 +251,16 @@ def _check_window(cited: Citation, timestamp_ns: TimestampNs) -> None:
 
 
 def _check_can_give_back(payer: AccountRow, payee: AccountRow) -> None:
-    """A frozen payer gets its money back: freezing it stops what leaves it."""
+    """Checks that the payee's account is usable and the payer's is not closed.
+
+    A frozen payer can still receive refunds.
+    """
     check_open(payee)
     require(not payer.flags & AccountFlags.CLOSED, Code.ACCOUNT_CLOSED)
 
 
 def _corrected_so_far(state: State, cited: Citation) -> CorrectionRow:
-    """The row of the cited record, or what it would be before its first correction."""
+    """Returns a payment's correction row, or a new one if it was never corrected."""
     row = CorrectionRow(
         cited=cited.sequence_number,
         cited_at_ns=cited.timestamp_ns,
@@ -277,7 +279,7 @@ def _check_correction_cap(state: State, row: CorrectionRow, payee: PrincipalId) 
 
 
 def _parts(state: State, cited: Citation, row: CorrectionRow, amount: Amount) -> list[_Part]:
-    """Splits what is given back into what each source had paid of it."""
+    """Splits a refund proportionally between the payer and the grants that paid."""
     legs = [leg.amount for leg in cited.legs]
     before = split(row.corrected, legs, cited.amount)
     after = split(row.corrected + amount, legs, cited.amount)
@@ -289,13 +291,16 @@ def _parts(state: State, cited: Citation, row: CorrectionRow, amount: Amount) ->
 
 
 def _source(state: State, grant_id: GrantId) -> AccountId:
-    """Where money of a grant goes back to: the grant, or its pool once it is over."""
+    """Returns the account for a grant's refund: its own, or the pool's once it has ended."""
     grant = state.grants[grant_id]
     return grant_account(grant_id) if grant.is_open else grant.pool_account
 
 
 def _check_room(state: State, parts: list[_Part]) -> None:
-    """Two parts may go back to one account: a pool."""
+    """Checks that no account overflows when it receives its parts of a refund.
+
+    Several parts may go to the same pool account.
+    """
     totals = dict.fromkeys((part.account for part in parts), 0)
     for part in parts:
         totals[part.account] += part.amount
@@ -312,7 +317,7 @@ def _give_back(
     cause: Cause,
     card: CardId = _NO_CARD,
 ) -> list[Effect]:
-    """The last checks of all corrections; then moves posted money from the payee to the sources.
+    """Checks limits and funds, posts a refund and records it against the payment.
 
     Raises:
         Refused: LIMIT_EXCEEDED, ZONE_HORIZON; INSUFFICIENT_FUNDS or FUNDS_HELD; AMOUNT_OVERFLOW.

@@ -1,9 +1,9 @@
-"""What a hold may charge beyond its maximum, and the claims that this leaves; PAY_CLAIM.
+"""The rules for captures above a hold's maximum and for the resulting claims.
 
-The payer of a hold with overrun DEBT signs a debt limit. A CAPTURE above the maximum takes what the
-payer's account has available, and the rest becomes a claim: a row that says who owes whom, no
-balance. The same is tried of a last CAPTURE that comes shortly after the hold has expired, when
-nothing is pinned any more. Source: semantics.md section 3.
+The payer of a hold with overrun DEBT signs a debt limit. A CAPTURE above the maximum takes the
+payer's available funds, and the rest becomes a claim: a recorded debt that is not part of any
+balance. The same applies to a final CAPTURE shortly after the hold has expired, when nothing is
+reserved any more. Source: semantics.md section 3.
 """
 
 from dataclasses import dataclass, replace
@@ -42,13 +42,7 @@ _NOTHING = Amount(0)
 
 @dataclass(frozen=True, slots=True)
 class Split:
-    """Where the amount of one CAPTURE comes from.
-
-    Attributes:
-        pinned: From what the hold holds.
-        available: From what else the payer's account has.
-        claimed: What becomes a claim.
-    """
+    """How a capture is funded: from the hold, from available funds, or as a claim."""
 
     pinned: Amount
     available: Amount
@@ -56,22 +50,22 @@ class Split:
 
     @property
     def posted(self) -> Amount:
-        """What the payee is paid now."""
+        """The amount that is paid immediately, excluding the claim."""
         return amounts.add(self.pinned, self.available)
 
 
 def charged(hold: HoldRow, terms: TermsRow | None) -> Amount:
-    """Returns what was charged so far, paid or still owed."""
+    """Returns the total charged on a hold, including amounts above its maximum."""
     return hold.captured if terms is None else amounts.add(hold.captured, terms.beyond)
 
 
 def limit(hold: HoldRow, terms: TermsRow | None) -> int:
-    """Returns what may be charged in all."""
+    """Returns the most that can be charged on a hold: its maximum plus its debt limit."""
     return hold.maximum + (0 if terms is None else terms.debt_limit)
 
 
 def may_come_late(state: State, hold: HoldRow, terms: TermsRow | None, *, final: bool) -> bool:
-    """Whether the payer of this hold has signed for a last CAPTURE after its expiry."""
+    """Returns whether an expired hold's overrun policy allows a late final capture."""
     caps_come_late = state.rules_at(hold.expires_at_ns).caps_come_late
     signed = (Overrun.DEBT, Overrun.CAP) if caps_come_late else (Overrun.DEBT,)
     may_charge = terms is not None and terms.overrun in signed
@@ -79,7 +73,9 @@ def may_come_late(state: State, hold: HoldRow, terms: TermsRow | None, *, final:
 
 
 def check_grace(state: State, hold: HoldRow, timestamp_ns: TimestampNs) -> None:
-    """Checks that a last CAPTURE is not too late; while it is not, the hold's card is there.
+    """Rejects a late capture once the hold's grace period has ended.
+
+    The hold's rate card is retained for the whole grace period.
 
     Raises:
         Refused: HOLD_EXPIRED.
@@ -88,7 +84,7 @@ def check_grace(state: State, hold: HoldRow, timestamp_ns: TimestampNs) -> None:
 
 
 def end_of_grace(state: State, hold: HoldRow) -> int:
-    """Returns from when on a last CAPTURE is too late."""
+    """Returns the time until which an expired hold accepts a late capture."""
     remembered_ns = state.genesis.hold_retention_ns
     if state.rules_at(hold.expires_at_ns).caps_come_late:
         return hold.expires_at_ns + remembered_ns
@@ -96,20 +92,20 @@ def end_of_grace(state: State, hold: HoldRow) -> int:
 
 
 def give_back_rest(state: State, hold: HoldRow) -> None:
-    """Gives back to limits what was promised and will not be charged any more."""
+    """Returns a hold's uncharged amount to the spending limits that counted it."""
     give_back(state, hold.hold, uncharged(state, hold))
 
 
 def uncharged(state: State, hold: HoldRow) -> Amount:
-    """Returns what was promised and not charged."""
+    """Returns how much more could be charged on a hold, including its debt limit."""
     terms = state.terms.get(hold.hold)
     return Amount(limit(hold, terms) - charged(hold, terms))
 
 
 def split(state: State, hold: HoldRow, difference: Amount) -> Split:
-    """Splits an amount into what the hold pays, what the account pays, and what stays owed.
+    """Splits a capture between the hold, the payer's available funds and a claim.
 
-    An account that is frozen or closed gives nothing beyond the hold.
+    A frozen or closed account pays nothing beyond the hold.
     """
     rest = hold.rest if hold.is_open else _NOTHING
     pinned = Amount(min(difference, rest))
@@ -121,10 +117,10 @@ def split(state: State, hold: HoldRow, difference: Amount) -> Split:
 
 
 def check_claim_cap(state: State, hold: HoldRow, claimed: Amount) -> None:
-    """Checks that a claim may be added, if one has to be.
+    """Checks that the payer is below its quota of claims if a new claim is needed.
 
     Raises:
-        Refused: CAP_EXCEEDED, claims against the payer.
+        Refused: CAP_EXCEEDED for claims against the payer.
     """
     if claimed > 0 and ClaimId(hold.hold) not in state.claims:
         count = state.claims.count(state.accounts[hold.payer_account].owner)
@@ -132,7 +128,7 @@ def check_claim_cap(state: State, hold: HoldRow, claimed: Amount) -> None:
 
 
 def charge_beyond(state: State, hold: HoldRow, parts: Split) -> None:
-    """Takes what is available, and remembers what the hold did not pay."""
+    """Records the part of a capture above the hold and posts what the payer can cover."""
     beyond = amounts.add(parts.available, parts.claimed)
     if beyond > 0:
         terms = state.terms[hold.hold]
@@ -142,10 +138,9 @@ def charge_beyond(state: State, hold: HoldRow, parts: Split) -> None:
 
 
 def add_claim(state: State, place: Place, hold: HoldRow, amount: Amount) -> list[Effect]:
-    """Opens the claim of a hold, or lets it grow; one that was paid is open again.
+    """Creates, increases or reopens a hold's claim and returns a CLAIM effect.
 
-    Returns:
-        A CLAIM effect of the amount, if it is above 0.
+    Does nothing if `amount` is 0.
     """
     if amount == 0:
         return []
@@ -168,7 +163,7 @@ def add_claim(state: State, place: Place, hold: HoldRow, amount: Amount) -> list
 
 
 def check_no_claim(state: State, payer: AccountRow, payee: AccountRow) -> None:
-    """Checks that the payee has no open claim against the payer's account.
+    """Rejects the record if the payer's account owes an open claim to the payee's.
 
     Raises:
         Refused: CLAIM_OPEN.
@@ -182,7 +177,7 @@ def check_no_claim(state: State, payer: AccountRow, payee: AccountRow) -> None:
 
 
 def has_open_claim(state: State, account: AccountRow) -> bool:
-    """Whether an open claim is of or against an account."""
+    """Returns whether an account is the debtor or creditor of an open claim."""
     return any(
         row.is_open and account.account in (row.payer_account, row.payee_account)
         for row in state.claims
@@ -190,29 +185,26 @@ def has_open_claim(state: State, account: AccountRow) -> bool:
 
 
 def pay_claim(state: State, place: Place, record: PayClaim) -> list[Effect]:
-    """Pays a claim, wholly or in part, or waives what is left of it.
-
-    Returns:
-        A PAY_CLAIM effect of what is paid.
+    """Executes PAY_CLAIM by dispatching on its operation.
 
     Raises:
-        Refused: As `pay` or `waive` lists.
+        Refused: See `pay` and `waive`.
     """
     operation = {ClaimOperation.PAY: pay, ClaimOperation.WAIVE: waive}[record.operation]
     return operation(state, place, record)
 
 
 def pay(state: State, place: Place, record: PayClaim) -> list[Effect]:
-    """Moves money of the payer, from any account of theirs, to the payee of a claim.
+    """Pays all or part of a claim from one of the payer's accounts.
 
     Returns:
-        A PAY_CLAIM effect of the amount.
+        A PAY_CLAIM effect for the amount.
 
     Raises:
         Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; CLAIM_NOT_FOUND, NOT_PAYER,
-            DEBIT_NOT_FOUND; SELF_TRANSFER; CLAIM_ENDED, CLAIM_EXCEEDS; for the account that pays,
-            then for the payee's: ACCOUNT_CLOSED, ACCOUNT_FROZEN, and ISSUANCE_ACCOUNT,
-            GRANT_ACCOUNT of the first; UNIT_MISMATCH, NOT_A_MEMBER; ZONE_HORIZON, LIMIT_EXCEEDED;
+            DEBIT_NOT_FOUND; SELF_TRANSFER; CLAIM_ENDED, CLAIM_EXCEEDS; for the paying account, then
+            for the payee's: ACCOUNT_CLOSED, ACCOUNT_FROZEN, and ISSUANCE_ACCOUNT, GRANT_ACCOUNT for
+            the paying account; UNIT_MISMATCH, NOT_A_MEMBER; ZONE_HORIZON, LIMIT_EXCEEDED;
             INSUFFICIENT_FUNDS or FUNDS_HELD; AMOUNT_OVERFLOW.
     """
     amount = Amount(record.amount)
@@ -243,10 +235,7 @@ def pay(state: State, place: Place, record: PayClaim) -> list[Effect]:
 
 
 def waive(state: State, place: Place, record: PayClaim) -> list[Effect]:
-    """Ends a claim: the payee gives up what is left of it.
-
-    Returns:
-        No effects: nothing moves.
+    """Waives the unpaid remainder of a claim.
 
     Raises:
         Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; CLAIM_NOT_FOUND, NOT_PAYEE; CLAIM_ENDED;
@@ -269,7 +258,7 @@ def waive(state: State, place: Place, record: PayClaim) -> list[Effect]:
 
 
 def _claim_of_party(state: State, place: Place, claim_id: ClaimId) -> ClaimRow:
-    """CLAIM_NOT_FOUND to strangers."""
+    """Returns a claim of which the signer is the payer or the payee."""
     claim = found(state.claims.get(claim_id), Code.CLAIM_NOT_FOUND)
     parties = (claim.payer_account, claim.payee_account)
     owners = [state.accounts[account].owner for account in parties]

@@ -1,4 +1,4 @@
-"""DELEGATE puts a SPEND key under another, KILL revokes one with all that is under it.
+"""The rules for DELEGATE and KILL.
 
 Source: semantics.md section 3.
 """
@@ -23,11 +23,11 @@ from tallystick_ledger.state_rows import KeyRow, KeyStatus
 
 
 def delegate(state: State, place: Place, record: Delegate) -> list[Effect]:
-    """Puts the line of a key under that of another, or takes it out from under one.
+    """Executes DELEGATE, which sets or removes a SPEND key's parent.
 
     Raises:
-        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; KEY_NOT_FOUND; SCOPE_DENIED, a SPEND key
-            that would do more than move what is under it further down; DELEGATION_INVALID.
+        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; KEY_NOT_FOUND; SCOPE_DENIED if a SPEND
+            signer does anything but move one of its descendants further down; DELEGATION_INVALID.
     """
     check_key_and_scope(state, place, record)
     own_spend_key(state, place, record.key)
@@ -48,11 +48,14 @@ def delegate(state: State, place: Place, record: Delegate) -> list[Effect]:
 
 
 def kill(state: State, place: Place, record: Kill) -> list[Effect]:
-    """Revokes all keys of a line and of the lines under it, from the next record on.
+    """Executes KILL, which revokes a SPEND key and all of its descendants.
+
+    Every key in their rotation chains is revoked, starting with the next record.
 
     Raises:
-        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; KEY_NOT_FOUND; SCOPE_DENIED, a SPEND key
-            that is not above; KEY_STATE, all are revoked already.
+        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; KEY_NOT_FOUND; SCOPE_DENIED if a SPEND
+            signer is neither the key nor its ancestor; KEY_STATE if all the keys are already
+            revoked.
     """
     check_key_and_scope(state, place, record)
     own_spend_key(state, place, record.key)
@@ -71,7 +74,9 @@ def kill(state: State, place: Place, record: Kill) -> list[Effect]:
 
 
 def own_spend_key(state: State, place: Place, key: PublicKey, *, or_meter: bool = False) -> KeyRow:
-    """Returns a SPEND key, or also a METER key, of the signer's principal, whatever its status.
+    """Returns a SPEND key of the signer's principal, or also a METER key if `or_meter`.
+
+    The key may be revoked or expired.
 
     Raises:
         Refused: KEY_NOT_FOUND.
@@ -83,12 +88,12 @@ def own_spend_key(state: State, place: Place, key: PublicKey, *, or_meter: bool 
 
 
 def is_spend(state: State, place: Place) -> bool:
-    """Whether a SPEND key signs."""
+    """Returns whether the record was signed by a SPEND key."""
     return state.keys[place.signing_key].scope is Scope.SPEND
 
 
 def check_above_or_owner(state: State, place: Place, key: PublicKey) -> None:
-    """Checks that a SPEND key that signs is of this key's line or of one above it.
+    """Rejects a SPEND signer unless it is `key` itself or one of its ancestors.
 
     Raises:
         Refused: SCOPE_DENIED.
@@ -99,6 +104,6 @@ def check_above_or_owner(state: State, place: Place, key: PublicKey) -> None:
 
 
 def _height(state: State, place: Place, line: PublicKey) -> int:
-    """Returns how many lines stand under a line, one under the other."""
+    """Returns the depth of the delegation tree below a key."""
     chains = [chain_of(state, row.key) for row in spend_keys(state, place.principal)]
     return max(chain.index(line) for chain in chains if line in chain)

@@ -1,4 +1,4 @@
-"""The state as rows, and the digest over them. Source: format.md section 10."""
+"""Computes the state digest over all state rows. Source: format.md section 10."""
 
 from collections.abc import Iterator
 
@@ -9,7 +9,7 @@ from tallystick_ledger.state_rows import LedgerRow, Row
 
 
 def rows(state: State) -> Iterator[Row]:
-    """Yields all rows of all tables, in no order that matters."""
+    """Yields every row that the state digest covers."""
     yield LedgerRow(state.next_sequence_number, state.min_timestamp_ns)
     for table in vars(state).values():
         if isinstance(table, Table):
@@ -18,5 +18,5 @@ def rows(state: State) -> Iterator[Row]:
 
 
 def digest(state: State) -> bytes:
-    """Returns the state digest: 32 bytes that two nodes with one log must agree on."""
+    """Returns the 32-byte state digest, which is equal on all nodes with the same log."""
     return state_rows.digest(state.ledger_id, rows(state))

@@ -1,8 +1,8 @@
-"""Executes one head: its shape, then the rules of its kind. Source: semantics.md section 3.
+"""Decodes a record and dispatches it to the rule for its kind.
 
-Stage 1 ("shape") is how a record is read: `tallystick_ledger.records.decode` answers with the
-codes of that stage, in its order. Everything after it is the function named like the kind, in one
-of the modules below: `transfer` of `money` for TRANSFER, `list_` of `grants` for LIST.
+`tallystick_ledger.records.decode` performs stage 1 ("shape") of semantics.md section 3. The
+remaining stages are in the function named after the kind, such as `money.transfer` for TRANSFER and
+`grants.list_` for LIST.
 """
 
 from types import ModuleType
@@ -63,19 +63,11 @@ _MODULES: Final = (
 
 
 def execute(state: State, place: Place, data: BytesLike) -> list[Effect]:
-    """Executes a head, or refuses it and changes nothing.
-
-    Args:
-        state: Changed in place.
-        place: Where the head stands and who signed it.
-        data: The head's 128 bytes and those of its CONTs.
-
-    Returns:
-        What the kernel posted on its account, in order.
+    """Executes one encoded record and returns its effects, in order.
 
     Raises:
-        Refused: With the code of the first check that fails.
-        Awaited: It is an order that more operators have to sign.
+        Refused: With the code of the first check that fails. The state is unchanged.
+        Awaited: The record is a proposal that needs more operator signatures.
     """
     try:
         record = records.decode(data, state.rules.version)
@@ -89,7 +81,7 @@ def execute(state: State, place: Place, data: BytesLike) -> list[Effect]:
 
 
 def _rule_of(kind: Kind) -> tuple[ModuleType, str]:
-    """Where the function of a kind is, and its name: it takes a `record`."""
+    """Finds the module and name of the rule function for a record kind."""
     names = (kind.name.lower(), f"{kind.name.lower()}_")
     return next(
         (module, name)

@@ -1,4 +1,4 @@
-"""Applies one envelope: is its key known, its id new, its time not over; then its heads in turn.
+"""Applies one envelope: deduplication, expiry and execution of its records.
 
 Source: semantics.md section 2.
 """
@@ -23,7 +23,7 @@ _OK = Result()
 
 @dataclass(slots=True)
 class Sweeper:
-    """Runs the sweeps of one block, which share one limit."""
+    """Processes expirations between records, within a budget for each block."""
 
     left: int = MAX_SWEPT
 
@@ -34,7 +34,7 @@ class Sweeper:
         sequence_number: SequenceNumber,
         index: int,
     ) -> list[Effect]:
-        """Ends what is due: `sweep` of `metering`, of `channels`, of `grants`, of `recovery`."""
+        """Processes the holds, channels, grants and key recoveries that are due."""
         swept, effects = metering.sweep(state, timestamp_ns, index, self.left)
         self.left -= swept
         closed = channels.sweep(state, timestamp_ns, index, self.left)
@@ -47,14 +47,7 @@ class Sweeper:
 
 @dataclass(frozen=True, slots=True)
 class EnvelopePlace:
-    """Where an envelope stands.
-
-    Attributes:
-        first_sequence: Sequence number of its first record.
-        first_timestamp_ns: Timestamp of its first record.
-        block_timestamp_ns: Timestamp of its block.
-        citations: Those of its block.
-    """
+    """An envelope's position and time in the log, with its block's citations."""
 
     first_sequence: SequenceNumber
     first_timestamp_ns: TimestampNs
@@ -64,16 +57,16 @@ class EnvelopePlace:
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """The outcome of an envelope.
+    """The code, results and effects of an applied envelope.
 
     Attributes:
-        code: OK if its records were executed, whatever their results; else DUPLICATE,
+        code: OK if the records were executed, whatever their results. Otherwise DUPLICATE,
             ID_CONFLICT, EXPIRED or UNKNOWN_KEY.
-        principal: Of the signing key; None with UNKNOWN_KEY.
-        original_first_sequence: First sequence number of the envelope that consumed the id, with
-            DUPLICATE and ID_CONFLICT; else 0.
-        results: One for each record, CONTs included.
-        effects: In the order in which they arose.
+        principal: The signer's principal, or None for UNKNOWN_KEY.
+        original_first_sequence: For DUPLICATE and ID_CONFLICT, the first sequence number of the
+            envelope that used the id. Otherwise 0.
+        results: One result per record, including CONT records.
+        effects: The effects, in the order in which they occurred.
     """
 
     code: Code
@@ -86,13 +79,9 @@ class Outcome:
 def apply_envelope(
     state: State, envelope: Envelope, place: EnvelopePlace, sweeper: Sweeper
 ) -> Outcome:
-    """Applies one envelope to the state.
+    """Applies an envelope to the state and returns its outcome.
 
-    Args:
-        state: Changed in place.
-        envelope: Its bytes passed the checks of format.md sections 5 and 6.
-        place: Where it stands.
-        sweeper: That of the block.
+    The envelope must have passed the checks of format.md sections 5 and 6.
     """
     swept = sweeper.sweep(state, place.first_timestamp_ns, place.first_sequence, 0)
     header = envelope.header
@@ -142,7 +131,7 @@ def _run_one_by_one(
     place: EnvelopePlace,
     sweeper: Sweeper,
 ) -> tuple[list[Result], list[Effect]]:
-    """Executes each head on its own; a refused one changes nothing."""
+    """Executes an envelope's records independently, sweeping between them."""
     results = [_OK] * envelope.header.record_count
     effects: list[Effect] = []
     for head in envelope.heads():
@@ -166,7 +155,7 @@ def _run_atomic(
     place: EnvelopePlace,
     sweeper: Sweeper,  # noqa: ARG001 - there is no sweep inside
 ) -> tuple[list[Result], list[Effect]]:
-    """Executes all heads, or undoes them all at the first failure."""
+    """Executes an envelope's records and rolls all of them back if one fails."""
     results = [_OK] * envelope.header.record_count
     effects: list[Effect] = []
     heads = list(envelope.heads())

@@ -1,7 +1,7 @@
-"""A TRANSFER that takes an exchange quote: the taker pays in one unit, the maker in another.
+"""The rule for a TRANSFER that accepts an exchange quote.
 
-The maker has signed the quote off the ledger. Its row holds how much was given under it, and stands
-for its signature, too. Source: semantics.md section 3.
+The maker signs the quote off the ledger. Its state row tracks the total paid under it, and shows
+that its signature was already verified. Source: semantics.md section 3.
 """
 
 from dataclasses import replace
@@ -41,21 +41,15 @@ from tallystick_ledger.state_rows import (
 
 
 def exchange(state: State, place: Place, record: Transfer, taken: Exchange) -> list[Effect]:
-    """Moves one amount to the maker of a quote, and another from it: both or none.
-
-    Args:
-        state: Changed in place.
-        place: Of the record.
-        record: The whole record.
-        taken: Its `exchange`.
+    """Executes an exchange, in which the taker and the maker pay each other atomically.
 
     Returns:
-        What the maker pays.
+        An EXCHANGE effect for the maker's payment.
 
     Raises:
         Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; REFERENCE_USED; DEBIT_NOT_FOUND,
-            CREDIT_NOT_FOUND, ACCOUNT_NOT_FOUND, QUOTE_NOT_FOUND, BAD_QUOTE, SELF_TRANSFER; of all
-            four accounts ACCOUNT_CLOSED, ACCOUNT_FROZEN, ISSUANCE_ACCOUNT, GRANT_ACCOUNT;
+            CREDIT_NOT_FOUND, ACCOUNT_NOT_FOUND, QUOTE_NOT_FOUND, BAD_QUOTE, SELF_TRANSFER; for all
+            four accounts: ACCOUNT_CLOSED, ACCOUNT_FROZEN, ISSUANCE_ACCOUNT, GRANT_ACCOUNT;
             UNIT_MISMATCH, UNIT_DEFERRED; QUOTE_EXPIRED, EXPIRY_INVALID; PRICE_MISMATCH;
             QUOTE_EXCEEDED; CAP_EXCEEDED; ZONE_HORIZON, LIMIT_EXCEEDED; MAKER_CANNOT_PAY;
             INSUFFICIENT_FUNDS or FUNDS_HELD; AMOUNT_OVERFLOW.
@@ -106,7 +100,7 @@ def exchange(state: State, place: Place, record: Transfer, taken: Exchange) -> l
 
 
 def check_covers(row: ExchangeRow, output: Amount) -> None:
-    """Checks that the quote covers so much more.
+    """Checks that an exchange quote's remaining cap covers `output`.
 
     Raises:
         Refused: QUOTE_EXCEEDED.
@@ -115,7 +109,7 @@ def check_covers(row: ExchangeRow, output: Amount) -> None:
 
 
 def check_cap(state: State, row: ExchangeRow) -> None:
-    """Checks that a quote that is taken for the first time can be remembered.
+    """Checks that the maker is below its quota of exchange quotes if this one is new.
 
     Raises:
         Refused: CAP_EXCEEDED.
@@ -125,7 +119,9 @@ def check_cap(state: State, row: ExchangeRow) -> None:
 
 
 def _row_of(state: State, place: Place, quote: SignedExchange) -> ExchangeRow:
-    """The row of a quote, or what it will be. Its key has to be good each time that it is taken.
+    """Validates an exchange quote's key and signature and returns its state row.
+
+    The key must be valid on every use. The signature is verified only on the first.
 
     Raises:
         Refused: BAD_QUOTE.
@@ -154,7 +150,7 @@ def _row_of(state: State, place: Place, quote: SignedExchange) -> ExchangeRow:
 def _check_units(
     taker: tuple[AccountRow, AccountRow], maker: tuple[AccountRow, AccountRow]
 ) -> None:
-    """Checks that what the taker pays is of one unit, what the maker pays of another.
+    """Checks that the two legs use different units and that neither unit is deferred.
 
     Raises:
         Refused: UNIT_MISMATCH; UNIT_DEFERRED.
@@ -173,9 +169,9 @@ def _check_limits_of_maker(
     given: tuple[SignedExchange, AccountRow],
     output: Amount,
 ) -> list[LimitRow]:
-    """The limits that count what the maker pays, as if its key had signed the record.
+    """Checks the maker's spending limits as if the quote's key had signed the payment.
 
-    Which of them has no room is not for the taker to know.
+    The result does not reveal to the taker which limit was exceeded.
 
     Raises:
         Refused: MAKER_CANNOT_PAY.

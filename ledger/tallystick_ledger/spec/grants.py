@@ -1,8 +1,8 @@
-"""LIST, GRANT, CLAW_BACK, RELATION, and the sweep of grants.
+"""The rules for LIST, GRANT, CLAW_BACK and RELATION.
 
-A grant's money stands in an account of the sponsor with the grant's id, which no other record can
-name. It leaves it in two ways: holds of the grantee pin and pay it (`shares`), and what is left
-goes back to the pool when the grant ends. Source: semantics.md sections 1 and 3.
+A grant's money is kept in a sponsor-owned account with the grant's id, which no record can use
+directly. It leaves in two ways: the grantee's holds reserve and pay it (`shares`), and the
+remainder returns to the pool when the grant ends. Source: semantics.md sections 1 and 3.
 """
 
 from dataclasses import replace
@@ -59,11 +59,11 @@ _NEVER = TimestampNs(0)
 
 
 def list_(state: State, place: Place, record: List) -> list[Effect]:
-    """Registers a set of ids.
+    """Executes LIST, which stores an immutable set of ids.
 
     Raises:
-        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; ID_CONFLICT; CAP_EXCEEDED, lists of the
-            principal.
+        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; ID_CONFLICT; CAP_EXCEEDED for the
+            principal's lists.
     """
     check_key_and_scope(state, place, record)
     list_id = ListId(place.derived_id(state))
@@ -75,18 +75,18 @@ def list_(state: State, place: Place, record: List) -> list[Effect]:
 
 
 def grant(state: State, place: Place, record: Grant) -> list[Effect]:
-    """Sets money of a pool aside for a principal.
+    """Executes GRANT, which moves money from the sponsor's pool into a new grant.
 
     Returns:
-        A GRANT effect of the amount.
+        A GRANT effect for the amount.
 
     Raises:
-        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; REFERENCE_USED; DEBIT_NOT_FOUND, of the
-            pool; PRINCIPAL_NOT_FOUND, of the grantee or the registrar; LIST_NOT_FOUND;
-            ID_CONFLICT; ACCOUNT_CLOSED, ACCOUNT_FROZEN, ISSUANCE_ACCOUNT, GRANT_ACCOUNT of the
-            pool; UNIT_DEFERRED; EXPIRY_INVALID; DOUBLE_SUBSIDY; CAP_EXCEEDED, grants to the
-            grantee, accounts of the sponsor or references; ZONE_HORIZON, LIMIT_EXCEEDED;
-            INSUFFICIENT_FUNDS or FUNDS_HELD.
+        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; REFERENCE_USED; DEBIT_NOT_FOUND for the
+            pool; PRINCIPAL_NOT_FOUND for the grantee or the registrar; LIST_NOT_FOUND; ID_CONFLICT;
+            ACCOUNT_CLOSED, ACCOUNT_FROZEN, ISSUANCE_ACCOUNT, GRANT_ACCOUNT for the pool;
+            UNIT_DEFERRED; EXPIRY_INVALID; DOUBLE_SUBSIDY; CAP_EXCEEDED for the grantee's grants,
+            the sponsor's accounts or references; ZONE_HORIZON, LIMIT_EXCEEDED; INSUFFICIENT_FUNDS
+            or FUNDS_HELD.
     """
     amount, at_ns = Amount(record.amount), place.timestamp_ns
     check_key_and_scope(state, place, record)
@@ -144,7 +144,7 @@ def grant(state: State, place: Place, record: Grant) -> list[Effect]:
 
 
 def _check_room(state: State, sponsor: PrincipalId, grantee: PrincipalId) -> None:
-    """Checks that a grantee may have one more grant, and one more of this sponsor."""
+    """Checks the quotas of grants per grantee and per sponsor and grantee."""
     grants = state.grants.members(grantee)
     require(len(grants) < limits.MAX_LIVE_GRANTS, Code.CAP_EXCEEDED)
     if state.rules.sponsors_share:
@@ -153,14 +153,16 @@ def _check_room(state: State, sponsor: PrincipalId, grantee: PrincipalId) -> Non
 
 
 def claw_back(state: State, place: Place, record: ClawBack) -> list[Effect]:
-    """Ends a grant; what holds pin stays pinned, and goes back when they end.
+    """Executes CLAW_BACK, which ends a grant and returns its unreserved funds.
+
+    Reserved funds are returned as their holds close.
 
     Returns:
-        A CLAW_BACK effect of what went back, also of 0.
+        A CLAW_BACK effect for the amount returned, even if it is 0.
 
     Raises:
-        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; GRANT_NOT_FOUND, also to all but sponsor
-            and grantee; NOT_SPONSOR; GRANT_ENDED.
+        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; GRANT_NOT_FOUND, also for signers other
+            than the sponsor and the grantee; NOT_SPONSOR; GRANT_ENDED.
     """
     check_key_and_scope(state, place, record)
     row = found(state.grants.get(record.grant), Code.GRANT_NOT_FOUND)
@@ -175,12 +177,14 @@ def claw_back(state: State, place: Place, record: ClawBack) -> list[Effect]:
 
 
 def relation(state: State, place: Place, record: Relation) -> list[Effect]:
-    """States that two principals are related, or takes it back. What is pinned stays.
+    """Executes RELATION, which declares or withdraws a relation between two principals.
+
+    Existing holds are not affected.
 
     Raises:
-        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; PRINCIPAL_NOT_FOUND; RELATION_NOT_FOUND,
-            there is none to end; SELF_DECLARED, the signer is one of the two; RELATION_EXISTS;
-            CAP_EXCEEDED, relations of the registrar.
+        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; PRINCIPAL_NOT_FOUND; RELATION_NOT_FOUND if
+            there is none to withdraw; SELF_DECLARED if the signer is one of the two;
+            RELATION_EXISTS; CAP_EXCEEDED for the registrar's relations.
     """
     check_key_and_scope(state, place, record)
     parties = (record.first, record.second)
@@ -202,16 +206,10 @@ def relation(state: State, place: Place, record: Relation) -> list[Effect]:
 
 
 def sweep(state: State, timestamp_ns: TimestampNs, index: int, limit: int) -> list[Effect]:
-    """Ends the grants that are due, in the order of (expires_at_ns, id).
+    """Ends up to `limit` expired grants and returns their unreserved funds.
 
-    Args:
-        state: Changed in place.
-        timestamp_ns: Time of the record before which the sweep runs: due is what expires by then.
-        index: The record's index in its envelope.
-        limit: How many grants may still be swept in this block.
-
-    Returns:
-        One GRANT_RETURN effect a grant, also of 0.
+    Grants are ended in order of (expires_at_ns, id), before the record at `index` runs. Each yields
+    one GRANT_RETURN effect, even for an amount of 0.
     """
     effects: list[Effect] = []
     while len(effects) < limit:
@@ -231,7 +229,7 @@ def _end(
     timestamp_ns: TimestampNs,
     index: int,
 ) -> Effect:
-    """Ends a grant and gives back what no hold pins."""
+    """Ends a grant and returns its available balance to the sponsor's pool."""
     state.put_grant(replace(row, status=status, ended_at_ns=timestamp_ns))
     available = Amount(state.accounts[grant_account(row.grant)].available)
     effect = give_back(state, row, available, cause, index)

@@ -1,8 +1,8 @@
-"""Lines of keys: a key with those that replaced it by rotation, and the lines above it.
+"""Key validity, rotation chains and delegation ancestry.
 
-Limits and delegation are about lines and not about keys, so that neither a rotation nor an overlap
-of two keys gives anybody a second budget. A key that is revoked takes along what grew from it.
-Source: semantics.md, "Lines of keys".
+A rotation chain (`line` in the code) is a key together with its successors. Limits and delegation
+apply to whole chains, so neither rotation nor overlapping keys create a second budget. Revoking a
+key also revokes its successors. Source: semantics.md, "Lines of keys".
 """
 
 from dataclasses import replace
@@ -16,19 +16,19 @@ from tallystick_ledger.state_rows import KeyRow, KeyStatus, LineRow
 
 
 def is_in_time(key: KeyRow, timestamp_ns: TimestampNs) -> bool:
-    """Whether a key's time is not over."""
+    """Returns whether a key has not yet expired at `timestamp_ns`."""
     return key.until_ns == 0 or key.until_ns > timestamp_ns
 
 
 def is_active(key: KeyRow, timestamp_ns: TimestampNs) -> bool:
-    """Whether a key is neither revoked nor past its end."""
+    """Returns whether a key has status ACTIVE and has not expired."""
     return key.status is KeyStatus.ACTIVE and is_in_time(key, timestamp_ns)
 
 
 def revoke(
     state: State, key: KeyRow, sequence_number: SequenceNumber, timestamp_ns: TimestampNs
 ) -> None:
-    """Revokes a key. Since version 3 its row says when, so that it can be forgotten."""
+    """Revokes a key. Since rules version 3, also records the time, for later eviction."""
     changed = replace(key, status=KeyStatus.REVOKED, revoked_at=sequence_number)
     if state.rules.keys_are_forgotten and is_in_time(key, timestamp_ns):
         changed = replace(changed, until_ns=timestamp_ns)
@@ -36,19 +36,19 @@ def revoke(
 
 
 def line_of(state: State, key: PublicKey) -> PublicKey:
-    """Returns the first key of a key's line."""
+    """Returns the first key of the rotation chain to which `key` belongs."""
     row = state.lines.get(key)
     return key if row is None else row.line
 
 
 def parent_of(state: State, line: PublicKey) -> PublicKey | None:
-    """Returns the line above a line."""
+    """Returns the delegation parent of a rotation chain, or None."""
     row = state.lines.get(line)
     return None if row is None or row.parent == NO_KEY else row.parent
 
 
 def chain_of(state: State, key: PublicKey) -> list[PublicKey]:
-    """Returns a key's line and the lines above it, nearest first."""
+    """Returns the rotation chain of `key` and those of its ancestors, nearest first."""
     chain = [line_of(state, key)]
     while (parent := parent_of(state, chain[-1])) is not None:
         chain.append(parent)
@@ -56,28 +56,28 @@ def chain_of(state: State, key: PublicKey) -> list[PublicKey]:
 
 
 def keys_of(state: State, line: PublicKey) -> list[KeyRow]:
-    """Returns the keys of a line."""
+    """Returns all keys of a rotation chain."""
     others = [row.key for row in state.lines.members(line) if row.key != line]
     return [state.keys[key] for key in (line, *others)]
 
 
 def newer_keys(state: State, key: KeyRow) -> list[KeyRow]:
-    """Returns the keys of a key's line that were registered after it."""
+    """Returns the keys that succeeded `key` in its rotation chain."""
     keys = keys_of(state, line_of(state, key.key))
     return [row for row in keys if row.registered_at > key.registered_at]
 
 
 def spend_keys(state: State, principal: PrincipalId) -> list[KeyRow]:
-    """Returns the SPEND keys of a principal, whatever their status."""
+    """Returns all SPEND keys of a principal, including inactive ones."""
     return [row for row in state.keys.members(principal) if row.scope is Scope.SPEND]
 
 
 def check_above(state: State, key: PublicKey, timestamp_ns: TimestampNs) -> None:
-    """Checks that each line above a key still has a key that may sign.
+    """Checks that every delegation ancestor of `key` still has an active key.
 
     Raises:
-        Refused: KEY_REVOKED or KEY_EXPIRED, as it is with the newest key of the nearest line that
-            has none.
+        Refused: KEY_REVOKED or KEY_EXPIRED, according to the newest key of the nearest ancestor
+            that has no active key.
     """
     for line in chain_of(state, key)[1:]:
         keys = keys_of(state, line)
@@ -89,12 +89,12 @@ def check_above(state: State, key: PublicKey, timestamp_ns: TimestampNs) -> None
 
 
 def join(state: State, key: PublicKey, predecessor: PublicKey) -> None:
-    """Enters a key that replaces another into its line."""
+    """Adds a key to the rotation chain of the key that it replaces."""
     state.lines.put(key, LineRow(key, line_of(state, predecessor)))
 
 
 def set_parent(state: State, line: PublicKey, parent: PublicKey | None) -> None:
-    """Puts a line under another, or under none."""
+    """Sets or removes the delegation parent of a rotation chain."""
     if parent is not None:
         state.lines.put(line, LineRow(line, line, parent))
     elif line in state.lines:

@@ -1,9 +1,9 @@
-"""Room for new keys: the caps on keys, and how those that have ended make room for others.
+"""Enforces key quotas and evicts inactive keys to make room for new ones.
 
-The cap bounds keys that can sign. Ended ones are remembered while there is room, so that a REVOKE
-of a stolen key finds what replaced it. Since version 3 they then go, and leave only what keeps them
-from being registered again. What a thief with an OWNER key adds takes room only until the owner has
-revoked it. Source: semantics.md section 3, KEY.
+The quota limits active keys. Inactive keys are retained while there is room, so that revoking a
+stolen key also finds its successors. Since rules version 3 they are then evicted, leaving a
+tombstone that prevents reuse. Keys added with a stolen OWNER key use the quota only until the owner
+revokes them. Source: semantics.md section 3, KEY.
 """
 
 from tallystick_ledger.codes import Code
@@ -26,14 +26,14 @@ from tallystick_ledger.state_rows import ForgottenKeyRow, KeyRow
 def room_for_key(
     state: State, place: Place, principal: PrincipalId, *, by_owner: bool = True
 ) -> KeyRow | None:
-    """Checks that there is room for a key.
+    """Checks a principal's key quotas and returns the key to evict, if one is needed.
 
-    Since version 2 keys that have ended take none from the OWNER, so that no other key fills it.
-    Since version 3 one line has only a part of it, so that no other key fills that of the rest.
+    Since rules version 2, inactive keys do not count against keys added by an OWNER, so other keys
+    cannot exhaust its quota. Since version 3, each rotation chain may use only part of the quota.
 
     Returns:
-        The key to `forget` if the record passes its other checks, too: one makes room for one, so
-        that no record costs much.
+        The key to `forget` if the record passes its other checks, or None. Evicting at most one key
+        bounds the cost of a record.
 
     Raises:
         Refused: CAP_EXCEEDED.
@@ -54,7 +54,7 @@ def room_for_key(
         return None
     searches = state.key_searches.get(principal, 0)
     require(rules.keys_are_forgotten and searches < MAX_KEY_SEARCHES, Code.CAP_EXCEEDED)
-    state.key_searches[principal] = searches + 1  # also if the envelope is undone
+    state.key_searches[principal] = searches + 1  # counts even if the envelope is rolled back
     spare = _spare(state, principal, place.timestamp_ns)
     require(count - len(spare) < cap_of_all, Code.CAP_EXCEEDED)
     require(len([row for row in line if row not in spare]) < cap_of_line, Code.CAP_EXCEEDED)
@@ -62,10 +62,11 @@ def room_for_key(
 
 
 def _spare(state: State, principal: PrincipalId, timestamp_ns: TimestampNs) -> list[KeyRow]:
-    """Returns the keys that have ended and take no room.
+    """Returns a principal's inactive keys that are eligible for eviction.
 
-    Those of a line take none as soon as neither it nor a line under it has a key that can sign: a
-    REVOKE would find nothing there. While it has, its first key stays, and the others for a week.
+    A rotation chain's keys are eligible once neither it nor a descendant has an active key, since a
+    REVOKE would then find nothing. Otherwise its first key is retained, and its other keys for a
+    week.
     """
     keys = state.keys.members(principal)
     active = [key for key in keys if is_active(key, timestamp_ns)]
@@ -85,7 +86,7 @@ def _spare(state: State, principal: PrincipalId, timestamp_ns: TimestampNs) -> l
 
 
 def _oldest(state: State, principal: PrincipalId, spare: list[KeyRow]) -> KeyRow | None:
-    """Returns the first registered of the keys that no other one's line goes by."""
+    """Returns the oldest evictable key to which no other key refers."""
     rows = [state.lines.get(key.key) for key in state.keys.members(principal)]
     needed = {row.line for row in rows if row is not None and row.line != row.key}
     needed |= {row.parent for row in rows if row is not None}
@@ -94,7 +95,10 @@ def _oldest(state: State, principal: PrincipalId, spare: list[KeyRow]) -> KeyRow
 
 
 def _ended_ns(state: State, key: KeyRow) -> int:
-    """Returns when a key has ended; version 2 did not say when a key was revoked."""
+    """Returns the time from which an inactive key's retention period is counted.
+
+    Rules version 2 did not record revocation times, so the upgrade time is used for those keys.
+    """
     third = state.third_version
     if third is not None and 0 < key.revoked_at < third.since:
         return third.since_ns
@@ -102,7 +106,7 @@ def _ended_ns(state: State, key: KeyRow) -> int:
 
 
 def forget(state: State, key: KeyRow | None) -> None:
-    """Forgets a key, if there is one to forget, with its limits; it is never registered again."""
+    """Evicts a key with its limits, leaving a tombstone that prevents its reuse."""
     if key is None:
         return
     for limit in state.limits.members(key.principal):

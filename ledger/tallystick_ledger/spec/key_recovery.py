@@ -1,8 +1,7 @@
-"""RECOVER, VETO, and recoveries that take effect because nobody vetoed them.
+"""The rules for RECOVER and VETO, and the completion of key recoveries.
 
-A RECOVERY key is kept apart from daily use, for the day on which the OWNER key is lost. It can do
-nothing at once: what it announces takes effect after a delay, in which an OWNER key that is not
-lost after all can veto it. Source: semantics.md section 3.
+A RECOVERY key is stored separately in case the OWNER key is lost. A recovery takes effect only
+after a delay, during which any OWNER key can veto it. Source: semantics.md section 3.
 """
 
 from tallystick_ledger.codes import Code
@@ -18,11 +17,11 @@ from tallystick_ledger.state_rows import KeyRow, KeyStatus, RecoveryRow
 
 
 def recover(state: State, place: Place, record: Recover) -> list[Effect]:
-    """Announces a new OWNER key in place of all there are.
+    """Executes RECOVER, which schedules the replacement of a principal's OWNER keys.
 
     Raises:
         Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; PRINCIPAL_MISMATCH, KEY_EXISTS;
-            RECOVERY_PENDING, there is one already; in version 1 CAP_EXCEEDED.
+            RECOVERY_PENDING; in rules version 1 CAP_EXCEEDED.
     """
     check_key_and_scope(state, place, record)
     require(record.principal == place.principal, Code.PRINCIPAL_MISMATCH)
@@ -43,11 +42,11 @@ def recover(state: State, place: Place, record: Recover) -> list[Effect]:
 
 
 def veto(state: State, place: Place, record: Veto) -> list[Effect]:
-    """Ends the pending recovery, and revokes the key that began it: it begins no other.
+    """Executes VETO, which cancels a key recovery and revokes the key that started it.
 
     Raises:
-        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; RECOVERY_NOT_FOUND, none to this key is
-            pending, or it is due.
+        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; RECOVERY_NOT_FOUND if none is pending for
+            this key, or if it is already due.
     """
     check_key_and_scope(state, place, record)
     row = found(state.recoveries.get(place.principal), Code.RECOVERY_NOT_FOUND)
@@ -62,16 +61,10 @@ def veto(state: State, place: Place, record: Veto) -> list[Effect]:
 def sweep(
     state: State, timestamp_ns: TimestampNs, sequence_number: SequenceNumber, limit: int
 ) -> int:
-    """Lets the recoveries that are due take effect, in the order of (due_ns, principal).
+    """Completes up to `limit` key recoveries that are due and returns how many.
 
-    Args:
-        state: Changed in place.
-        timestamp_ns: Time of the record before which the sweep runs.
-        sequence_number: Of the same record.
-        limit: How many may still take effect in this block.
-
-    Returns:
-        How many did.
+    Recoveries complete in order of (due_ns, principal), before the record at `sequence_number`
+    runs.
     """
     count = 0
     while count < limit:

@@ -1,4 +1,4 @@
-"""LIMIT bounds what is spent, ZONE says when days and months end.
+"""The rules for LIMIT and ZONE.
 
 Source: semantics.md section 3.
 """
@@ -30,10 +30,10 @@ from tallystick_ledger.zones import zone_id
 
 
 def limit(state: State, place: Place, record: Limit) -> list[Effect]:
-    """Sets a limit, changes its amount or its zone, or ends it.
+    """Executes LIMIT, which sets or removes a spending limit.
 
     Raises:
-        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; UNIT_NOT_FOUND; of the target
+        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; UNIT_NOT_FOUND; for the target:
             KEY_NOT_FOUND and SCOPE_DENIED, ACCOUNT_NOT_FOUND, PRINCIPAL_MISMATCH, CREDIT_NOT_FOUND;
             ZONE_NOT_FOUND; UNIT_MISMATCH; LIMIT_WIDENED; ZONE_HORIZON; CAP_EXCEEDED.
     """
@@ -63,11 +63,13 @@ def limit(state: State, place: Place, record: Limit) -> list[Effect]:
 
 
 def zone(state: State, place: Place, record: Zone) -> list[Effect]:
-    """Publishes the table of a zone, or replaces it. Windows that have begun keep their end.
+    """Executes ZONE, which publishes or replaces a time zone table.
+
+    Limit windows that have already started keep their end time.
 
     Raises:
         Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; ZONE_STATE; CAP_EXCEEDED.
-        Awaited: More operators have to sign.
+        Awaited: More operators must sign the proposal.
     """
     check_key_and_scope(state, place, record)
     zone_key = zone_id(state.ledger_id, record.name)
@@ -83,7 +85,9 @@ def zone(state: State, place: Place, record: Zone) -> list[Effect]:
 
 
 def _subject(state: State, place: Place, record: Limit) -> bytes:
-    """Returns what the limit's row names: a key stands for its line, by the first key of it.
+    """Checks that the signer may limit the record's subject and returns its stored form.
+
+    A key is stored as the first key of its rotation chain.
 
     Raises:
         Refused: KEY_NOT_FOUND, SCOPE_DENIED, ACCOUNT_NOT_FOUND, PRINCIPAL_MISMATCH or
@@ -107,7 +111,7 @@ def _subject(state: State, place: Place, record: Limit) -> bytes:
 def _row(
     state: State, place: Place, record: Limit, subject: bytes, old: LimitRow | None
 ) -> LimitRow:
-    """Returns the limit's row: a new one counts from now on, an old one keeps its window.
+    """Builds a limit's new row, keeping the usage counted by an existing limit.
 
     Raises:
         Refused: ZONE_HORIZON.

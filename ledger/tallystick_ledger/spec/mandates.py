@@ -1,8 +1,7 @@
-"""MANDATE permits a payee to charge an account; MANDATE_END ends that; METER and RESERVE use it.
+"""The rules for MANDATE and MANDATE_END, and for charges under a mandate.
 
-It pins nothing by itself: what the account does not have is refused when it is metered or reserved.
-It counts what was metered under it, and of each hold what may be charged. Source: semantics.md
-section 3.
+A mandate reserves no funds, so a METER or RESERVE under it can still fail for lack of them. Its
+usage is the sum of its METER charges and the maxima of its holds. Source: semantics.md section 3.
 """
 
 from dataclasses import replace
@@ -29,10 +28,7 @@ _NOTHING: Final = Amount(0)
 
 
 def mandate(state: State, place: Place, record: Mandate) -> list[Effect]:
-    """Permits a principal to charge an account of the signer.
-
-    Returns:
-        No effects: nothing moves.
+    """Executes MANDATE, which authorizes a payee to charge the signer's account.
 
     Raises:
         Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; DEBIT_NOT_FOUND, PRINCIPAL_NOT_FOUND, with
@@ -72,10 +68,7 @@ def mandate(state: State, place: Place, record: Mandate) -> list[Effect]:
 
 
 def mandate_end(state: State, place: Place, record: MandateEnd) -> list[Effect]:
-    """Ends a mandate, for its payer or its payee.
-
-    Returns:
-        No effects: nothing moves.
+    """Executes MANDATE_END, with which either party cancels a mandate.
 
     Raises:
         Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; MANDATE_NOT_FOUND; MANDATE_ENDED.
@@ -91,11 +84,11 @@ def mandate_end(state: State, place: Place, record: MandateEnd) -> list[Effect]:
 def parties(
     state: State, place: Place, record: Meter | Reserve, mandate_id: MandateId
 ) -> tuple[AccountRow, AccountRow, MandateRow | None]:
-    """Returns who pays, who is paid, and the mandate if the payee signs by one.
+    """Returns the payer's account, the payee's account and the mandate, if any.
 
     Raises:
-        Refused: DEBIT_NOT_FOUND, CREDIT_NOT_FOUND; before them, under a mandate, MANDATE_NOT_FOUND
-            to strangers and NOT_PAYEE to the payer.
+        Refused: DEBIT_NOT_FOUND, CREDIT_NOT_FOUND; before those, under a mandate, MANDATE_NOT_FOUND
+            for third parties and NOT_PAYEE for the payer.
     """
     if mandate_id == NO_ID:
         payer = own_account(state, place.principal, record.payer_account, Code.DEBIT_NOT_FOUND)
@@ -108,7 +101,7 @@ def parties(
 
 
 def check_permits(place: Place, row: MandateRow, prices: CardId) -> None:
-    """Checks that a mandate is in force, and permits this card or quote.
+    """Checks that a mandate is active and permits the given rate card or quote.
 
     Raises:
         Refused: MANDATE_ENDED, PRICE_NOT_AGREED.
@@ -118,7 +111,7 @@ def check_permits(place: Place, row: MandateRow, prices: CardId) -> None:
 
 
 def check_lifetime(place: Place, row: MandateRow, expires_at_ns: int) -> None:
-    """Checks that a hold ends with its mandate, and soon after the payee last signed for it.
+    """Checks that a hold under a mandate expires within an hour and before the mandate.
 
     Raises:
         Refused: EXPIRY_INVALID.
@@ -128,7 +121,7 @@ def check_lifetime(place: Place, row: MandateRow, expires_at_ns: int) -> None:
 
 
 def check_covers(row: MandateRow, amount: Amount, held: Amount = _NOTHING) -> None:
-    """Checks that a mandate covers one more charge, or more of a hold.
+    """Checks that an amount is within a mandate's per-charge and total caps.
 
     Raises:
         Refused: MANDATE_EXCEEDED.
@@ -138,23 +131,23 @@ def check_covers(row: MandateRow, amount: Amount, held: Amount = _NOTHING) -> No
 
 
 def use(state: State, row: MandateRow, amount: Amount) -> None:
-    """Adds a charge that the mandate covers, or what a hold may charge, to its use."""
+    """Counts an amount against a mandate's total cap."""
     state.put_mandate(replace(row, used=amounts.add(row.used, amount)))
 
 
 def of_hold(state: State, hold: HoldId) -> MandateRow | None:
-    """Returns the mandate under which a payee made a hold, unless it was forgotten."""
+    """Returns a hold's mandate, or None if it has none or the mandate was pruned."""
     known = state.mandated_holds.get(hold)
     return None if known is None else state.mandates.get(known.mandate)
 
 
 def remember(state: State, hold: HoldId, row: MandateRow) -> None:
-    """Notes under which mandate a hold was made."""
+    """Records that a hold was created under a mandate."""
     state.mandated_holds.put(hold, MandatedHoldRow(hold, row.mandate))
 
 
 def give_back(state: State, hold: HoldId, rest: Amount) -> None:
-    """Takes out of a mandate's use what a hold under it will not charge any more."""
+    """Returns a hold's unused amount to its mandate's cap, if it has a mandate."""
     row = of_hold(state, hold)
     if row is not None:
         state.put_mandate(replace(row, used=amounts.subtract(row.used, rest)))

@@ -1,8 +1,8 @@
-"""NODE, MEMBERS, QUORUM and AUTHORITY: who runs the ledger, and who decides about it.
+"""The rules for NODE, MEMBERS, QUORUM and AUTHORITY.
 
-Operators order what the nodes are to be. The leader takes the ledger there, from one configuration
-to the next, each of which differs from the one before by one node. So a majority of one always
-has a node in common with a majority of the next. Source: semantics.md, "Nodes".
+Operators set the desired membership by proposal. The leader moves there through configurations that
+differ by one node, so the majorities of consecutive configurations always overlap. Source:
+semantics.md, "Nodes".
 """
 
 from dataclasses import replace
@@ -47,7 +47,10 @@ from tallystick_ledger.state_rows import (
 
 
 def found_nodes(state: State) -> None:
-    """Enters the nodes of the genesis, before the first block of rules that let nodes change."""
+    """Initializes the node table with the genesis nodes as voters.
+
+    Runs before the first block under a rules version that allows membership changes.
+    """
     for listed in Membership.from_genesis(state.genesis).members.values():
         keys = NodeKeys(listed.transport_identity, listed.ledger_key, listed.cosigner_key)
         row = NodeRow.new(listed.raft_id, NodeRole.VOTER, keys)
@@ -55,12 +58,12 @@ def found_nodes(state: State) -> None:
 
 
 def node(state: State, place: Place, record: Node) -> list[Effect]:
-    """Changes what a node is to be.
+    """Executes NODE, an operator proposal to invite, update, promote or remove a node.
 
     Raises:
-        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; what `node_invite`, `node_change`,
-            `node_promote` or `node_remove` lists; CAP_EXCEEDED.
-        Awaited: More operators have to sign.
+        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; the codes of `node_invite`, `node_change`,
+            `node_promote` or `node_remove`; CAP_EXCEEDED.
+        Awaited: More operators must sign the proposal.
     """
     check_key_and_scope(state, place, record)
     operation = {
@@ -77,11 +80,11 @@ def node(state: State, place: Place, record: Node) -> list[Effect]:
 
 
 def node_invite(state: State, record: Node) -> NodeRow:
-    """Returns the row of a new node.
+    """Validates an invitation and returns the new node's row.
 
     Raises:
-        Refused: NODE_EXISTS, also if it has gone; what `_check_new` lists; NODE_UNPROVED;
-            CAP_EXCEEDED, nodes that there are or were, or voters.
+        Refused: NODE_EXISTS, even for a removed node; the codes of `_check_new`; NODE_UNPROVED;
+            CAP_EXCEEDED for current nodes, all nodes ever, or voters.
     """
     require(record.raft_id not in state.nodes, Code.NODE_EXISTS)
     details = _check_new(state, record)
@@ -104,11 +107,13 @@ def node_invite(state: State, record: Node) -> NodeRow:
 
 
 def node_change(state: State, record: Node) -> NodeRow:
-    """Gives a node other keys, which a member has from the next configuration on, or addresses.
+    """Validates a node's new keys and addresses and returns its updated row.
+
+    A member's new keys take effect with the next configuration.
 
     Raises:
-        Refused: NODE_NOT_FOUND; what `_check_new` lists; NODE_STATE, it has gone or is to go;
-            NODE_UNPROVED; CAP_EXCEEDED, ledger keys of the node.
+        Refused: NODE_NOT_FOUND; the codes of `_check_new`; NODE_STATE if the node is removed or
+            being removed; NODE_UNPROVED; CAP_EXCEEDED for the node's ledger keys.
     """
     old = found(state.nodes.get(record.raft_id), Code.NODE_NOT_FOUND)
     details = _check_new(state, record)
@@ -121,10 +126,12 @@ def node_change(state: State, record: Node) -> NodeRow:
 
 
 def node_promote(state: State, record: Node) -> NodeRow:
-    """Lets a node vote, once it has caught up.
+    """Returns a learner's row with its desired role set to voter.
+
+    The leader promotes the node once it has caught up.
 
     Raises:
-        Refused: NODE_NOT_FOUND; NODE_STATE, it is no learner, or may vote already; CAP_EXCEEDED,
+        Refused: NODE_NOT_FOUND; NODE_STATE unless its desired role is learner; CAP_EXCEEDED for
             voters.
     """
     old = found(state.nodes.get(record.raft_id), Code.NODE_NOT_FOUND)
@@ -134,10 +141,12 @@ def node_promote(state: State, record: Node) -> NodeRow:
 
 
 def node_remove(state: State, record: Node) -> NodeRow:
-    """Ends a node's part for good, at once if it is no member yet.
+    """Returns a node's row with its desired role set to removed.
+
+    Removal is permanent. A node that is only invited is removed immediately.
 
     Raises:
-        Refused: NODE_NOT_FOUND; NODE_STATE, it has gone or is to go, or no other node is to vote.
+        Refused: NODE_NOT_FOUND; NODE_STATE if the node is removed, being removed or the last voter.
     """
     old = found(state.nodes.get(record.raft_id), Code.NODE_NOT_FOUND)
     is_last = old.wish is NodeRole.VOTER and _wished_voters(state) == 1
@@ -147,13 +156,13 @@ def node_remove(state: State, record: Node) -> NodeRow:
 
 
 def _check_new(state: State, record: Node) -> NodeDetails:
-    """Checks that nobody else has or had the keys, and returns what comes with the record.
+    """Checks that no other node or principal uses the record's keys; returns its details.
 
     Raises:
-        Refused: NODE_EXISTS, another node has or had one; KEY_EXISTS, the ledger key is or was
-            somebody else's.
+        Refused: NODE_EXISTS if another node ever had one of the keys; KEY_EXISTS if the ledger key
+            was ever registered to another principal.
     """
-    details = found(record.details, Code.CONT_NOT_ALLOWED)  # the record's shape says that it is
+    details = found(record.details, Code.CONT_NOT_ALLOWED)  # always present after decoding
     keys = details.keys
     named = {keys.transport_identity, keys.ledger_key, keys.cosigner_key}
     own = state.nodes.get(record.raft_id)
@@ -167,7 +176,7 @@ def _check_new(state: State, record: Node) -> NodeDetails:
 
 
 def _check_proofs(state: State, raft_id: int, details: NodeDetails) -> None:
-    """Checks that who has the keys wants them to be this node's; raises Refused (NODE_UNPROVED)."""
+    """Verifies the proofs of possession of a node's ledger key and cosigner key."""
     principal = node_principal(state.ledger_id, raft_id)
     for key, proof in (
         (details.keys.ledger_key, details.ledger_possession),
@@ -183,17 +192,17 @@ def _wished_voters(state: State) -> int:
 
 
 def _check_voters(state: State, wish: NodeRole) -> None:
-    """Raises Refused (CAP_EXCEEDED) if there is no room for one more voter."""
+    """Checks that adding a voter would not exceed `MAX_NODES`."""
     has_room = wish is not NodeRole.VOTER or _wished_voters(state) < MAX_NODES
     require(has_room, Code.CAP_EXCEEDED)
 
 
 def members(state: State, place: Place, record: Members) -> list[Effect]:
-    """Makes the next configuration, if it follows from the present one and the operators' wishes.
+    """Executes MEMBERS, which commits one membership change that operators requested.
 
     Raises:
-        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; NODE_NOT_FOUND; NODE_STATE, the signer does
-            not vote, the block has other records, or this is not the next step of the node.
+        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; NODE_NOT_FOUND; NODE_STATE if the signer is
+            not a voter, the block has other records, or this is not the node's next change.
     """
     check_key_and_scope(state, place, record)
     old = found(state.nodes.get(record.raft_id), Code.NODE_NOT_FOUND)
@@ -212,13 +221,13 @@ def members(state: State, place: Place, record: Members) -> list[Effect]:
 
 
 def _ledger_keys(row: NodeRow) -> set[bytes]:
-    """Returns the keys by which a node signs records: the old one until it has the next."""
+    """Returns a node's current and next ledger keys, or none if it was removed."""
     gone = row.role is NodeRole.GONE
     return set() if gone else {row.keys.ledger_key, row.next_keys.ledger_key}
 
 
 def _put(state: State, place: Place, row: NodeRow) -> None:
-    """Writes a node's row; its principal has those ledger keys that the row names."""
+    """Stores a node's row and updates its principal and ledger keys to match."""
     principal, valid = node_principal(state.ledger_id, row.raft_id), _ledger_keys(row)
     if principal not in state.principals:
         registered = PrincipalRow(principal, PrincipalType.NODE, place.sequence_number)
@@ -242,12 +251,14 @@ def _put(state: State, place: Place, row: NodeRow) -> None:
 
 
 def quorum(state: State, place: Place, record: Quorum) -> list[Effect]:
-    """Changes how many operators decide, from the next record on.
+    """Executes QUORUM, an operator proposal to change the operator quorum.
+
+    The new quorum applies from the next record on.
 
     Raises:
-        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; LAST_OWNER_KEY, there are fewer operators;
-            CAP_EXCEEDED.
-        Awaited: More operators have to sign.
+        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; LAST_OWNER_KEY if there are too few
+            operators; CAP_EXCEEDED.
+        Awaited: More operators must sign the proposal.
     """
     check_key_and_scope(state, place, record)
     require(record.quorum <= len(proposals.operators(state)), Code.LAST_OWNER_KEY)
@@ -258,12 +269,12 @@ def quorum(state: State, place: Place, record: Quorum) -> list[Effect]:
 
 
 def authority(state: State, place: Place, record: Authority) -> list[Effect]:
-    """Adds a TLS authority, or ends one.
+    """Executes AUTHORITY, an operator proposal to add or remove a TLS authority.
 
     Raises:
-        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; AUTHORITY_STATE, it is there already, or is
-            not; CAP_EXCEEDED.
-        Awaited: More operators have to sign.
+        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; AUTHORITY_STATE if it is already added or
+            not found; CAP_EXCEEDED.
+        Awaited: More operators must sign the proposal.
     """
     check_key_and_scope(state, place, record)
     adds = record.operation is AuthorityOperation.ADD

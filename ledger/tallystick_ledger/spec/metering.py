@@ -1,10 +1,9 @@
-"""How a hold goes on: EXTEND adds to it, CAPTURE pays, RELEASE frees it; sweeps free the due.
+"""The rules for EXTEND, CAPTURE and RELEASE, and the expiry of holds.
 
-A hold is open from its RESERVE (`reserving`) until its one end: captured (CAPTURE with FINAL),
-released or expired. While it is open, its rest (maximum - captured) stands in credits_pending of
-the payee's account, and in debits_pending of the payer's and of the grants that pay shares
-(`shares`). Captures are cumulative.
-Source: semantics.md 1 and 3.
+A hold is open from its RESERVE (`reserving`) until a final CAPTURE, a RELEASE or its expiry. While
+it is open, its remainder (maximum - captured) counts in the payee's credits_pending, and in the
+debits_pending of the payer and of any grants (`shares`). Captures are cumulative. Source:
+semantics.md 1 and 3.
 """
 
 from dataclasses import replace
@@ -47,20 +46,15 @@ _ENDED_BY_PAYEE: Final = (HoldStatus.CAPTURED, HoldStatus.RELEASED)
 
 
 def extend(state: State, place: Place, record: Extend) -> list[Effect]:
-    """Raises a hold's maximum, puts its expiry off, or both.
-
-    Returns:
-        No effects: the record says it all.
+    """Executes EXTEND, which raises a hold's maximum or postpones its expiry.
 
     Raises:
         Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; HOLD_NOT_FOUND, NOT_PAYER, NOT_PAYEE,
-            MANDATE_NOT_FOUND; HOLD_MODE, it has a destination; HOLD_ENDED, HOLD_EXPIRED;
+            MANDATE_NOT_FOUND; HOLD_MODE for a cross-ledger hold; HOLD_ENDED, HOLD_EXPIRED;
             MANDATE_ENDED; for the payer's, then for the payee's account: ACCOUNT_CLOSED,
-            ACCOUNT_FROZEN; EXPIRY_INVALID; MANDATE_EXCEEDED;
-            of a quoted hold BAD_QUOTE, QUOTE_EXPIRED, QUOTE_EXCEEDED;
-            ZONE_HORIZON, LIMIT_EXCEEDED, CAP_EXCEEDED;
-            INSUFFICIENT_FUNDS or FUNDS_HELD; AMOUNT_OVERFLOW, of the maximum or of the payee's
-            account.
+            ACCOUNT_FROZEN; EXPIRY_INVALID; MANDATE_EXCEEDED; with a quote BAD_QUOTE, QUOTE_EXPIRED,
+            QUOTE_EXCEEDED; ZONE_HORIZON, LIMIT_EXCEEDED, CAP_EXCEEDED; INSUFFICIENT_FUNDS or
+            FUNDS_HELD; AMOUNT_OVERFLOW for the maximum or the payee's account.
     """
     additional = Amount(record.additional)
     check_key_and_scope(state, place, record)
@@ -103,19 +97,19 @@ def extend(state: State, place: Place, record: Extend) -> list[Effect]:
 
 
 def capture(state: State, place: Place, record: Capture) -> list[Effect]:
-    """Pays the payee up to a cumulative amount; FINAL ends the hold and frees its rest.
+    """Executes CAPTURE, which charges a hold up to a total and closes it if FINAL.
 
     Returns:
-        CAPTURE effects of what is newly paid, if that is above 0, for each source, the payer's
-        first; a CLAIM effect of what is newly owed and RELEASE effects of what FINAL frees, for
-        each source, each only if above 0. None for a replay after the hold's end.
+        CAPTURE effects per funding source, the payer's first, if anything is newly paid; a CLAIM
+        effect for any new debt; and RELEASE effects for any remainder that FINAL releases. A replay
+        after the hold has closed has no effects.
 
     Raises:
         Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; HOLD_NOT_FOUND, NOT_PAYEE; HOLD_MODE;
-            HOLD_ENDED, HOLD_EXPIRED; ACCOUNT_CLOSED, ACCOUNT_FROZEN of the payee's account;
-            ACCOUNT_FROZEN, a source is suspended and of the same owner; with usage
-            PRICE_NOT_AGREED, UNPRICED, PRICE_MISMATCH; CAPTURE_LOWERED, CAPTURE_EXCEEDS_HOLD;
-            INSUFFICIENT_FUNDS, under a mandate nobody owes; CAP_EXCEEDED, claims; AMOUNT_OVERFLOW.
+            HOLD_ENDED, HOLD_EXPIRED; ACCOUNT_CLOSED, ACCOUNT_FROZEN for the payee's account;
+            ACCOUNT_FROZEN if a suspended source has the same owner; with usage PRICE_NOT_AGREED,
+            UNPRICED, PRICE_MISMATCH; CAPTURE_LOWERED, CAPTURE_EXCEEDS_HOLD; INSUFFICIENT_FUNDS, as
+            mandates allow no debt; CAP_EXCEEDED for claims; AMOUNT_OVERFLOW.
     """
     check_key_and_scope(state, place, record)
     hold = _hold_of_payee(state, place, record.hold)
@@ -167,10 +161,10 @@ def capture(state: State, place: Place, record: Capture) -> list[Effect]:
 
 
 def release(state: State, place: Place, record: Release) -> list[Effect]:
-    """Frees the rest of a hold.
+    """Executes RELEASE, which closes a hold and releases its remainder.
 
     Returns:
-        RELEASE effects of the rest for each source, if above 0.
+        One RELEASE effect for each funding source with a non-zero remainder.
 
     Raises:
         Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; HOLD_NOT_FOUND, NOT_PAYEE; HOLD_ENDED,
@@ -186,17 +180,11 @@ def release(state: State, place: Place, record: Release) -> list[Effect]:
 def sweep(
     state: State, timestamp_ns: TimestampNs, index: int, limit: int
 ) -> tuple[int, list[Effect]]:
-    """Expires the holds that are due, in the order of (expires_at_ns, id).
+    """Expires up to `limit` holds that are due and returns their count and effects.
 
-    Args:
-        state: Changed in place.
-        timestamp_ns: Time of the record before which the sweep runs: due is what expires by then.
-        index: The record's index in its envelope.
-        limit: How many holds may still be swept in this block.
-
-    Returns:
-        How many were swept, and their effects: one EXPIRY effect of the payer's rest a hold, also
-        of 0; then what `shares.free_hold` says of its shares.
+    Holds expire in order of (expires_at_ns, id), before the record at `index` runs. Each yields one
+    EXPIRY effect for the payer's remainder, even if it is 0, followed by the effects for grants
+    from `shares.free_hold`.
     """
     effects: list[Effect] = []
     for swept in range(limit):
@@ -208,12 +196,12 @@ def sweep(
 
 
 def _named_destination(state: State, hold: HoldRow, record: Capture) -> DestinationRow | None:
-    """Returns the row of the destination that a CAPTURE names; None if it names none.
+    """Returns the hold's destination row if the capture names the same destination.
 
-    A payee that knows nothing of destinations can capture any FLAT hold.
+    Returns None if the capture names no destination: any FLAT hold can be captured without one.
 
     Raises:
-        Refused: HOLD_MODE, it is not the hold's, or the hold has paid without it.
+        Refused: HOLD_MODE if the destination differs, or the hold was already captured without it.
     """
     if record.destination is None:
         return None
@@ -224,7 +212,7 @@ def _named_destination(state: State, hold: HoldRow, record: Capture) -> Destinat
 
 
 def _quote_of(state: State, hold: HoldRow) -> QuoteRow | None:
-    """The quote that has to agree to more of a hold, if one prices it."""
+    """Returns the quote that prices a hold, or None."""
     if hold.mode is not ReserveMode.QUOTE:
         return None
     return state.quotes[QuoteId(state.terms[hold.hold].card)]
@@ -233,11 +221,11 @@ def _quote_of(state: State, hold: HoldRow) -> QuoteRow | None:
 def _hold_to_extend(
     state: State, place: Place, record: Extend
 ) -> tuple[HoldRow, MandateRow | None]:
-    """Returns the hold, and the mandate under which it was made.
+    """Returns the hold that the signer may extend, and its mandate if it has one.
 
     Raises:
-        Refused: What `_hold_of_payer` lists, and NOT_PAYEE for a hold under a mandate. If the
-            record is mandated what `_hold_of_payee` lists, and MANDATE_NOT_FOUND.
+        Refused: The codes of `_hold_of_payer`, and NOT_PAYEE for a hold under a mandate. For a
+            mandated record, the codes of `_hold_of_payee`, and MANDATE_NOT_FOUND.
     """
     if record.is_mandated:
         hold = _hold_of_payee(state, place, record.hold)
@@ -248,14 +236,14 @@ def _hold_to_extend(
 
 
 def _hold_of_payee(state: State, place: Place, hold_id: HoldId) -> HoldRow:
-    """Stage 4 of CAPTURE and RELEASE: HOLD_NOT_FOUND to strangers, NOT_PAYEE to the payer."""
+    """Returns a hold of which the signer is the payee."""
     hold = _hold_of_party(state, place, hold_id)
     require(state.accounts[hold.payee_account].owner == place.principal, Code.NOT_PAYEE)
     return hold
 
 
 def _hold_of_payer(state: State, place: Place, hold_id: HoldId) -> HoldRow:
-    """Stage 4 of EXTEND: HOLD_NOT_FOUND to strangers, NOT_PAYER to the payee."""
+    """Returns a hold of which the signer is the payer."""
     hold = _hold_of_party(state, place, hold_id)
     require(state.accounts[hold.payer_account].owner == place.principal, Code.NOT_PAYER)
     return hold
@@ -270,7 +258,7 @@ def _hold_of_party(state: State, place: Place, hold_id: HoldId) -> HoldRow:
 
 
 def _check_open_and_not_due(hold: HoldRow, timestamp_ns: TimestampNs) -> None:
-    """HOLD_ENDED if the payee ended it; HOLD_EXPIRED if it expired, whether or not swept yet."""
+    """Checks that a hold is open and has not expired, even if not yet swept."""
     require(hold.status not in _ENDED_BY_PAYEE, Code.HOLD_ENDED)
     require(hold.status is not HoldStatus.EXPIRED, Code.HOLD_EXPIRED)
     require(hold.expires_at_ns > timestamp_ns, Code.HOLD_EXPIRED)
@@ -289,7 +277,7 @@ def _end(
     status: HoldStatus,
     timestamp_ns: TimestampNs,
 ) -> list[Effect]:
-    """Ends a hold and takes its rest out of all pending columns."""
+    """Closes a hold and returns its remainder to the payer, grants, limits and mandate."""
     effects = shares.free_hold(state, cause, index, hold, timestamp_ns)
     ended = replace(hold, status=status, ended_at_ns=timestamp_ns)
     if debts.may_come_late(state, ended, state.terms.get(hold.hold), final=True):

@@ -1,7 +1,7 @@
-"""METER prices a usage by a published card and pays for it, in one step.
+"""The rule for METER, which prices and pays for usage in one step.
 
-The payer signs it, or the payee under a mandate. There is no hold: the funds have to be there when
-it is applied. The instant that decides about the card's windows is the record's own. Source:
+The payer signs the record, or the payee under a mandate. There is no hold, so the funds must be
+available when it is applied. The record's timestamp selects the rate card's time window. Source:
 semantics.md section 3.
 """
 
@@ -31,11 +31,10 @@ from tallystick_ledger.state_rows import CardRow, QuoteRow, Share
 
 
 def meter(state: State, place: Place, record: Meter) -> list[Effect]:
-    """Pays what a usage costs.
+    """Executes METER, which prices usage and pays for it without a hold.
 
     Returns:
-        A METER effect of the payer's part, with the card, also of 0 if grants pay all of it; then
-        one for each share of a grant.
+        A METER effect for the payer's part, even if it is 0, then one for each grant's share.
 
     Raises:
         Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; REFERENCE_USED; DEBIT_NOT_FOUND,
@@ -43,9 +42,9 @@ def meter(state: State, place: Place, record: Meter) -> list[Effect]:
             ACCOUNT_CLOSED, ACCOUNT_FROZEN, ISSUANCE_ACCOUNT, GRANT_ACCOUNT; UNIT_MISMATCH,
             NOT_A_MEMBER; NOT_PROVIDER, UNIT_MISMATCH, CARD_NOT_EFFECTIVE; UNPRICED, PRICE_MISMATCH;
             CAP_EXCEEDED; ZONE_HORIZON, LIMIT_EXCEEDED; INSUFFICIENT_FUNDS or FUNDS_HELD;
-            AMOUNT_OVERFLOW. Under a mandate also MANDATE_NOT_FOUND, NOT_PAYEE before the accounts,
-            MANDATE_ENDED, PRICE_NOT_AGREED before their state, and MANDATE_EXCEEDED after the
-            price. With a quote, in the places of what a card gives, QUOTE_NOT_FOUND,
+            AMOUNT_OVERFLOW. Under a mandate also MANDATE_NOT_FOUND, NOT_PAYEE before the account
+            lookups, MANDATE_ENDED, PRICE_NOT_AGREED before the account checks, and MANDATE_EXCEEDED
+            after the price. With a quote, in place of the rate card's codes, QUOTE_NOT_FOUND,
             UNIT_NOT_FOUND, BAD_QUOTE; QUOTE_EXPIRED; after the price QUOTE_EXCEEDED.
     """
     amount = Amount(record.amount)
@@ -95,7 +94,7 @@ def meter(state: State, place: Place, record: Meter) -> list[Effect]:
 def _pay(
     state: State, place: Place, record: Meter, parts: tuple[Share, ...], own: Amount
 ) -> list[Effect]:
-    """Moves the payer's part and the shares of grants, with an effect of each."""
+    """Posts the payer's part and each grant's part of a METER charge."""
     move(state, record.payer_account, record.payee_account, own)
     effect = Effect(
         cause=Cause.METER,

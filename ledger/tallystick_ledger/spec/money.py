@@ -1,4 +1,4 @@
-"""TRANSFER moves money between two accounts. Source: semantics.md section 3."""
+"""The rule for TRANSFER. Source: semantics.md section 3."""
 
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import Amount
@@ -26,10 +26,10 @@ from tallystick_ledger.spec.state import State
 
 
 def transfer(state: State, place: Place, record: Transfer) -> list[Effect]:
-    """Moves money between two accounts of one unit; with an exchange quote see `exchanges`.
+    """Executes TRANSFER, which moves money between two accounts.
 
     Returns:
-        No effects: the record says it all. With an exchange quote, what its maker pays.
+        No effects, except for the maker's payment in an exchange (see `exchanges`).
 
     Raises:
         Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; REFERENCE_USED; DEBIT_NOT_FOUND,

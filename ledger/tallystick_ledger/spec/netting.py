@@ -1,10 +1,9 @@
-"""JOIN makes members of a deferred unit; WINDOW_CLOSE cuts off, SETTLE pays, FAIL goes on without.
+"""The rules for JOIN, WINDOW_CLOSE, SETTLE and FAIL.
 
-Whatever is posted in a deferred unit is owed: its window keeps how much each account paid each
-other (`State.pairs`). At the cut-off the net positions are pinned, what is due as debits and what
-is owed as credits, so that nobody spends twice what is about to be paid. SETTLE pays them in the
-settlement unit and posts the pins, which brings the obligations to zero.
-Source: semantics.md section 3.
+Every payment in a deferred unit is a debt, tracked per pair of accounts and window (`State.pairs`).
+Closing a window makes the net positions pending, receivables as debits and debts as credits, so
+that they cannot be spent twice. SETTLE pays them in the settlement unit and posts the pending
+amounts, which clears the debts. Source: semantics.md section 3.
 """
 
 from collections import defaultdict
@@ -52,18 +51,15 @@ from tallystick_ledger.state_rows import (
 
 
 def join(state: State, place: Place, record: Join) -> list[Effect]:
-    """Makes an account a member, or changes how far it may owe and where it settles.
-
-    Returns:
-        No effects: the record says it all.
+    """Executes JOIN, which enrolls an account in netting or changes its terms.
 
     Raises:
-        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; ACCOUNT_NOT_FOUND of either;
-            ISSUANCE_ACCOUNT, ACCOUNT_CLOSED, UNIT_NOT_DEFERRED of the account; ACCOUNT_CLOSED,
-            ACCOUNT_FROZEN, ISSUANCE_ACCOUNT, GRANT_ACCOUNT, UNIT_MISMATCH, SETTLEMENT_TAKEN of the
-            settlement account; MEMBER_FAILED; ACCOUNT_FROZEN, the account, or the one that it has
-            settled through, is suspended; NOT_ADMITTED; CAP_EXCEEDED, members of the unit;
-            CREDIT_IN_USE; AMOUNT_OVERFLOW.
+        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; ACCOUNT_NOT_FOUND for either account;
+            ISSUANCE_ACCOUNT, ACCOUNT_CLOSED, UNIT_NOT_DEFERRED for the member's account;
+            ACCOUNT_CLOSED, ACCOUNT_FROZEN, ISSUANCE_ACCOUNT, GRANT_ACCOUNT, UNIT_MISMATCH,
+            SETTLEMENT_TAKEN for the settlement account; MEMBER_FAILED; ACCOUNT_FROZEN if the
+            account or its previous settlement account is suspended; NOT_ADMITTED; CAP_EXCEEDED for
+            the unit's members; CREDIT_IN_USE; AMOUNT_OVERFLOW.
     """
     check_key_and_scope(state, place, record)
     account = own_account(state, place.principal, record.account, Code.ACCOUNT_NOT_FOUND)
@@ -100,15 +96,17 @@ def join(state: State, place: Place, record: Join) -> list[Effect]:
 
 
 def window_close(state: State, place: Place, record: WindowClose) -> list[Effect]:
-    """Cuts the open window off and pins its net positions; the next one is open from now on.
+    """Executes WINDOW_CLOSE, which closes the open window and reserves its net positions.
+
+    The next window opens immediately.
 
     Returns:
-        For each payment that SETTLE would make a POSITION effect, of what it pins.
+        One POSITION effect for each payment that SETTLE would make.
 
     Raises:
         Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; UNIT_NOT_FOUND, also if the signer is not
-            its issuer; UNIT_NOT_DEFERRED; WINDOW_STATE, it is not the open one or another waits
-            for settlement; NETTING_FULL; AMOUNT_OVERFLOW.
+            its issuer; UNIT_NOT_DEFERRED; WINDOW_STATE if this is not the open window or another is
+            unsettled; NETTING_FULL; AMOUNT_OVERFLOW.
     """
     unit = _own_deferred_unit(state, place, record)
     require(record.window == unit.open_window, Code.WINDOW_STATE)
@@ -136,16 +134,16 @@ def window_close(state: State, place: Place, record: WindowClose) -> list[Effect
 
 
 def settle(state: State, place: Place, record: Settle) -> list[Effect]:
-    """Pays all net positions of the closed window at once.
+    """Executes SETTLE, which atomically pays all net positions of the closed window.
 
     Returns:
-        For each payment a NETTING effect in the settlement unit, and a NETTED effect of the
-        reverse in the deferred unit.
+        For each payment, a NETTING effect in the settlement unit and an opposite NETTED effect in
+        the deferred unit.
 
     Raises:
         Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; UNIT_NOT_FOUND, UNIT_NOT_DEFERRED;
-            WINDOW_STATE, it is not the closed one; POSITIONS_MISMATCH; NETTING_FULL; of the first
-            member that cannot settle, with the place of its position as `detail`: ACCOUNT_CLOSED,
+            WINDOW_STATE if this is not the closed window; POSITIONS_MISMATCH; NETTING_FULL; for the
+            first member that cannot settle, with its position's index as `detail`: ACCOUNT_CLOSED,
             ACCOUNT_FROZEN, INSUFFICIENT_FUNDS or FUNDS_HELD, AMOUNT_OVERFLOW.
     """
     unit = _own_deferred_unit(state, place, record)
@@ -183,18 +181,18 @@ def settle(state: State, place: Place, record: Settle) -> list[Effect]:
 
 
 def fail(state: State, place: Place, record: Fail) -> list[Effect]:
-    """Takes a member that cannot settle out of the closed window; its pairs roll over.
+    """Executes FAIL, which moves a defaulting member's debts to the open window.
 
-    Members that would owe more than they signed for without these pairs leave the window as well.
+    Members that would then owe more than their maximum debit are also removed from the window.
 
     Returns:
-        RELEASE effects of what was pinned before, then POSITION effects of what is now.
+        RELEASE effects for the old positions, then POSITION effects for the new ones.
 
     Raises:
-        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; UNIT_NOT_FOUND; ACCOUNT_NOT_FOUND, there
-            is none in the unit; UNIT_NOT_DEFERRED; NOT_A_MEMBER; WINDOW_STATE, it is not the
-            closed one; MEMBER_CAN_PAY, it has no position or can settle it; NETTING_FULL;
-            AMOUNT_OVERFLOW.
+        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; UNIT_NOT_FOUND; ACCOUNT_NOT_FOUND, also if
+            it is in another unit; UNIT_NOT_DEFERRED; NOT_A_MEMBER; WINDOW_STATE if this is not the
+            closed window; MEMBER_CAN_PAY if the member has no position or can settle it;
+            NETTING_FULL; AMOUNT_OVERFLOW.
     """
     check_key_and_scope(state, place, record)
     check_issuer(state, place, record.unit)
@@ -227,13 +225,9 @@ def fail(state: State, place: Place, record: Fail) -> list[Effect]:
 def _without(
     state: State, window: WindowRow, before: Sequence[Position], failed: AccountId
 ) -> tuple[list[PairRow], list[Position]]:
-    """Returns the pairs that leave a window with a failed member, and the positions that are left.
+    """Returns the debts that leave a window with a defaulter, and the new positions.
 
-    Args:
-        state: Read only.
-        window: The closed one.
-        before: Its net positions with the failed member.
-        failed: Its account.
+    `before` holds the window's positions including the defaulting account `failed`.
     """
     pairs_of: dict[AccountId, list[PairRow]] = defaultdict(list)
     for row in state.pairs.members((window.unit, window.window)):
@@ -250,7 +244,7 @@ def _without(
             for row in pairs_of[account]:
                 is_debtor = row.debtor_account == account
                 other = row.creditor_account if is_debtor else row.debtor_account
-                if other in balances:  # else the pair has left with it
+                if other in balances:  # otherwise the pair was already removed with `other`
                     balances[other] += -row.amount if is_debtor else row.amount
                     leaving.append(row)
         above = [
@@ -263,17 +257,19 @@ def _without(
 
 
 def _own_deferred_unit(state: State, place: Place, record: WindowClose | Settle) -> DeferredUnitRow:
-    """The stages of all the operator's records up to the unit."""
+    """Checks the signer's key and returns a deferred unit that the signer issues."""
     check_key_and_scope(state, place, record)
     check_issuer(state, place, record.unit)
     return found(state.deferred_units.get(record.unit), Code.UNIT_NOT_DEFERRED)
 
 
 def _use_up(state: State, unit: DeferredUnitRow, dispute_count: int = 0) -> None:
-    """Counts what a record looks at, which it does even if its envelope is undone.
+    """Charges a netting record's work to the issuer's budget for this block.
+
+    The work counts even if the envelope is rolled back.
 
     Raises:
-        Refused: NETTING_FULL, the issuer's records before it in the block have looked at too much.
+        Refused: NETTING_FULL if the issuer's earlier records have used up the budget.
     """
     issuer = state.units[unit.unit].issuer
     used = state.netted.get(issuer, 0)
@@ -282,7 +278,7 @@ def _use_up(state: State, unit: DeferredUnitRow, dispute_count: int = 0) -> None
 
 
 def _closed_window(state: State, unit: DeferredUnitRow) -> WindowRow | None:
-    """The window that waits for settlement: none but the one before the open one can."""
+    """Returns the unit's window that is closed but not yet settled, or None."""
     row = state.windows.get((unit.unit, unit.open_window - 1))
     return row if row is not None and row.status is WindowStatus.CLOSED else None
 
@@ -306,9 +302,9 @@ def _positions(state: State, unit: UnitId, window: int) -> list[Position]:
 
 
 def _waiting(state: State, unit: DeferredUnitRow) -> list[DisputeRow]:
-    """The disputes that the next cut-off has to look at, in the order of the cited records.
+    """Returns the disputes that may keep amounts out of netting, by cited record.
 
-    Their records are of the open window, or the last cut-off rolled their amounts over into it.
+    These dispute a payment in the open window, or were rolled over into it by the last close.
     """
     of_unit = (row for row in state.disputes if state.accounts[row.payer_account].unit == unit.unit)
     return sorted((row for row in of_unit if _waits(unit, row)), key=lambda row: row.cited)
@@ -320,12 +316,9 @@ def _waits(unit: DeferredUnitRow, row: DisputeRow) -> bool:
 
 
 def has_enough_disputes(state: State, account: AccountRow, cited: SequenceNumber) -> bool:
-    """Whether netting waits for no more disputes of an account than for those that there are.
+    """Returns whether an account already has the maximum of disputes that delay netting.
 
-    Args:
-        state: Read only.
-        account: The payer's.
-        cited: The record of one more dispute; an earlier one about it does not count.
+    An earlier dispute over `cited` is not counted.
     """
     unit = state.deferred_units.get(account.unit)
     if unit is None or not state.rules.netting_is_bounded:
@@ -337,9 +330,9 @@ def has_enough_disputes(state: State, account: AccountRow, cited: SequenceNumber
 def _disputed_in_window(
     state: State, place: Place, unit: DeferredUnitRow
 ) -> tuple[list[tuple[AccountId, AccountId, int]], list[DisputeRow]]:
-    """What open disputes hold back of the open window, and the rows that change by that.
+    """Returns the disputed amounts to roll over and the dispute rows to update.
 
-    A dispute holds back what its record moved, never more than is left of the pair.
+    Each open dispute holds back its disputed amount, up to the pair's remaining debt.
     """
     left = {row[:2]: row[2] for row in _pairs(state, unit.unit, unit.open_window)}
     rolls = []
@@ -360,7 +353,10 @@ def _disputed_in_window(
 def _check_can_pin(
     state: State, positions: Sequence[Position], instead_of: Sequence[Position] = ()
 ) -> None:
-    """Checks that the columns can take the pins. No honest ledger comes near that."""
+    """Checks that replacing the positions `instead_of` with new ones cannot overflow.
+
+    Real ledgers come nowhere near this limit.
+    """
     freed = {position.account: position for position in instead_of}
     for position in positions:
         account = state.accounts[position.account]
@@ -371,10 +367,10 @@ def _check_can_pin(
 
 
 def _pin(state: State, positions: Sequence[Position]) -> None:
-    """Pins what is due and what is owed.
+    """Makes net positions pending on the members' accounts, raising credit limits to fit.
 
-    What is due may have been promised to others by holds already: the credit limit then grows to
-    what is used, until the next SETTLE.
+    Holds may already have promised a receivable to others. The credit limit then rises to the
+    amount in use, until the next SETTLE.
     """
     for position in positions:
         account = state.accounts[position.account]
@@ -401,7 +397,10 @@ def _unpin(state: State, positions: Sequence[Position]) -> None:
 def _effects(
     cause: Cause, place: Place, unit: DeferredUnitRow, positions: Sequence[Position]
 ) -> list[Effect]:
-    """What positions pin, in pairs: the debit side is the creditor's, who will have less."""
+    """Returns one effect for each payment that would settle the positions.
+
+    The creditor is on the debit side, since settling lowers its balance in the deferred unit.
+    """
     return [
         Effect(cause, place.index, creditor, debtor, amount, HoldId(unit.unit))
         for debtor, creditor, amount in payments(positions)
@@ -409,12 +408,12 @@ def _effects(
 
 
 def _check_can_settle(state: State, position: Position) -> None:
-    """Checks that nothing keeps a member from settling its position.
+    """Checks that a member's settlement account can pay or receive its position.
 
-    A frozen account gets what is due to it: freezing stops what leaves it.
+    A frozen account can still receive its position.
 
     Raises:
-        Refused: Of its settlement account: ACCOUNT_CLOSED; if it owes ACCOUNT_FROZEN,
+        Refused: For the settlement account: ACCOUNT_CLOSED; for a debtor ACCOUNT_FROZEN,
             INSUFFICIENT_FUNDS or FUNDS_HELD; AMOUNT_OVERFLOW.
     """
     account = state.accounts[position.account]
@@ -444,7 +443,7 @@ def _pay(
     creditor: AccountId,
     amount: Amount,
 ) -> list[Effect]:
-    """Pays in the settlement unit, and posts the pins of the debt in the deferred one."""
+    """Makes one net payment and clears the same amount in the deferred unit."""
     payer = state.members[debtor].settlement_account
     payee = state.members[creditor].settlement_account
     move(state, payer, payee, amount)
@@ -470,12 +469,12 @@ def _pay(
 
 
 def _at_most_u128(total: int) -> Amount:
-    """A sum of many amounts; one above 128 bits is only a figure, and stops there."""
+    """Clamps a total, which is only a statistic, to the largest 128-bit amount."""
     return Amount(min(total, limits.MAX_AMOUNT))
 
 
 def _forget_old_windows(state: State, unit: DeferredUnitRow) -> None:
-    """Keeps the last settled windows of the unit."""
+    """Prunes the window that has dropped out of the last `MAX_SETTLED_WINDOWS`."""
     number = unit.open_window - 1 - limits.MAX_SETTLED_WINDOWS
     if (unit.unit, number) in state.windows:
         state.windows.remove((unit.unit, number))

@@ -1,8 +1,8 @@
-"""What operators decide together: orders that wait for a quorum, and the change to newer rules.
+"""Operator proposals, rules upgrades, SUSPEND and REFERENCE_WINDOW.
 
-An order is a record about the ledger itself, such as a KEY that adds an AUDIT key. It passes all
-its checks each time that an operator signs it, and does what it says at the signature that
-completes the quorum. Source: semantics.md, "Orders" and "Rules versions".
+A proposal (`order` in the code) is a record about the ledger itself, such as a KEY that adds an
+AUDIT key. It is fully checked each time an operator signs it, and takes effect with the signature
+that completes the quorum. Source: semantics.md, "Orders" and "Rules versions".
 """
 
 import hashlib
@@ -45,11 +45,13 @@ ORDER_DOMAIN: Final = b"tallystick/order/v1\0"
 
 
 def agree(state: State, place: Place) -> None:
-    """Signs an order, after all its checks; returns if that completes the quorum.
+    """Counts the signer's approval of a proposal and returns only if it has a quorum.
+
+    Call this after all of the record's other checks.
 
     Raises:
-        Refused: CAP_EXCEEDED, this operator has proposed as many orders as may wait.
-        Awaited: More operators have to sign the same record.
+        Refused: CAP_EXCEEDED if the operator has too many pending proposals.
+        Awaited: More operators must sign the same record.
     """
     if not state.rules.operators_agree:
         return
@@ -73,13 +75,16 @@ def agree(state: State, place: Place) -> None:
 
 
 def quorum_of(state: State) -> int:
-    """Returns how many operators decide: by an order, or else by the genesis."""
+    """Returns the current operator quorum."""
     row = state.quorum.get(None)
     return state.genesis.operator_quorum if row is None else row.quorum
 
 
 def operators(state: State, without: PublicKey = NO_KEY) -> set[PrincipalId]:
-    """Returns who could sign orders, also without one of the keys. Operators' keys have no end."""
+    """Returns the operators that have an active OPERATE key other than `without`.
+
+    OPERATE keys never expire, so only their status is checked.
+    """
     return {
         key.principal
         for principal in state.principals.members(PrincipalType.OPERATOR)
@@ -89,16 +94,17 @@ def operators(state: State, without: PublicKey = NO_KEY) -> set[PrincipalId]:
 
 
 def is_let_in(state: State, block: Block) -> bool:
-    """Whether a block may be the first that names the next version of the rules."""
+    """Returns whether a block starts the next rules version with enough approvals."""
     operators, quorum = state.genesis.operators, state.genesis.operator_quorum
     is_next = block.header.rules_version == state.log_version + 1
     return is_next and is_upgrade(block, state.ledger_id, operators, quorum)
 
 
 def change_over(state: State, block: Block) -> None:
-    """Makes the rules apply that a block names, from its first record on.
+    """Switches the state to the block's rules version if the operators have approved it.
 
-    Since version 3 only if enough operators in office agree; until then the older rules go on.
+    From version 3 on, this needs a quorum of the current operators. Until then the older rules
+    apply.
     """
     header = block.header
     if header.rules_version != state.log_version:
@@ -113,7 +119,7 @@ def change_over(state: State, block: Block) -> None:
 
 
 def _agreed_at(state: State, block: Block) -> SequenceNumber | None:
-    """Returns where an envelope begins with an UPGRADE to which enough operators agree."""
+    """Returns the sequence number of the first UPGRADE with a current quorum, or None."""
     sequence_number = block.header.first_sequence
     for envelope in block.envelopes:
         try:
@@ -129,7 +135,7 @@ def _agreed_at(state: State, block: Block) -> SequenceNumber | None:
 
 
 def _agrees(state: State, record: Upgrade, approval: Approval) -> PrincipalId | None:
-    """Returns who has approved, if an operator in office has."""
+    """Returns the current operator that validly signed an approval, or None."""
     key = state.keys.get(approval.key)
     if key is None or key.scope is not Scope.OPERATE or key.status is not KeyStatus.ACTIVE:
         return None
@@ -139,12 +145,15 @@ def _agrees(state: State, record: Upgrade, approval: Approval) -> PrincipalId | 
 
 
 def suspend(state: State, place: Place, record: Suspend) -> list[Effect]:
-    """Stops an account, or lets it go on, whoever owns it; its owner can do neither.
+    """Executes SUSPEND, an operator proposal to suspend or resume an account.
+
+    The account's owner cannot undo a suspension.
 
     Raises:
         Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; ACCOUNT_NOT_FOUND; ISSUANCE_ACCOUNT,
-            GRANT_ACCOUNT, ACCOUNT_CLOSED; ACCOUNT_STATE, it is so already; CAP_EXCEEDED.
-        Awaited: More operators have to sign.
+            GRANT_ACCOUNT, ACCOUNT_CLOSED; ACCOUNT_STATE if it is already in that state;
+            CAP_EXCEEDED.
+        Awaited: More operators must sign the proposal.
     """
     check_key_and_scope(state, place, record)
     account = found(state.accounts.get(record.account), Code.ACCOUNT_NOT_FOUND)
@@ -160,11 +169,13 @@ def suspend(state: State, place: Place, record: Suspend) -> list[Effect]:
 
 
 def reference_window(state: State, place: Place, record: ReferenceWindow) -> list[Effect]:
-    """Changes for how long references are remembered; none that was promised longer goes sooner.
+    """Executes REFERENCE_WINDOW, which changes the retention of idempotency keys.
+
+    Existing keys are never dropped earlier than they would have been.
 
     Raises:
         Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; CAP_EXCEEDED.
-        Awaited: More operators have to sign.
+        Awaited: More operators must sign the proposal.
     """
     check_key_and_scope(state, place, record)
     agree(state, place)
@@ -182,11 +193,13 @@ def reference_window(state: State, place: Place, record: ReferenceWindow) -> lis
 
 
 def upgrade(state: State, place: Place, record: Upgrade) -> list[Effect]:
-    """States that the ledger has changed over, which its block did.
+    """Executes UPGRADE, which succeeds only for the record that triggered the upgrade.
+
+    The upgrade itself happens at the start of the block, in `change_over`.
 
     Raises:
-        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; RULES_STATE, it did so before, or too few
-            operators in office agree.
+        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; RULES_STATE if the ledger was already
+            upgraded, or too few current operators approve.
     """
     check_key_and_scope(state, place, record)
     row = state.third_version or state.change_over

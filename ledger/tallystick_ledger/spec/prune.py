@@ -1,7 +1,8 @@
-"""What a ledger forgets, by log time only. Source: semantics.md section 1, step 1.
+"""Deletes expired rows from the state at the start of each block.
 
-The rows of each table are looked at oldest first, up to the first that is not due yet. Live ids and
-references are in ascending order of their sequence numbers, which is also that of their times.
+Pruning depends only on log time. Each table is scanned oldest first, up to the first row that is
+not due. Envelope ids and idempotency keys are ordered by sequence number, which is also time order.
+Source: semantics.md section 1, step 1.
 """
 
 from itertools import islice, takewhile
@@ -18,10 +19,10 @@ from tallystick_ledger.spec.state import State
 
 
 def prune(state: State, now_ns: TimestampNs) -> None:
-    """Forgets what is due, of each table at most 10,000 rows, and a last card whole."""
+    """Deletes up to 10,000 expired rows per table. A rate card is always deleted whole."""
     ended_ns = now_ns - state.genesis.hold_retention_ns
     quoted_ns = ended_ns - state.genesis.hold_max_lifetime_ns  # no hold needs these prices
-    cited_ns = now_ns - CORRECTION_WINDOW_NS  # nothing can be corrected any more
+    cited_ns = now_ns - CORRECTION_WINDOW_NS  # older payments can no longer be corrected
 
     _prune_live_ids(state, now_ns)
     _prune_references(state, now_ns)
@@ -35,8 +36,8 @@ def prune(state: State, now_ns: TimestampNs) -> None:
         state.quotes.remove(quote.quote)
         if quote.quote in state.quote_keys:
             state.quote_keys.remove(quote.quote)
-    state.ended_claims.forget(ended_ns)  # open ones are not among them
-    state.settled_grants.forget(cited_ns)  # their accounts stay
+    state.ended_claims.forget(ended_ns)  # open claims are not in this schedule
+    state.settled_grants.forget(cited_ns)  # their accounts remain
     state.ending_exchanges.forget(now_ns)
     _prune_orders(state, now_ns)
 
@@ -56,7 +57,7 @@ def _prune_references(state: State, now_ns: TimestampNs) -> None:
 
 
 def _prune_holds(state: State, now_ns: TimestampNs) -> None:
-    """Returns to limits what expired on debt and cannot be captured any more; forgets old holds."""
+    """Ends expired grace periods and deletes closed holds past their retention."""
     for hold in state.holds_in_grace.due(now_ns):
         if debts.end_of_grace(state, hold) >= now_ns:
             break
@@ -78,7 +79,7 @@ def _prune_holds(state: State, now_ns: TimestampNs) -> None:
 
 
 def _prune_cards(state: State, now_ns: TimestampNs) -> None:
-    """Drafts that were not published in time, and superseded cards that no hold can need."""
+    """Deletes stale drafts and superseded rate cards that no hold can still use."""
     removed = 0
     for card in state.forgettable_cards.due(now_ns):
         removed += state.remove_card(card)
@@ -87,7 +88,7 @@ def _prune_cards(state: State, now_ns: TimestampNs) -> None:
 
 
 def _prune_orders(state: State, now_ns: TimestampNs) -> None:
-    """Those that did not get enough signatures in time. There are never many."""
+    """Deletes expired operator proposals."""
     for order in list(state.orders):
         if order.timestamp_ns + ORDER_LIFETIME_NS < now_ns:
             state.orders.remove(order.proposed_at)

@@ -1,8 +1,8 @@
-"""Quotes: prices that a provider has signed for one principal, redeemed by RESERVE and METER.
+"""The checks and bookkeeping for holds and charges that a signed quote prices.
 
-The first record that redeems a quote brings it along, and its signature is checked; its row stands
-for it from then on. The row holds how much was agreed. Since version 3 its key has to be good each
-time. Source: semantics.md section 3.
+The first RESERVE or METER that redeems a quote carries it in full, and its signature is verified.
+From then on its state row represents it and tracks the amount committed. Since rules version 3, its
+key must be valid on every use. Source: semantics.md section 3.
 """
 
 from dataclasses import replace
@@ -27,14 +27,9 @@ def existing(
     offer: SignedQuote | None,
     beneficiary: PrincipalId,
 ) -> QuoteRow:
-    """Returns the row of a quote, or what it will be if this record redeems it first.
+    """Returns a quote's row, verifying the attached quote on its first use.
 
-    Args:
-        state: Read only.
-        place: Of the record.
-        quote_id: The quote that the record names.
-        offer: The quote itself, if the record brings it along.
-        beneficiary: The owner of the payer's account.
+    `offer` is the attached quote, if any. `beneficiary` is the owner of the payer's account.
 
     Raises:
         Refused: QUOTE_NOT_FOUND, UNIT_NOT_FOUND, BAD_QUOTE.
@@ -70,7 +65,7 @@ def _signed(state: State, place: Place, offer: SignedQuote, beneficiary: Princip
 
 
 def _good_key(state: State, place: Place, public_key: PublicKey) -> KeyRow:
-    """Returns the key of a quote, if it may price now.
+    """Returns the quote's signing key if it is an active OWNER or PRICE key.
 
     Raises:
         Refused: BAD_QUOTE.
@@ -82,7 +77,9 @@ def _good_key(state: State, place: Place, public_key: PublicKey) -> KeyRow:
 
 
 def check_key(state: State, place: Place, row: QuoteRow) -> None:
-    """Checks that the key of a quote is still good, where it is known: since version 3.
+    """Checks that the key that signed a redeemed quote is still active.
+
+    The key is only recorded since rules version 3.
 
     Raises:
         Refused: BAD_QUOTE.
@@ -93,7 +90,7 @@ def check_key(state: State, place: Place, row: QuoteRow) -> None:
 
 
 def check_in_force(place: Place, row: QuoteRow, payee: AccountRow) -> None:
-    """Checks that the quote prices what is now agreed with the owner of the payee account.
+    """Checks a quote's provider, unit and expiry for a charge to `payee`.
 
     Raises:
         Refused: NOT_PROVIDER, UNIT_MISMATCH, QUOTE_EXPIRED, EXPIRY_INVALID.
@@ -105,7 +102,7 @@ def check_in_force(place: Place, row: QuoteRow, payee: AccountRow) -> None:
 
 
 def check_not_expired(place: Place, row: QuoteRow) -> None:
-    """Checks that the quote may still be redeemed.
+    """Checks that a quote has not expired.
 
     Raises:
         Refused: QUOTE_EXPIRED.
@@ -114,7 +111,7 @@ def check_not_expired(place: Place, row: QuoteRow) -> None:
 
 
 def check_covers(row: QuoteRow, amount: int) -> None:
-    """Checks that the quote covers so much more.
+    """Checks that a quote's remaining cap covers `amount`.
 
     Raises:
         Refused: QUOTE_EXCEEDED.
@@ -123,7 +120,7 @@ def check_covers(row: QuoteRow, amount: int) -> None:
 
 
 def check_cap(state: State, row: QuoteRow) -> None:
-    """Checks that a quote that is redeemed for the first time can be remembered.
+    """Checks that the beneficiary is below its quota of quotes if this one is new.
 
     Raises:
         Refused: CAP_EXCEEDED.
@@ -133,7 +130,7 @@ def check_cap(state: State, row: QuoteRow) -> None:
 
 
 def redeem(state: State, row: QuoteRow, amount: int, offer: SignedQuote | None = None) -> None:
-    """Agrees to so much more under a quote, which covers it, and remembers its key."""
+    """Counts an amount against a quote's cap and stores the quote on first use."""
     state.put_quote(replace(row, agreed=amounts.add(row.agreed, Amount(amount))))
     is_new = offer is not None and row.quote not in state.quote_keys
     if offer is not None and is_new and state.rules.quotes_need_keys:

@@ -1,7 +1,8 @@
-"""How a rule refuses a record: `require` and `found`, one line a check, in documented order.
+"""The exceptions and helpers with which rules reject records.
 
-A refusal is an expected outcome and becomes the record's result; `Refused` never leaves `apply`.
-All checks of a record come before its first write, so that a refused record changes nothing.
+Rules call `require` and `found`, one line per check, in the documented order. A rejection is an
+expected outcome that becomes the record's result, so `Refused` never escapes from `apply`. All
+checks precede the first write, so a rejected record changes nothing.
 """
 
 from typing import TypeVar
@@ -13,7 +14,7 @@ _Row = TypeVar("_Row")
 
 
 class Refused(LedgerError):  # noqa: N818 - an outcome, not an error
-    """The record is refused with `code`, and `detail` where the page gives it one."""
+    """A record was rejected with the result `code` and an optional `detail`."""
 
     def __init__(self, code: Code, detail: int = 0) -> None:
         super().__init__(code.name)
@@ -22,7 +23,7 @@ class Refused(LedgerError):  # noqa: N818 - an outcome, not an error
 
 
 class Awaited(LedgerError):  # noqa: N818 - an outcome, not an error
-    """The record is an order that takes effect when `missing` more operators have signed it."""
+    """A proposal was recorded but needs `missing` more operator signatures."""
 
     def __init__(self, missing: int) -> None:
         super().__init__(f"{missing} more operators have to sign this")
@@ -30,21 +31,13 @@ class Awaited(LedgerError):  # noqa: N818 - an outcome, not an error
 
 
 def require(condition: bool, code: Code) -> None:
-    """Refuses the record unless the condition holds.
-
-    Raises:
-        Refused: With this code.
-    """
+    """Rejects the record with `code` unless `condition` holds."""
     if not condition:
         raise Refused(code)
 
 
 def found(row: _Row | None, code: Code) -> _Row:
-    """Returns a row that must be there.
-
-    Raises:
-        Refused: With this code, if it is None.
-    """
+    """Returns `row`, or rejects the record with `code` if it is None."""
     if row is None:
         raise Refused(code)
     return row

@@ -1,4 +1,4 @@
-"""PRINCIPAL, KEY, NAME and ACCOUNT: principals, their keys, names and accounts.
+"""The rules for PRINCIPAL, KEY, NAME and ACCOUNT.
 
 Source: semantics.md section 3.
 """
@@ -48,12 +48,14 @@ _NOT_REVOKED = SequenceNumber(0)
 
 
 def principal(state: State, place: Place, record: Principal) -> list[Effect]:
-    """Registers a principal with its first key: OWNER, or OPERATE by an order.
+    """Executes PRINCIPAL, which registers a principal with its first key.
+
+    The key's scope is OWNER, or OPERATE for an operator, which requires a proposal.
 
     Raises:
         Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; PRINCIPAL_MISMATCH, KEY_EXISTS,
-            ID_CONFLICT; of an operator CAP_EXCEEDED.
-        Awaited: It is an operator, and more of them have to sign.
+            ID_CONFLICT; for an operator CAP_EXCEEDED.
+        Awaited: More operators must sign the proposal.
     """
     is_operator = record.principal_type is PrincipalType.OPERATOR
     check_key_and_scope(state, place, record)
@@ -93,7 +95,7 @@ def principal(state: State, place: Place, record: Principal) -> list[Effect]:
 
 
 def key(state: State, place: Place, record: Key) -> list[Effect]:
-    """Adds, revokes or rotates a key: see the function of each operation."""
+    """Executes KEY by dispatching on its operation."""
     operation = {
         KeyOperation.ADD: key_add,
         KeyOperation.REVOKE: key_revoke,
@@ -104,12 +106,13 @@ def key(state: State, place: Place, record: Key) -> list[Effect]:
 
 
 def key_add(state: State, place: Place, record: Key) -> None:
-    """Adds a key to the signer's principal, or by an order to an operator's.
+    """Adds a key to the signer's principal or, by proposal, to an operator.
 
     Raises:
         Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; PRINCIPAL_MISMATCH, KEY_EXISTS;
-            EXPIRY_INVALID, its time is over already, or an operator's has an end; CAP_EXCEEDED.
-        Awaited: More operators have to sign.
+            EXPIRY_INVALID if the key has already expired, or is an OPERATE key with an expiry;
+            CAP_EXCEEDED.
+        Awaited: More operators must sign the proposal.
     """
     scope = Scope.OWNER if record.scope is None else record.scope
     by_operators = scope in OPERATORS_SCOPES
@@ -128,13 +131,13 @@ def key_add(state: State, place: Place, record: Key) -> None:
 
 
 def key_revoke(state: State, place: Place, record: Key) -> None:
-    """Revokes a key, from the next record on; since version 2 with the keys that grew from it.
+    """Revokes a key from the next record on, and since version 2 also its successors.
 
     Raises:
         Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; PRINCIPAL_MISMATCH, KEY_NOT_FOUND,
-            SCOPE_DENIED (see below); KEY_STATE; RECOVERY_PENDING, what the key began is ended by
-            VETO alone; LAST_OWNER_KEY, also if too few operators would be left to decide.
-        Awaited: More operators have to sign.
+            SCOPE_DENIED (see below); KEY_STATE; RECOVERY_PENDING if the key started a recovery,
+            which only VETO can cancel; LAST_OWNER_KEY, also if too few operators would remain.
+        Awaited: More operators must sign the proposal.
     """
     check_key_and_scope(state, place, record)
     require(_may_decide_for(state, place, record.principal), Code.PRINCIPAL_MISMATCH)
@@ -165,12 +168,14 @@ def key_revoke(state: State, place: Place, record: Key) -> None:
 
 
 def key_rotate(state: State, place: Place, record: Key) -> None:
-    """Replaces the signing key by a new one of the same scope, at once or after an overlap.
+    """Replaces the signing key with a new key of the same scope.
+
+    The old key stops working immediately or after an overlap period.
 
     Raises:
         Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; PRINCIPAL_MISMATCH, KEY_EXISTS;
-            EXPIRY_INVALID, the overlap ends in the past; KEY_STATE, it was replaced before;
-            CAP_EXCEEDED.
+            EXPIRY_INVALID if the overlap ends in the past; KEY_STATE if the key was already
+            rotated; CAP_EXCEEDED.
     """
     ends_for_good = state.rules.keys_end_for_good
     check_key_and_scope(state, place, record, "ROTATE" if ends_for_good else "ROTATE in version 1")
@@ -195,7 +200,9 @@ def key_rotate(state: State, place: Place, record: Key) -> None:
 
 
 def name(state: State, place: Place, record: Name) -> list[Effect]:
-    """Registers a name; its text stays in the log, the state keeps the text's hash.
+    """Executes NAME, which registers a name for the signer's principal.
+
+    The state stores only the text's hash. The text itself stays in the log.
 
     Raises:
         Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; NAME_EXISTS, ID_CONFLICT; CAP_EXCEEDED.
@@ -219,12 +226,12 @@ def name(state: State, place: Place, record: Name) -> list[Effect]:
 
 
 def account(state: State, place: Place, record: Account) -> list[Effect]:
-    """Opens an account of the signer's principal, or freezes, unfreezes or closes one.
+    """Executes ACCOUNT, which opens, freezes, unfreezes or closes an account.
 
     Raises:
-        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; then for OPEN what `account_open` lists,
-            for the others ACCOUNT_NOT_FOUND; ISSUANCE_ACCOUNT, GRANT_ACCOUNT, ACCOUNT_CLOSED; what
-            `account_freeze`, `account_unfreeze` or `account_close` lists.
+        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; then for OPEN the codes of `account_open`,
+            for the others ACCOUNT_NOT_FOUND; ISSUANCE_ACCOUNT, GRANT_ACCOUNT, ACCOUNT_CLOSED; the
+            codes of `account_freeze`, `account_unfreeze` or `account_close`.
     """
     check_key_and_scope(state, place, record)
     if record.operation is AccountOperation.OPEN:
@@ -249,7 +256,7 @@ def account(state: State, place: Place, record: Account) -> list[Effect]:
 
 
 def _check_nothing_returns(state: State, account_id: AccountId) -> None:
-    """Checks that neither a grant nor a window can bring the account anything any more.
+    """Checks that no grant or unsettled netting debt can still pay into an account.
 
     Raises:
         Refused: ACCOUNT_NOT_EMPTY.
@@ -261,10 +268,10 @@ def _check_nothing_returns(state: State, account_id: AccountId) -> None:
 
 
 def account_open(state: State, place: Place, record: Account) -> None:
-    """Opens an account.
+    """Opens an empty account for the signer's principal.
 
     Raises:
-        Refused: UNIT_NOT_FOUND, ID_CONFLICT; CAP_EXCEEDED, accounts of the principal.
+        Refused: UNIT_NOT_FOUND, ID_CONFLICT; CAP_EXCEEDED for the principal's accounts.
     """
     account_id = AccountId(place.derived_id(state))
     require(record.unit in state.units, Code.UNIT_NOT_FOUND)
@@ -277,30 +284,32 @@ def account_open(state: State, place: Place, record: Account) -> None:
 
 
 def account_freeze(row: AccountRow) -> AccountRow:
-    """Stops TRANSFER and RESERVE on both sides, and all credits.
+    """Freezes an account, which blocks transfers and holds in both directions.
 
     Raises:
-        Refused: ACCOUNT_STATE, it is frozen.
+        Refused: ACCOUNT_STATE if it is already frozen.
     """
     require(not row.flags & AccountFlags.FROZEN, Code.ACCOUNT_STATE)
     return replace(row, flags=row.flags | AccountFlags.FROZEN)
 
 
 def account_unfreeze(row: AccountRow) -> AccountRow:
-    """Undoes a freeze.
+    """Returns the account's row with the FROZEN flag cleared.
 
     Raises:
-        Refused: ACCOUNT_STATE, it is not frozen.
+        Refused: ACCOUNT_STATE if it is not frozen.
     """
     require(bool(row.flags & AccountFlags.FROZEN), Code.ACCOUNT_STATE)
     return replace(row, flags=row.flags & ~AccountFlags.FROZEN)
 
 
 def account_close(row: AccountRow) -> AccountRow:
-    """Closes an empty account for good; a freeze stays.
+    """Checks that an account is empty and returns its row with the CLOSED flag set.
+
+    Closing is permanent, and leaves the FROZEN flag unchanged.
 
     Raises:
-        Refused: ACCOUNT_NOT_EMPTY, something is pending or the balance is not zero.
+        Refused: ACCOUNT_NOT_EMPTY if it has a balance or pending amounts.
     """
     empty = (
         row.debits_pending == 0
@@ -312,7 +321,10 @@ def account_close(row: AccountRow) -> AccountRow:
 
 
 def _may_decide_for(state: State, place: Place, principal: PrincipalId) -> bool:
-    """Whether the signer may change a principal's keys: operators may, for all operators."""
+    """Returns whether the signer may manage the keys of `principal`.
+
+    An operator may manage the keys of all operators.
+    """
     if state.rules.operators_agree and state.keys[place.signing_key].scope is Scope.OPERATE:
         row = state.principals.get(principal)
         return row is not None and row.principal_type is PrincipalType.OPERATOR
@@ -320,9 +332,10 @@ def _may_decide_for(state: State, place: Place, principal: PrincipalId) -> bool:
 
 
 def _goes_with(state: State, place: Place, revoked: KeyRow) -> list[KeyRow]:
-    """Returns the keys that a REVOKE ends: since version 2 also those that grew from the key.
+    """Returns the active keys to revoke with a key: itself and its successors.
 
-    A key that revokes an older one of its line stays.
+    Successors are included since rules version 2. The signing key is spared if it revokes one of
+    its predecessors.
     """
     grown = newer_keys(state, revoked) if state.rules.keys_end_for_good else []
     others = [row for row in grown if row.key != place.signing_key]

@@ -1,18 +1,18 @@
-"""RESERVE pins money of a payer, and of grants to its owner, for a payee.
+"""The rule for RESERVE.
 
-The payer signs it, or the payee under a mandate.
+The payer signs the record, or the payee under a mandate.
 
-A hold is opened in stages, in the order in which the ledger checks them. Each is a function that
-either refuses the record or hands on what it found; only the last one changes the state.
+A hold is created in stages, in the order in which the ledger checks them. Each stage either rejects
+the record or passes on its findings. Only the last one changes the state.
 
-| stage | question |
+| stage | purpose |
 |---|---|
-| `find_deal` | who pays, who is paid, what prices it, and are they all there? |
-| `check_accounts` | may money go from one account to the other, for as long as that? |
-| `check_prices` | is the card or quote in force, does it know the model, and cover the amount? |
-| `check_caps` | is there room for one more hold, reference and quote? |
-| `find_money` | do the limits permit the worst case, and who pays which part of it? |
-| `open_hold` | pins the money and writes the rows |
+| `find_deal` | looks up the payer, the payee, the mandate and the prices |
+| `check_accounts` | checks that the payer may pay the payee until the expiry |
+| `check_prices` | checks that the card or quote applies and covers the amount |
+| `check_caps` | checks the quotas on holds, idempotency keys and quotes |
+| `find_money` | checks the spending limits and splits the amount between payer and grants |
+| `open_hold` | reserves the funds and writes the rows |
 
 Source: semantics.md section 3, RESERVE.
 """
@@ -58,15 +58,15 @@ from tallystick_ledger.state_rows import (
 
 @dataclass(frozen=True, slots=True)
 class Deal:
-    """What a RESERVE names, as it is in the state.
+    """The accounts, mandate and prices to which a RESERVE refers.
 
     Attributes:
-        hold: The id that the new hold gets.
+        hold: The new hold's id.
         payer: The account that pays.
-        payee: The account that the money is pinned for.
-        mandate: The mandate by which the payee signs; None if the payer signs.
-        prices: The card or quote that prices the hold; None for a FLAT one.
-        debt: What may be charged beyond the maximum.
+        payee: The account for which the funds are reserved.
+        mandate: The mandate under which the payee signs, or None if the payer signs.
+        prices: The rate card or quote, or None for a FLAT hold.
+        debt: The amount that may be charged above the maximum.
     """
 
     hold: HoldId
@@ -79,12 +79,12 @@ class Deal:
 
 @dataclass(frozen=True, slots=True)
 class Money:
-    """Where the maximum of a new hold comes from.
+    """How a hold is funded, and the spending limits that it counts against.
 
     Attributes:
         own: The payer's part.
-        shares: The parts of grants, in the order in which they pay.
-        limits: What counts the maximum and the debt, in the windows of now.
+        shares: The grants' parts, in payment order.
+        limits: The spending limits that apply, in their current windows.
     """
 
     own: Amount
@@ -93,10 +93,10 @@ class Money:
 
 
 def reserve(state: State, place: Place, record: Reserve) -> list[Effect]:
-    """Pins money of the payer, and of grants to its owner, for the payee.
+    """Executes RESERVE, which creates a hold.
 
     Returns:
-        No effects, if the record says it all; where grants pay, a PIN effect for each source.
+        One PIN effect per funding source if grants pay a part, otherwise no effects.
 
     Raises:
         Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; REFERENCE_USED; DEBIT_NOT_FOUND,
@@ -104,9 +104,10 @@ def reserve(state: State, place: Place, record: Reserve) -> list[Effect]:
             UNIT_NOT_FOUND, BAD_QUOTE; ID_CONFLICT; for the payer's, then for the payee's account:
             ACCOUNT_CLOSED, ACCOUNT_FROZEN, ISSUANCE_ACCOUNT, GRANT_ACCOUNT; UNIT_MISMATCH,
             NOT_A_MEMBER; EXPIRY_INVALID, CLAIM_OPEN; with terms NOT_PROVIDER, UNIT_MISMATCH,
-            CARD_NOT_EFFECTIVE or QUOTE_EXPIRED, UNPRICED, QUOTE_EXCEEDED; CAP_EXCEEDED, open holds
-            and channels, references or quotes; ZONE_HORIZON, LIMIT_EXCEEDED; INSUFFICIENT_FUNDS or
-            FUNDS_HELD; AMOUNT_OVERFLOW. Under a mandate also what METER lists for one.
+            CARD_NOT_EFFECTIVE or QUOTE_EXPIRED, UNPRICED, QUOTE_EXCEEDED; CAP_EXCEEDED for open
+            holds and channels, references or quotes; ZONE_HORIZON, LIMIT_EXCEEDED;
+            INSUFFICIENT_FUNDS or FUNDS_HELD; AMOUNT_OVERFLOW. Under a mandate, also the same
+            mandate codes as METER.
     """
     check_key_and_scope(state, place, record)
     check_reference(state, place, Group.METERING, record.reference, unique=record.unique)
@@ -121,10 +122,10 @@ def reserve(state: State, place: Place, record: Reserve) -> list[Effect]:
 
 
 def find_deal(state: State, place: Place, record: Reserve) -> Deal:
-    """Finds the accounts, the mandate, and the card or quote.
+    """Looks up the accounts, mandate and prices to which a RESERVE refers.
 
     Raises:
-        Refused: What `mandates.parties` lists; CARD_NOT_FOUND, or what `quotes.existing` lists;
+        Refused: The codes of `mandates.parties`; CARD_NOT_FOUND, or the codes of `quotes.existing`;
             ID_CONFLICT.
     """
     terms = record.terms
@@ -142,11 +143,12 @@ def find_deal(state: State, place: Place, record: Reserve) -> Deal:
 
 
 def check_accounts(state: State, place: Place, record: Reserve, deal: Deal) -> None:
-    """Checks that the payer's account may promise money to the payee's until the expiry.
+    """Checks a RESERVE's mandate, accounts, expiry and outstanding claims.
 
     Raises:
-        Refused: What `mandates.check_permits` lists; what `check_movable` lists of the payer's,
-            then of the payee's account; UNIT_MISMATCH, NOT_A_MEMBER; EXPIRY_INVALID; CLAIM_OPEN.
+        Refused: The codes of `mandates.check_permits`; the codes of `check_movable` for the
+            payer's, then for the payee's account; UNIT_MISMATCH, NOT_A_MEMBER; EXPIRY_INVALID;
+            CLAIM_OPEN.
     """
     if deal.mandate is not None and record.terms is not None:
         mandates.check_permits(place, deal.mandate, record.terms.priced_by)
@@ -162,7 +164,7 @@ def check_accounts(state: State, place: Place, record: Reserve, deal: Deal) -> N
 
 
 def check_prices(state: State, place: Place, record: Reserve, terms: CardTerms, deal: Deal) -> None:
-    """Checks that the card or quote is in force, knows the model, and covers the amount.
+    """Checks that the rate card or quote applies and that the caps cover the hold.
 
     Raises:
         Refused: NOT_PROVIDER, UNIT_MISMATCH; CARD_NOT_EFFECTIVE, or QUOTE_EXPIRED, EXPIRY_INVALID;
@@ -182,7 +184,7 @@ def check_prices(state: State, place: Place, record: Reserve, terms: CardTerms, 
 
 
 def check_caps(state: State, place: Place, record: Reserve, deal: Deal) -> None:
-    """Checks that there is room for one more hold, reference and quote.
+    """Checks the quotas on open holds, idempotency keys and quotes.
 
     Raises:
         Refused: CAP_EXCEEDED.
@@ -194,7 +196,7 @@ def check_caps(state: State, place: Place, record: Reserve, deal: Deal) -> None:
 
 
 def find_money(state: State, place: Place, record: Reserve, deal: Deal) -> Money:
-    """Checks the limits, and finds out who pays which part of the maximum.
+    """Checks limits and funds, and splits the hold between the payer and grants.
 
     Raises:
         Refused: ZONE_HORIZON, LIMIT_EXCEEDED, CAP_EXCEEDED; INSUFFICIENT_FUNDS or FUNDS_HELD;
@@ -205,7 +207,7 @@ def find_money(state: State, place: Place, record: Reserve, deal: Deal) -> Money
         state, place, payer, maximum, debt=deal.debt, pin=deal.hold, payee=payee.account
     )
     parts: tuple[Share, ...] = ()
-    if record.destination is None:  # a sponsor's money stays on its ledger
+    if record.destination is None:  # grants never fund cross-ledger payments
         agreed, now_ns = shares.Agreed.by_terms(record.terms), place.timestamp_ns
         parts = shares.choose(state, payer.owner, (payer, payee), agreed, maximum, now_ns)
     own = amounts.subtract(maximum, Amount(sum(share.maximum for share in parts)))
@@ -216,11 +218,7 @@ def find_money(state: State, place: Place, record: Reserve, deal: Deal) -> Money
 def open_hold(
     state: State, place: Place, record: Reserve, deal: Deal, money: Money
 ) -> list[Effect]:
-    """Pins the money, and writes the hold with all that belongs to it.
-
-    Returns:
-        As `reserve`.
-    """
+    """Creates the hold after all checks have passed and returns its PIN effects."""
     maximum = Amount(record.maximum)
     remember_reference(state, place, Group.METERING, record.reference, unique=record.unique)
     count(state, money.limits, maximum, debt=deal.debt, pin=deal.hold)

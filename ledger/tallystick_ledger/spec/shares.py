@@ -1,9 +1,9 @@
-"""Shares: what grants pay of a hold, pinned by its RESERVE, and how amounts are split into them.
+"""Splits holds and charges between the payer and the grants that subsidize them.
 
-A hold's maximum at its RESERVE is the *whole*; of it each share pins a part, its payer the rest.
-What is captured so far, and what is given back of a charge so far, is split in the proportion of
-these parts by `split`, always the whole cumulative amount anew: so no rounding adds up, no part
-ever goes down, and none ever exceeds what it is a part of. Source: semantics.md section 3.
+A hold's initial maximum is the *whole*. Each grant reserves a part of it, and the payer the
+remainder. `split` divides captures and refunds in the same proportions, always from the cumulative
+amount. Rounding errors therefore do not accumulate, and no part ever decreases or exceeds its
+reservation. Source: semantics.md section 3.
 """
 
 from collections.abc import Sequence
@@ -39,11 +39,11 @@ _NO_ORIGIN: Final = HoldId(NO_ID)
 
 @dataclass(frozen=True, slots=True)
 class Agreed:
-    """What a charge is for.
+    """The model and regions of a charge, which decide whether a grant is eligible.
 
     Attributes:
-        model: NAME of the model; zero where no card prices it.
-        regions: NAMEs of the regions where it may be, or was, served; none where nobody said so.
+        model: The model's name id, or zero for a flat hold.
+        regions: Name ids of the permitted or actual regions. Empty if unspecified.
     """
 
     model: bytes = NO_ID
@@ -51,25 +51,21 @@ class Agreed:
 
     @classmethod
     def by_terms(cls, terms: CardTerms | None) -> Self:
-        """What the terms of a hold say; without any it is a FLAT one."""
+        """Returns the model and regions of a hold's terms. A flat hold has neither."""
         return cls() if terms is None else cls(terms.model, terms.regions)
 
     @classmethod
     def by_meter(cls, record: Meter) -> Self:
-        """What a METER says."""
+        """Returns the model and region of a METER record."""
         region = record.usage.region
         return cls(record.model, () if region == NO_ID else (region,))
 
 
 def split(amount: int, parts: Sequence[int], whole: int) -> list[Amount]:
-    """Returns how much of an amount falls on each part of a whole; the rest is the payer's.
+    """Divides `amount` in proportion to `parts` of `whole`, rounding down in turn.
 
-    One part after the other takes its portion of what is left, rounded down.
-
-    Args:
-        amount: At most the whole.
-        parts: At least 1 each, at most the whole together.
-        whole: What they are parts of.
+    Each part takes its proportion of the amount still left, and the payer gets the remainder.
+    `amount` must be at most `whole`. The parts must be positive and sum to at most `whole`.
     """
     falls = []
     for part in parts:
@@ -87,18 +83,14 @@ def choose(
     maximum: Amount,
     timestamp_ns: TimestampNs,
 ) -> tuple[Share, ...]:
-    """Returns the shares that grants pay of a new hold or a METER, in the order in which they pay.
+    """Selects the grants that fund a charge and the share that each one pays.
 
-    The first that fit pay. If those leave something to the payer although there are more, the
-    greatest pay instead: else a stranger's small grants would keep a sponsor's from paying.
+    The first eligible grants pay. If they leave a part to the payer although more grants are
+    eligible, the largest pay instead, so that a third party's small grants cannot crowd out a
+    sponsor's.
 
-    Args:
-        state: Read only.
-        grantee: The payer's owner.
-        accounts: The payer's and the payee's.
-        agreed: What it is for.
-        maximum: Of the hold; the amount of a METER.
-        timestamp_ns: Of its record.
+    `accounts` holds the payer's and the payee's account. `maximum` is a hold's maximum or a METER's
+    amount. The shares are returned in payment order.
     """
     payer, payee = accounts
     offers: list[Share] = []
@@ -123,13 +115,13 @@ def choose(
 
 
 def _is_kept(state: State, grant: GrantRow) -> bool:
-    """Whether a grant pays nothing new, as the account that it came from is suspended."""
+    """Returns whether a grant is blocked because its pool account is suspended."""
     is_suspended = bool(state.accounts[grant.pool_account].flags & AccountFlags.SUSPENDED)
     return state.rules.suspension_keeps and is_suspended
 
 
 def sources(state: State, hold: HoldRow) -> list[AccountRow]:
-    """Returns whose money a hold charges: the payer's account; while open, the pools of grants."""
+    """Returns the payer's account and the pool accounts of the grants that fund a hold."""
     row = state.shares.get(hold.hold) if hold.is_open else None
     grants = [] if row is None else [state.grants[share.grant] for share in row.shares]
     accounts = (hold.payer_account, *(grant.pool_account for grant in grants))
@@ -137,7 +129,7 @@ def sources(state: State, hold: HoldRow) -> list[AccountRow]:
 
 
 def _divide(maximum: Amount, offers: Sequence[Share]) -> tuple[Share, ...]:
-    """Returns what each pays: as much as it offers, or what those before it leave."""
+    """Allocates `maximum` to the grants' offers in order until it is covered."""
     shares = []
     left: int = maximum
     for offer in offers:
@@ -149,7 +141,7 @@ def _divide(maximum: Amount, offers: Sequence[Share]) -> tuple[Share, ...]:
 
 
 def _is_earmarked(state: State, grant: GrantRow, provider: PrincipalId, agreed: Agreed) -> bool:
-    """Whether a grant may pay this provider for this."""
+    """Returns whether a grant's restrictions allow this provider, model and regions."""
     if provider == grant.grantee or _are_related(state, grant, provider):
         return False
     if grant.providers != NO_ID and provider not in state.lists[grant.providers].ids:
@@ -168,10 +160,10 @@ def _are_related(state: State, grant: GrantRow, provider: PrincipalId) -> bool:
 
 
 def pin_hold(state: State, index: int, hold: HoldRow, parts: tuple[Share, ...]) -> list[Effect]:
-    """Pins the shares of a new hold, whose payer's part is pinned already.
+    """Reserves each grant's share of a new hold and returns the PIN effects.
 
-    Returns:
-        Without shares nothing; else a PIN effect of the payer's part, also of 0, and of each share.
+    The payer's part is already reserved. Its effect comes first, even if it is 0. Without grants
+    there are no effects.
     """
     if not parts:
         return []
@@ -187,11 +179,10 @@ def pin_hold(state: State, index: int, hold: HoldRow, parts: tuple[Share, ...]) 
 def pay_hold(
     state: State, index: int, hold: HoldRow, amount: Amount, timestamp_ns: TimestampNs
 ) -> list[Effect]:
-    """Pays the payee up to a cumulative amount, each source its part of it.
+    """Pays a hold up to the cumulative `amount`, split between the payer and grants.
 
     Returns:
-        A CAPTURE effect of the payer's part, also of 0 if grants pay; then one for each share
-        above 0.
+        A CAPTURE effect for the payer's part, even if it is 0, then one for each non-zero share.
     """
     row = state.shares.get(hold.hold)
     shares = () if row is None else row.shares
@@ -215,7 +206,7 @@ def pay_hold(
 def paying_beyond(
     index: int, hold: HoldRow, effects: list[Effect], available: Amount
 ) -> list[Effect]:
-    """Adds to the effects of `pay_hold`, if any, what the payer pays that was not on hold."""
+    """Adds the amount paid above the hold to the payer's CAPTURE effect."""
     own, *granted = effects or [_effect(hold, Cause.CAPTURE, index, Amount(0))]
     return [replace(own, amount=amounts.add(own.amount, available), beyond=available), *granted]
 
@@ -223,11 +214,11 @@ def paying_beyond(
 def free_hold(
     state: State, cause: Cause, index: int, hold: HoldRow, timestamp_ns: TimestampNs
 ) -> list[Effect]:
-    """Frees what is left of a hold that ends: each source's own, which goes on if it is over.
+    """Releases a hold's remainder to the payer and to the grants that funded it.
 
     Returns:
-        An effect of the payer's rest if that is above 0, with EXPIRY also of 0; then for each
-        share with a rest one of that, and a GRANT_RETURN effect if its grant is over.
+        An effect for the payer's remainder if it is non-zero or the cause is EXPIRY. Then one for
+        each grant's non-zero remainder, followed by a GRANT_RETURN effect if that grant has ended.
     """
     row = state.shares.get(hold.hold)
     shares = () if row is None else row.shares
@@ -248,7 +239,7 @@ def free_hold(
 
 
 def give_back(state: State, grant: GrantRow, amount: Amount, cause: Cause, index: int) -> Effect:
-    """Moves money of a grant to its pool: as much as there is room for, in 128 bits."""
+    """Moves money from a grant to its sponsor's pool, as far as the pool can hold it."""
     pool = state.accounts[grant.pool_account]
     room = MAX_AMOUNT - pool.credits_posted - pool.credit_limit
     returned = Amount(min(amount, room))
@@ -269,7 +260,7 @@ def give_back(state: State, grant: GrantRow, amount: Amount, cause: Cause, index
 
 
 def settle(state: State, grant_id: GrantId, timestamp_ns: TimestampNs) -> None:
-    """Marks a grant as settled once it is over and no hold pins any of it."""
+    """Marks an ended grant as settled once none of its money is on hold."""
     grant = state.grants[grant_id]
     pinned = state.accounts[grant_account(grant_id)].debits_pending
     if not grant.is_open and pinned == 0:
@@ -277,7 +268,10 @@ def settle(state: State, grant_id: GrantId, timestamp_ns: TimestampNs) -> None:
 
 
 def _due(row: SharesRow, amount: Amount) -> list[Amount]:
-    """What each share has to have paid; above the whole, EXTEND's part, is the payer's alone."""
+    """Returns each grant's cumulative share once `amount` has been captured.
+
+    The payer alone pays any amount that EXTEND added to the initial maximum.
+    """
     parts = [share.maximum for share in row.shares]
     return split(min(amount, row.whole), parts, row.whole)
 

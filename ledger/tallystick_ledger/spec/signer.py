@@ -1,6 +1,6 @@
-"""Stages 2 and 3 of every record: may the signing key do this now, and is its reference new?
+"""The signer and idempotency key checks that all record kinds share.
 
-Source: semantics.md section 3.
+These are stages 2 and 3 in semantics.md section 3.
 """
 
 from dataclasses import dataclass
@@ -24,17 +24,17 @@ from tallystick_ledger.state_rows import KeyStatus, ReferenceRow
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """Where a record stands, and who signed it.
+    """The execution context of a record: its signer and its position in the log.
 
     Attributes:
-        signing_key: The key in the envelope's header; it is registered.
-        principal: The principal of this key.
-        envelope_id: Id of the envelope.
-        index: The record's index in its envelope, CONTs counted.
-        sequence_number: The record's own.
-        timestamp_ns: The record's own: that of the block plus its index in the block.
-        citations: What earlier records moved, as far as the block cites them.
-        head: The record's own 128 bytes.
+        signing_key: The registered key in the envelope's header.
+        principal: The principal that owns the signing key.
+        envelope_id: The envelope's id.
+        index: The record's index in its envelope, counting CONT records.
+        sequence_number: The record's sequence number.
+        timestamp_ns: The block's timestamp plus the record's index in the block.
+        citations: The earlier payments that the block cites.
+        head: The record's 128-byte head.
     """
 
     signing_key: PublicKey
@@ -47,20 +47,16 @@ class Place:
     head: bytes
 
     def derived_id(self, state: State) -> bytes:
-        """Returns the 16-byte id of the object that the record makes."""
+        """Returns the id of the object that the record creates."""
         return object_id(state.ledger_id, self.principal, self.envelope_id, self.index)
 
 
 def check_key_and_scope(
     state: State, place: Place, record: Record, case: str | None = None
 ) -> None:
-    """Stage 2.
+    """Checks that the signing key is active and that its scope allows the record.
 
-    Args:
-        state: Read only.
-        place: Of the record.
-        record: Its kind declares who may sign it.
-        case: Which case of the kind it is; None if the record itself says so.
+    This is stage 2. `case` overrides the record's own choice of `SIGNERS` entry.
 
     Raises:
         Refused: KEY_REVOKED, KEY_EXPIRED or SCOPE_DENIED, in this order.
@@ -76,10 +72,10 @@ def check_key_and_scope(
 def check_reference(
     state: State, place: Place, group: Group, reference: int, *, unique: bool
 ) -> None:
-    """Stage 3.
+    """Checks that an idempotency key has not been used, if `unique` is set.
 
     Raises:
-        Refused: REFERENCE_USED, the reference is remembered for this principal and group.
+        Refused: REFERENCE_USED if the principal has already used it in this group (stage 3).
     """
     if unique:
         used = state.references.find((place.principal, group, reference))
@@ -87,10 +83,10 @@ def check_reference(
 
 
 def check_reference_cap(state: State, place: Place, *, unique: bool) -> None:
-    """The part of stage 6 that is about references.
+    """Checks the signer's quota of idempotency keys, if `unique` is set.
 
     Raises:
-        Refused: CAP_EXCEEDED, the principal has as many remembered as it may.
+        Refused: CAP_EXCEEDED (part of stage 6).
     """
     if unique:
         count = state.references.count(place.principal)
@@ -100,7 +96,7 @@ def check_reference_cap(state: State, place: Place, *, unique: bool) -> None:
 def remember_reference(
     state: State, place: Place, group: Group, reference: int, *, unique: bool
 ) -> None:
-    """Marks a UNIQUE reference as used. Call it after all checks of its record."""
+    """Stores an idempotency key if `unique` is set. Call it after all other checks."""
     if unique:
         row = ReferenceRow(
             sequence_number=place.sequence_number,

@@ -1,9 +1,8 @@
-"""What limits count: checks that a spending fits all of them, counts it, gives back what was freed.
+"""Checks payments against spending limits and tracks the limits' usage.
 
-A limit keeps the count of one window, the last in which something was counted. It is begun anew by
-the first record after its end that counts. A hold or channel has a mark for each limit that counts
-it: what ends unspent is given back if the window is still the same. Source: semantics.md,
-"What limits count".
+A limit stores the usage of one window, and is reset by the first counted record after that window
+ends. A hold or channel has a mark for each limit that counted it, so that its unspent amount can be
+returned if the window has not changed. Source: semantics.md, "What limits count".
 """
 
 from collections.abc import Iterator
@@ -39,23 +38,23 @@ def check_limits(
     pin: bytes | None = None,
     payee: AccountId | None = None,
 ) -> list[LimitRow]:
-    """Stage limits: the amount fits into all limits that count it.
+    """Checks a payment against all spending limits that apply, and returns them.
 
     Args:
-        state: Read only.
-        place: Of the record.
-        payer: The account that spends.
-        amount: How much more it spends.
-        debt: What may be charged on debt besides.
-        pin: The hold or channel that pins it; None for what is paid at once.
-        payee: The account that it is pinned for.
+        state: Not modified.
+        place: The record's context.
+        payer: The paying account.
+        amount: The amount to spend.
+        debt: The additional amount that may be charged as debt.
+        pin: The id of the hold or channel, or None for an immediate payment.
+        payee: The account for which the amount is reserved.
 
     Returns:
-        The rows of these limits, their windows begun anew where they have ended.
+        The limits' rows, reset if their windows have ended.
 
     Raises:
-        Refused: ZONE_HORIZON or LIMIT_EXCEEDED of the first limit that does not pass;
-            CAP_EXCEEDED, limits that count one hold or channel.
+        Refused: ZONE_HORIZON or LIMIT_EXCEEDED for the first limit that fails; CAP_EXCEEDED for the
+            limits per hold or channel.
     """
     if amount == 0:
         return []
@@ -71,9 +70,9 @@ def check_limits(
 
 
 def check_returns(state: State, place: Place, payee: AccountRow, amount: Amount) -> list[LimitRow]:
-    """Stage limits of what is given back: it fits into those of the METER key that signs.
+    """Checks a refund signed by a METER key against that key's limits, and returns them.
 
-    Version 1 has none of them. Arguments, result and errors: as `check_limits`.
+    Rules version 1 has no such limits. See `check_limits` for the result and errors.
     """
     if state.keys[place.signing_key].scope is not Scope.METER:
         return []
@@ -84,7 +83,10 @@ def check_returns(state: State, place: Place, payee: AccountRow, amount: Amount)
 def check_account_limits(
     state: State, place: Place, payer: AccountRow, amount: Amount
 ) -> list[LimitRow]:
-    """As `check_limits`, of the account's own limits: all others have counted the amount before."""
+    """Checks a payment against only the account's own limits, and returns them.
+
+    All other limits have already counted the amount. See `check_limits`.
+    """
     subject = Limit.of_one(payer.account)
     rows = _windows_of(state, LimitTarget.ACCOUNT, subject, payer.unit)
     return [_fitting(state, place, row, 0, amount) for row in rows]
@@ -98,7 +100,7 @@ def count(
     debt: Amount = _NO_DEBT,
     pin: bytes | None = None,
 ) -> None:
-    """Counts an amount, and what may be charged on debt, that `check_limits` let pass."""
+    """Adds an amount and any debt limit to the limits that `check_limits` returned."""
     for row in counting:
         counted = Amount(_counted(row, amount, debt))
         state.limits.put(row.limit_key, replace(row, used=amounts.add(row.used, counted)))
@@ -107,12 +109,9 @@ def count(
 
 
 def give_back(state: State, pin: bytes, rest: Amount) -> None:
-    """Gives back what a hold or channel leaves when it ends, and forgets its marks.
+    """Returns the unspent part of a closed hold or channel to the limits that counted it.
 
-    Args:
-        state: Changed in place.
-        pin: The hold or channel.
-        rest: What it did not charge.
+    `pin` is the id of the hold or channel, and `rest` its uncharged amount. Its marks are deleted.
     """
     for mark in state.marks.members(pin):
         _uncount(state, mark, Amount(min(mark.amount, rest)))
@@ -120,13 +119,7 @@ def give_back(state: State, pin: bytes, rest: Amount) -> None:
 
 
 def no_longer_held(state: State, pin: bytes, rest: Amount) -> None:
-    """Gives back to limits of what is on hold what an open hold or channel has paid.
-
-    Args:
-        state: Changed in place.
-        pin: The hold or channel.
-        rest: What it still holds.
-    """
+    """Lowers a hold's or channel's usage of HELD limits to the amount still reserved."""
     for mark in state.marks.members(pin):
         if mark.window is LimitWindow.HELD and mark.amount > rest:
             _uncount(state, mark, amounts.subtract(mark.amount, rest))
@@ -134,7 +127,7 @@ def no_longer_held(state: State, pin: bytes, rest: Amount) -> None:
 
 
 def current_window(state: State, row: LimitRow, timestamp_ns: TimestampNs) -> LimitRow:
-    """Returns the row as it is, or with a new window if its own is over.
+    """Returns a limit's row, with its usage reset if its window has ended.
 
     Raises:
         Refused: ZONE_HORIZON.
@@ -148,7 +141,7 @@ def current_window(state: State, row: LimitRow, timestamp_ns: TimestampNs) -> Li
 def end_of_window(
     state: State, window: LimitWindow, zone: ZoneId, timestamp_ns: TimestampNs
 ) -> TimestampNs:
-    """Returns when the window ends that holds this time; 0 for TOTAL and HELD.
+    """Returns the end of the day or month that contains a time, or 0 for other windows.
 
     Raises:
         Refused: ZONE_HORIZON.
@@ -163,9 +156,9 @@ def end_of_window(
 def _limits_of(
     state: State, place: Place, payer: AccountRow, payee: AccountId | None
 ) -> Iterator[tuple[LimitRow, int]]:
-    """Yields the limits that count, in their order, and how many keys above the signer's each is.
+    """Yields each limit that applies to a payment, with its delegation distance.
 
-    First the key and those above it, then the account, the principal, the payee.
+    The order is: the key, its ancestors, the account, the principal, the payee.
     """
     if state.keys[place.signing_key].scope is Scope.SPEND:
         yield from _limits_of_keys(state, place, payer.unit)
@@ -183,7 +176,7 @@ def _limits_of(
 
 
 def _limits_of_keys(state: State, place: Place, unit: UnitId) -> Iterator[tuple[LimitRow, int]]:
-    """Yields those of the signing key's line and of the lines above it."""
+    """Yields the limits of the signing key and its ancestors, with their distance."""
     for above, line in enumerate(chain_of(state, place.signing_key)):
         for row in _windows_of(state, LimitTarget.KEY, line, unit):
             yield row, above
@@ -197,7 +190,7 @@ def _windows_of(
 
 
 def _fitting(state: State, place: Place, row: LimitRow, above: int, counted: int) -> LimitRow:
-    """Returns a limit in its current window, which has room for what it is to count.
+    """Returns a limit's current row if it has room for `counted`, or rejects the record.
 
     Raises:
         Refused: ZONE_HORIZON or LIMIT_EXCEEDED.
@@ -213,7 +206,7 @@ def _fitting(state: State, place: Place, row: LimitRow, above: int, counted: int
 
 
 def _counted(row: LimitRow, amount: Amount, debt: Amount) -> int:
-    """How much a limit counts: the worst case, but HELD what is pinned."""
+    """Returns the amount that a limit counts. HELD limits ignore the debt limit."""
     return amount if row.window is LimitWindow.HELD else amount + debt
 
 
@@ -223,13 +216,13 @@ def _detail(row: LimitRow, above: int, timestamp_ns: TimestampNs) -> LimitDetail
 
 
 def _marked(state: State, row: LimitRow) -> int:
-    """Returns how much of what a limit counts may come back when holds and channels end."""
+    """Returns how much of a limit's current usage belongs to holds and channels."""
     marks = (mark for mark in state.marks if mark.limit == row.limit_key)
     return sum(mark.amount for mark in marks if mark.since_ns == row.since_ns)
 
 
 def _mark(state: State, pin: bytes, row: LimitRow, amount: Amount) -> None:
-    """Notes that a hold or channel counts so much more; what it counted before is of no use."""
+    """Records how much a hold or channel counted against a limit's current window."""
     mark = state.marks.get((pin, row.limit_key))
     if mark is not None and mark.since_ns == row.since_ns:
         amount = amounts.add(mark.amount, amount)
@@ -237,7 +230,7 @@ def _mark(state: State, pin: bytes, row: LimitRow, amount: Amount) -> None:
 
 
 def _uncount(state: State, mark: MarkRow, amount: Amount) -> None:
-    """Lowers the count of a limit, unless its window is another one by now."""
+    """Subtracts from a limit's usage, unless the limit has reset since the mark."""
     row = state.limits.get(mark.limit)
     if row is not None and row.since_ns == mark.since_ns:
         state.limits.put(mark.limit, replace(row, used=amounts.subtract(row.used, amount)))

@@ -1,11 +1,11 @@
-"""The state of a ledger: what of its log so far decides the results of the records to come.
+"""The ledger's complete state in the executable specification.
 
-One `Table` of frozen rows for each table of format.md section 10, under the same name, and
-the two numbers that the next block has to continue. All of it is derived from the log.
+The state is derived entirely from the log. It has one `Table` of frozen rows for each table in
+format.md section 10, plus the next block's sequence number and minimum timestamp.
 
-What is looked up otherwise than by key follows from the rows and is kept by the tables:
+The tables maintain these secondary indexes:
 
-| table | group (for caps) | second key |
+| table | group (for quotas) | secondary key |
 |---|---|---|
 | principals | type | |
 | keys | principal | |
@@ -25,8 +25,8 @@ What is looked up otherwise than by key follows from the rows and is kept by the
 | mandates | owner of the payer's account | |
 | grants | grantee, while open | |
 | shares | | |
-| limits | whose spending they bound | |
-| lines | line | |
+| limits | the principal that is limited | |
+| lines | rotation chain | |
 | marks | hold or channel | |
 | zones | | |
 | lists | owner | |
@@ -37,7 +37,7 @@ What is looked up otherwise than by key follows from the rows and is kept by the
 | windows | unit | |
 | pairs | unit, window | |
 | claims | owner of the payer's account | |
-| recoveries | | key that is to become OWNER |
+| recoveries | | the new OWNER key |
 | exchanges | maker | |
 | orders | first signer | hash of the record |
 | quote_keys | | |
@@ -49,12 +49,8 @@ What is looked up otherwise than by key follows from the rows and is kept by the
 | mandated_holds | | |
 | destinations | | |
 
-Holds are also taken in the order in which they expire, and in which they ended, and those with
-marks after their end in that of their expiry; channels in the
-order in which they close by themselves, and in which they were closed; cards in that in which they
-are forgotten; corrections and disputes in that of the records that they are about; mandates in that
-in which they are over, quotes and exchanges in that in which they expire; claims in that in which
-they were paid or waived; grants in that in which they expire, and in which they were settled.
+Schedules also order rows by the time at which they expire, close or can be pruned. See
+`State._begin_orders`.
 """
 
 from typing import Self
@@ -141,18 +137,20 @@ PairKey = tuple[UnitId, int, AccountId, AccountId]
 
 
 class State:
-    """All tables of a ledger; changed in place, one block after the other, by `apply_block`.
+    """The tables and counters that make up the ledger's state.
+
+    `apply_block` modifies it in place, one block at a time.
 
     Attributes:
-        genesis: What the ledger was founded with; never changes.
-        ledger_id: Hash of the genesis.
-        next_sequence_number: Of the first record of the next block.
-        min_timestamp_ns: The smallest permitted timestamp of the next block.
-        log: The log tree, one leaf for each envelope so far.
-        rules: Rules of the next block, unless it changes them.
-        change_over: The version that blocks name, and since when, if it is not that of the genesis.
-        third_version: When version 3 came into force, if the ledger began with an older one.
-        journal: Undoes an ATOMIC envelope; `begin`, `commit` and `rollback` are its.
+        genesis: The ledger's immutable initial configuration.
+        ledger_id: The hash of the genesis.
+        next_sequence_number: The sequence number of the next block's first record.
+        min_timestamp_ns: The earliest allowed timestamp of the next block.
+        log: The log's Merkle tree, with one leaf per envelope.
+        rules: The rules for the next block, unless it upgrades them.
+        change_over: The version in block headers and when it started, if newer than the genesis.
+        third_version: When rules version 3 took effect, if the ledger started with an older one.
+        journal: The undo log for ATOMIC envelopes.
     """
 
     def __init__(self, genesis: Genesis) -> None:
@@ -164,9 +162,9 @@ class State:
         self.rules = Rules.of(genesis.rules_version)
         self.change_over: RulesRow | None = None
         self.third_version: ChangeOverRow | None = None
-        # What records of this block have looked at, by principals; no part of the state.
-        self.netted: dict[PrincipalId, int] = {}  # members and disputes, by the units' issuers
-        self.key_searches: dict[PrincipalId, int] = {}  # for keys that make room for others
+        # Work done in the current block, per principal. Not part of the replicated state.
+        self.netted: dict[PrincipalId, int] = {}  # members and disputes scanned, per issuer
+        self.key_searches: dict[PrincipalId, int] = {}  # searches for a key to evict
         self.journal = Journal()
         self.principals: Table[PrincipalId, PrincipalRow] = Table(
             self.journal, member_of=lambda row: row.principal_type
@@ -227,7 +225,7 @@ class State:
         self._begin_orders()
 
     def _begin_orders(self) -> None:
-        """What is due next, and what can be forgotten next."""
+        """Creates the schedules that order rows by their expiry or pruning time."""
         self.expiring_holds = Schedule(
             self.holds, lambda row: row.expires_at_ns if row.is_open else None
         )
@@ -273,7 +271,7 @@ class State:
             member_of=lambda row: row.role,
             alias_of=lambda row: node_principal(self.ledger_id, row.raft_id),
         )
-        self.block_record_count = 0  # of this block; no part of the state
+        self.block_record_count = 0  # of the current block; not part of the replicated state
         self.quorum: Table[None, QuorumRow] = Table(self.journal)
         self.authorities: Table[bytes, AuthorityRow] = Table(self.journal)
         self.mandated_holds: Table[HoldId, MandatedHoldRow] = Table(self.journal)
@@ -299,7 +297,7 @@ class State:
 
     @classmethod
     def from_genesis(cls, genesis: Genesis) -> Self:
-        """Returns the state before the first block: operators and nodes with their keys."""
+        """Returns the initial state, with the genesis operators and nodes registered."""
         state = cls(genesis)
         for position, key in enumerate(genesis.operators):
             principal = operator_principal(state.ledger_id, position)
@@ -311,67 +309,59 @@ class State:
 
     @property
     def log_version(self) -> int:
-        """The version that blocks name: newer than the rules until operators in office agree."""
+        """The rules version in the header of the latest block.
+
+        It is ahead of `rules` until the current operators approve the upgrade.
+        """
         return self.genesis.rules_version if self.change_over is None else self.change_over.version
 
     def rules_at(self, timestamp_ns: TimestampNs) -> Rules:
-        """Returns the rules by which that goes on which ended at a moment."""
+        """Returns the rules for an event at a past time, which may predate version 3."""
         third = self.third_version
         is_older = third is not None and timestamp_ns < third.since_ns
         return Rules.of(THIRD - 1) if is_older else self.rules
 
     def remembering(self) -> ReferenceWindowRow:
-        """Returns how long references are remembered: by an order, or else by the genesis."""
+        """Returns the current retention period and quota of idempotency keys."""
         window_ns, cap = self.genesis.reference_window_ns, self.genesis.caps.references
         row = self.reference_window.get(None)
         return row or ReferenceWindowRow(window_ns, window_ns, TimestampNs(0), cap)
 
     def put_account(self, row: AccountRow) -> None:
-        """Writes the row of an account."""
         self.accounts.put(row.account, row)
 
     def put_hold(self, row: HoldRow) -> None:
-        """Writes the row of a hold."""
         self.holds.put(row.hold, row)
 
     def put_channel(self, row: ChannelRow) -> None:
-        """Writes the row of a channel."""
         self.channels.put(row.channel, row)
 
     def put_card(self, row: CardRow) -> None:
-        """Writes the row of a card."""
         self.cards.put(row.card, row)
 
     def put_correction(self, row: CorrectionRow) -> None:
-        """Writes the row of a corrected record."""
         self.corrections.put(row.cited, row)
 
     def put_dispute(self, row: DisputeRow) -> None:
-        """Writes the row of a disputed record."""
         self.disputes.put(row.cited, row)
 
     def put_mandate(self, row: MandateRow) -> None:
-        """Writes the row of a mandate."""
         self.mandates.put(row.mandate, row)
 
     def put_grant(self, row: GrantRow) -> None:
-        """Writes the row of a grant."""
         self.grants.put(row.grant, row)
 
     def put_quote(self, row: QuoteRow) -> None:
-        """Writes the row of a quote."""
         self.quotes.put(row.quote, row)
 
     def put_claim(self, row: ClaimRow) -> None:
-        """Writes the row of a claim."""
         self.claims.put(row.claim, row)
 
     def put_exchange(self, row: ExchangeRow) -> None:
-        """Writes the row of an exchange quote."""
         self.exchanges.put(row.quote, row)
 
     def _card_forgotten_after_ns(self, row: CardRow) -> int | None:
-        """After which time a card is forgotten; None for one that is in force for good."""
+        """Returns the time after which a rate card can be pruned, or None if it is current."""
         if not row.is_published:
             return row.created_at_ns + DRAFT_LIFETIME_NS
         if row.superseded_from_ns == 0:
@@ -380,7 +370,7 @@ class State:
         return row.superseded_from_ns + genesis.hold_max_lifetime_ns + genesis.hold_retention_ns
 
     def remove_card(self, row: CardRow) -> int:
-        """Forgets a card with its lines; returns how many rows these were."""
+        """Deletes a rate card with its lines and returns the number of rows deleted."""
         lines = self.price_lines.members(row.card)
         for line in lines:
             self.price_lines.remove(line.line)
@@ -390,7 +380,7 @@ class State:
     def add_to_pair(
         self, unit: UnitId, window: int, debtor: AccountId, creditor: AccountId, amount: int
     ) -> None:
-        """Adds to what one account owes another, or takes away; at 0 the row goes."""
+        """Adds a positive or negative amount to the debt between two members in a window."""
         key = (unit, window, debtor, creditor)
         before = self.pairs.get(key)
         total = amount + (0 if before is None else before.amount)
@@ -401,20 +391,20 @@ class State:
             self.pairs.remove(key)
 
     def knows_key(self, key: PublicKey) -> bool:
-        """Whether a key is or was registered, or is to be by a recovery that is pending."""
+        """Returns whether a key is registered, evicted or pending in a key recovery."""
         was_there = ForgottenKeyRow.of(key).half in self.forgotten_keys
         return key in self.keys or was_there or self.recoveries.find(key) is not None
 
     def key_count(self, principal: PrincipalId) -> int:
-        """Returns how many keys count for the cap: the registered ones, and a pending one."""
+        """Returns a principal's number of keys, including one pending in a key recovery."""
         return self.keys.count(principal) + (principal in self.recoveries)
 
     def next_to_recover(self) -> RecoveryRow | None:
-        """Returns the recovery with the smallest (due_ns, principal), due or not."""
+        """Returns the pending key recovery with the smallest (due_ns, principal), or None."""
         return min(self.recoveries, key=lambda row: (row.due_ns, row.principal), default=None)
 
     def owes_or_is_owed(self, account: AccountId) -> bool:
-        """Whether an unsettled window has a pair of this account."""
+        """Returns whether an account has debts or receivables in any unsettled window."""
         return any(account in (row.debtor_account, row.creditor_account) for row in self.pairs)
 
     def _payer(self, row: DisputeRow | MandateRow | ClaimRow) -> PrincipalId:

@@ -1,4 +1,4 @@
-"""TICK, by which log time passes while nobody writes. Source: semantics.md section 3."""
+"""The rule for TICK, which advances log time. Source: semantics.md section 3."""
 
 from tallystick_ledger.records import Tick
 from tallystick_ledger.results import Effect
@@ -7,7 +7,7 @@ from tallystick_ledger.spec.state import State
 
 
 def tick(state: State, place: Place, record: Tick) -> list[Effect]:
-    """Changes nothing but log time, which every record moves.
+    """Executes TICK, which changes nothing except log time.
 
     Raises:
         Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED.

@@ -1,16 +1,15 @@
-"""Tables of rows, and the journal that undoes an ATOMIC envelope.
+"""In-memory tables with secondary indexes, schedules and an undo journal.
 
-A table maps a key to a frozen row. Beside the rows it keeps two kinds of look-up, both functions
-of the rows alone and both kept right by `put` and `remove`, also while a transaction is undone:
+A table maps keys to frozen rows. `put` and `remove` maintain two indexes derived from the rows,
+also during a rollback:
 
-- `member_of(row)` puts each row into at most one group (the principal whose cap it counts for);
-- `alias_of(row)` gives each row at most one second key (a symbol, a reference).
+- `member_of(row)` assigns each row to at most one group, such as the principal whose quota it uses.
+- `alias_of(row)` gives each row at most one secondary key, such as a symbol.
 
-A `Schedule` gives the rows of a table in the order in which something is due for them.
+A `Schedule` orders a table's rows by due time.
 
-A `Journal` is shared by all tables of a state. Between `begin` and `commit` or `rollback` each
-change notes what was there before; `rollback` puts it back, last change first. Transactions do not
-nest, since an envelope is ATOMIC as a whole or not at all.
+All tables of a state share one `Journal`. Within a transaction, each change records how to undo it.
+Transactions do not nest, since ATOMIC applies to a whole envelope.
 """
 
 from collections.abc import Callable, Hashable, Iterator
@@ -25,48 +24,48 @@ Row = TypeVar("Row")
 
 
 class TransactionError(LedgerError):
-    """A transaction was begun twice, or ended without having begun."""
+    """A transaction was nested, or ended without having been started."""
 
 
 class DuplicateRowError(LedgerError):
-    """Two rows claim one alias: some rule forgot to look before it wrote."""
+    """Two rows have the same secondary key, which indicates a missing check in a rule."""
 
 
 class Journal:
-    """What the open transaction would have to undo, in the order in which it was done."""
+    """An undo log that rolls back table changes when an ATOMIC envelope fails."""
 
     def __init__(self) -> None:
         self._steps: list[Callable[[], None]] | None = None
 
     def begin(self) -> None:
-        """Opens the transaction.
+        """Starts a transaction. Transactions cannot be nested.
 
         Raises:
-            TransactionError: One is open.
+            TransactionError: A transaction is already open.
         """
         if self._steps is not None:
             raise TransactionError("transactions do not nest")
         self._steps = []
 
     def commit(self) -> None:
-        """Keeps all changes since `begin`.
+        """Ends the transaction and keeps its changes.
 
         Raises:
-            TransactionError: None is open.
+            TransactionError: No transaction is open.
         """
         self._end()
 
     def rollback(self) -> None:
-        """Undoes all changes since `begin`, last first.
+        """Ends the transaction and undoes its changes in reverse order.
 
         Raises:
-            TransactionError: None is open.
+            TransactionError: No transaction is open.
         """
         for undo in reversed(self._end()):
             undo()
 
     def note(self, undo: Callable[[], None]) -> None:
-        """Remembers how to undo a change; does nothing outside a transaction."""
+        """Records an undo step if a transaction is open."""
         if self._steps is not None:
             self._steps.append(undo)
 
@@ -78,7 +77,7 @@ class Journal:
 
 
 class Table(Generic[Key, Row]):
-    """Rows by key, in the order in which they were first put."""
+    """A journaled map of rows, with a group index and a unique secondary index."""
 
     def __init__(
         self,
@@ -96,27 +95,23 @@ class Table(Generic[Key, Row]):
         self.schedules: list[Schedule[Key, Row]] = []
 
     def __len__(self) -> int:
-        """Returns the number of rows."""
         return len(self._rows)
 
     def __contains__(self, key: Key) -> bool:
-        """Whether there is a row with this key."""
         return key in self._rows
 
     def __getitem__(self, key: Key) -> Row:
-        """Returns the row that must be there."""
         return self._rows[key]
 
     def __iter__(self) -> Iterator[Row]:
-        """Yields the rows in the order in which they were first put."""
+        """Iterates over the rows in insertion order."""
         return iter(self._rows.values())
 
     def get(self, key: Key) -> Row | None:
-        """Returns the row, or None."""
         return self._rows.get(key)
 
     def find(self, alias: Hashable) -> Row | None:
-        """Returns the row with this second key, or None."""
+        """Returns the row with the given secondary key, or None."""
         key = self._aliases.get(alias)
         return None if key is None else self._rows[key]
 
@@ -125,14 +120,14 @@ class Table(Generic[Key, Row]):
         return [self._rows[key] for key in self._groups.get(group, ())]
 
     def count(self, group: Hashable) -> int:
-        """Returns how many rows a group has."""
+        """Returns the number of rows in a group."""
         return len(self._groups.get(group, ()))
 
     def put(self, key: Key, row: Row) -> None:
-        """Writes a row, new or in place of the one under its key.
+        """Inserts or replaces a row and updates the indexes.
 
         Raises:
-            DuplicateRowError: Another row has its alias.
+            DuplicateRowError: Another row has the same secondary key.
         """
         old = self._rows.get(key)
         if old is not None:
@@ -144,7 +139,7 @@ class Table(Generic[Key, Row]):
         self._link(key, row)
 
     def remove(self, key: Key) -> None:
-        """Removes a row that is there."""
+        """Deletes an existing row and updates the indexes."""
         old = self._rows.pop(key)
         self._unlink(key, old)
         self._journal.note(lambda: self.put(key, old))
@@ -173,9 +168,9 @@ class Table(Generic[Key, Row]):
 
 
 class Schedule(Generic[Key, Row]):
-    """Rows of a table in the order of a moment that follows from each, then of their keys.
+    """A priority queue of a table's rows, ordered by a timestamp derived from each row.
 
-    A heap gives this order; an entry that its row no longer bears out is skipped.
+    Ties are broken by key. Outdated heap entries are skipped lazily.
     """
 
     def __init__(
@@ -184,7 +179,7 @@ class Schedule(Generic[Key, Row]):
         moment_of: Callable[[Row], int | None],
         then_by: Callable[[Row], int] = lambda _: 0,
     ) -> None:
-        """Makes the schedule of an empty table; rows whose moment is None are not in it."""
+        """Attaches the schedule to an empty table, omitting rows whose `moment_of` is None."""
         self._table = table
         self._moment_of = moment_of
         self._then_by = then_by
@@ -192,13 +187,13 @@ class Schedule(Generic[Key, Row]):
         table.schedules.append(self)
 
     def enter(self, key: Key, row: Row) -> None:
-        """Notes a row that was written."""
+        """Schedules a row that was just inserted or updated."""
         moment = self._moment_of(row)
         if moment is not None:
             heappush(self._entries, (moment, self._then_by(row), key))
 
     def first(self) -> Row | None:
-        """Returns the row with the smallest moment, due or not."""
+        """Returns the earliest scheduled row, discarding stale entries, or None."""
         while self._entries:
             moment, _, key = self._entries[0]
             row = self._table.get(key)
@@ -208,7 +203,10 @@ class Schedule(Generic[Key, Row]):
         return None
 
     def due(self, before: int) -> Iterator[Row]:
-        """Yields the first row while its moment is before another; remove it before the next."""
+        """Yields up to `MAX_PRUNED_ROWS` rows scheduled earlier than `before`.
+
+        The caller must remove or reschedule each row before requesting the next.
+        """
         for _ in range(MAX_PRUNED_ROWS):
             row = self.first()
             if row is None or self._entries[0][0] >= before:
@@ -216,6 +214,6 @@ class Schedule(Generic[Key, Row]):
             yield row
 
     def forget(self, before: int) -> None:
-        """Removes the rows that are due before a moment, at most 10,000."""
+        """Deletes up to `MAX_PRUNED_ROWS` rows scheduled earlier than `before`."""
         for _ in self.due(before):
             self._table.remove(self._entries[0][2])

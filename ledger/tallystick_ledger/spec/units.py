@@ -1,4 +1,4 @@
-"""UNIT registers a unit; ISSUE and BURN create and destroy money, CREDIT_LIMIT lends it.
+"""The rules for UNIT, ISSUE, BURN and CREDIT_LIMIT.
 
 Source: semantics.md section 3.
 """
@@ -38,12 +38,12 @@ from tallystick_ledger.state_rows import (
 
 
 def unit(state: State, place: Place, record: Unit) -> list[Effect]:
-    """Registers a unit, and the issuance account that all its money comes from.
+    """Executes UNIT, which creates a unit and its issuance account.
 
     Raises:
-        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; PRINCIPAL_NOT_FOUND; UNIT_EXISTS, the
-            symbol is taken; UNIT_NOT_FOUND of the settlement unit; ID_CONFLICT; UNIT_DEFERRED,
-            UNIT_MISMATCH of the settlement unit; CAP_EXCEEDED, accounts of the issuer.
+        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; PRINCIPAL_NOT_FOUND; UNIT_EXISTS if the
+            symbol is taken; UNIT_NOT_FOUND for the settlement unit; ID_CONFLICT; UNIT_DEFERRED,
+            UNIT_MISMATCH for the settlement unit; CAP_EXCEEDED for the issuer's accounts.
     """
     check_key_and_scope(state, place, record)
     require(record.issuer in state.principals, Code.PRINCIPAL_NOT_FOUND)
@@ -73,17 +73,13 @@ def unit(state: State, place: Place, record: Unit) -> list[Effect]:
 
 
 def issue(state: State, place: Place, record: Issue) -> list[Effect]:
-    """Makes new money of a unit.
-
-    Returns:
-        No effects: the record says it all.
+    """Executes ISSUE, which moves new money from the issuance account to an account.
 
     Raises:
-        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; REFERENCE_USED; UNIT_NOT_FOUND, also if
-            the signer is not its issuer; CREDIT_NOT_FOUND; UNIT_DEFERRED; ACCOUNT_CLOSED,
-            ACCOUNT_FROZEN, UNIT_MISMATCH, ISSUANCE_ACCOUNT, GRANT_ACCOUNT of the credit account;
-            CAP_EXCEEDED;
-            AMOUNT_OVERFLOW.
+        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; REFERENCE_USED; UNIT_NOT_FOUND, also if the
+            signer is not its issuer; CREDIT_NOT_FOUND; UNIT_DEFERRED; ACCOUNT_CLOSED,
+            ACCOUNT_FROZEN, UNIT_MISMATCH, ISSUANCE_ACCOUNT, GRANT_ACCOUNT for the credit account;
+            CAP_EXCEEDED; AMOUNT_OVERFLOW.
     """
     amount = Amount(record.amount)
     check_key_and_scope(state, place, record)
@@ -106,17 +102,13 @@ def issue(state: State, place: Place, record: Issue) -> list[Effect]:
 
 
 def burn(state: State, place: Place, record: Burn) -> list[Effect]:
-    """Destroys money that the issuer owns.
-
-    Returns:
-        No effects: the record says it all.
+    """Executes BURN, which moves the issuer's own money back to the issuance account.
 
     Raises:
-        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; REFERENCE_USED; UNIT_NOT_FOUND, also if
-            the signer is not its issuer; DEBIT_NOT_FOUND; UNIT_DEFERRED; ACCOUNT_CLOSED,
-            ACCOUNT_FROZEN, UNIT_MISMATCH, ISSUANCE_ACCOUNT, GRANT_ACCOUNT of the debit account;
-            CAP_EXCEEDED;
-            INSUFFICIENT_FUNDS or FUNDS_HELD; AMOUNT_OVERFLOW.
+        Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; REFERENCE_USED; UNIT_NOT_FOUND, also if the
+            signer is not its issuer; DEBIT_NOT_FOUND; UNIT_DEFERRED; ACCOUNT_CLOSED,
+            ACCOUNT_FROZEN, UNIT_MISMATCH, ISSUANCE_ACCOUNT, GRANT_ACCOUNT for the debit account;
+            CAP_EXCEEDED; INSUFFICIENT_FUNDS or FUNDS_HELD; AMOUNT_OVERFLOW.
     """
     amount = Amount(record.amount)
     check_key_and_scope(state, place, record)
@@ -140,10 +132,9 @@ def burn(state: State, place: Place, record: Burn) -> list[Effect]:
 
 
 def credit_limit(state: State, place: Place, record: CreditLimit) -> list[Effect]:
-    """Sets an account's credit limit; in a deferred unit, the highest debt that JOIN may allow.
+    """Executes CREDIT_LIMIT, which sets a credit limit or admits an account to netting.
 
-    Returns:
-        No effects: the record says it all.
+    In a deferred unit, the limit is the highest maximum debit that JOIN may request.
 
     Raises:
         Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; UNIT_NOT_FOUND, also if the signer is not
@@ -170,7 +161,7 @@ def credit_limit(state: State, place: Place, record: CreditLimit) -> list[Effect
 
 
 def _admit(state: State, account: AccountRow, highest: Amount) -> None:
-    """Writes how much an account may owe at most; a member that may owe more now may owe less."""
+    """Admits an account to netting up to `highest`, lowering its debt limit if needed."""
     state.admissions.put(account.account, AdmissionRow(account.account, highest))
     member = state.members.get(account.account)
     if member is not None and member.maximum_debit > highest:
@@ -180,7 +171,7 @@ def _admit(state: State, account: AccountRow, highest: Amount) -> None:
 
 
 def check_issuer(state: State, place: Place, unit_id: UnitId) -> None:
-    """Checks that the unit exists and the signer issues it.
+    """Checks that a unit exists and that the signer is its issuer.
 
     Raises:
         Refused: UNIT_NOT_FOUND.
@@ -190,7 +181,7 @@ def check_issuer(state: State, place: Place, unit_id: UnitId) -> None:
 
 
 def _check_not_deferred(state: State, unit_id: UnitId) -> None:
-    """Checks that the unit does not count obligations: these cannot be issued or lent.
+    """Rejects deferred units, which only track debts and cannot be issued or lent.
 
     Raises:
         Refused: UNIT_DEFERRED.

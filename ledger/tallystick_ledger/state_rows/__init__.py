@@ -1,8 +1,8 @@
-"""The rows of the state: what a ledger knows after a block, and what its digest covers.
+"""The row types of the ledger's state, and the state digest computed from them.
 
-Each table has a frozen dataclass with its content's bytes (`encode`, `decode`), its table number
-and its key as bytes. `digest` is over rows ordered by table, then key; integer keys compare as
-numbers, so `key_bytes` gives those big-endian. Source: format.md section 10.
+Each table has a frozen dataclass with an encoding, a table number and a primary key. `digest`
+hashes the rows in order of table, then key. Integer keys compare numerically, so `key_bytes`
+returns them big-endian. Source: format.md section 10.
 """
 
 import hashlib
@@ -116,15 +116,15 @@ ROW_TYPES: Final[dict[Table, type[Row]]] = {
 
 
 def framed(row: Row) -> bytes:
-    """Returns a row as it stands in the digest and in a checkpoint: prefix and content."""
+    """Encodes a row with its table number and length, as in digests and snapshots."""
     return _framed(row.TABLE, row.encode())
 
 
 def split_rows(data: bytes) -> Iterator[tuple[int, bytes]]:
-    """Yields table number and content of each row.
+    """Yields the table number and content of each framed row in `data`.
 
-    Args:
-        data: Rows as `framed` makes them, back to back and whole: what a kernel says of its state.
+    `data` is a concatenation of complete rows in the format of `framed`, such as a kernel's state
+    dump.
     """
     at = 0
     while at < len(data):
@@ -135,10 +135,10 @@ def split_rows(data: bytes) -> Iterator[tuple[int, bytes]]:
 
 
 def digest(ledger_id: LedgerId, rows: Iterable[Row]) -> bytes:
-    """Returns the state digest over rows that come in any order.
+    """Returns the state digest: a SHA-256 hash of all rows, sorted by table and key.
 
     Raises:
-        RowError: Two rows have one key.
+        RowError: Two rows of a table have the same key.
     """
     tables: defaultdict[type[Row], list[bytes]] = defaultdict(list)
     for row in rows:

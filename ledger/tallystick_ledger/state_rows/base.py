@@ -1,4 +1,4 @@
-"""What all rows share: a table, a key, and content of one length."""
+"""The table numbers and the base class of all state rows."""
 
 from collections.abc import Callable
 from enum import IntEnum
@@ -13,7 +13,7 @@ _INTEGER_BYTES: Final = 8
 
 
 class Table(IntEnum):
-    """Numbers of the tables, in the order of the digest."""
+    """The number of each state table, which also gives its order in the digest."""
 
     LEDGER = 1
     PRINCIPAL = 2
@@ -62,12 +62,12 @@ class Table(IntEnum):
 
 
 class Row(Packed):
-    """A row of one of the tables.
+    """Base class for the rows of the state tables.
 
     Attributes:
-        TABLE: Its table.
-        LAYOUT: Its content, the key first.
-        KEY_FIELDS: How many of the first fields are the key.
+        TABLE: The row's table.
+        LAYOUT: The row's binary layout, starting with the primary key.
+        KEY_FIELDS: The number of leading fields that form the primary key.
     """
 
     __slots__ = ()
@@ -76,19 +76,19 @@ class Row(Packed):
     KEY_FIELDS: ClassVar[int] = 1
 
     def key_bytes(self) -> bytes:
-        """Returns the key, as bytes that compare in the order of the table."""
+        """Returns the row's primary key as bytes that sort in digest order."""
         return self.key_reader()(self.encode())
 
     @classmethod
     def key_size(cls) -> int:
-        """Returns how many bytes of the content are its key."""
+        """Returns the size of the primary key in bytes."""
         fields = list(cls.LAYOUT.fields.values())[: cls.KEY_FIELDS]
         return fields[-1].end if fields else 0
 
     @classmethod
     @cache
     def key_reader(cls) -> Callable[[bytes], bytes]:
-        """Returns what reads the key out of a row's content: integers become big-endian."""
+        """Returns a function that extracts the sortable primary key from an encoded row."""
         parts, end = [], 0
         fields = list(cls.LAYOUT.fields.values())[: cls.KEY_FIELDS]
         for field in fields:
@@ -103,11 +103,7 @@ class Row(Packed):
 
     @classmethod
     def split(cls, rows: bytes) -> list[bytes]:
-        """Cuts rows apart that stand back to back.
-
-        Raises:
-            RowError: They are none of this table.
-        """
+        """Splits concatenated encoded rows, raising `RowError` if the last is truncated."""
         size = cls.LAYOUT.size
         if len(rows) % size:
             raise RowError(f"{len(rows)} bytes are no rows of {size}")
@@ -115,11 +111,7 @@ class Row(Packed):
 
     @classmethod
     def decode(cls, data: bytes) -> Self:
-        """Reads a row's content.
-
-        Raises:
-            RowError: It is none of this table.
-        """
+        """Decodes a row, raising `RowError` if it is invalid or not canonical."""
         if len(data) != cls.LAYOUT.size:
             raise RowError(f"a {cls.__name__} has {cls.LAYOUT.size} bytes, not {len(data)}")
         try:

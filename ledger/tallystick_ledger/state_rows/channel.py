@@ -1,4 +1,4 @@
-"""Rows of channels."""
+"""The state row of a payment channel."""
 
 from dataclasses import dataclass
 from enum import IntEnum
@@ -9,30 +9,30 @@ from tallystick_ledger.state_rows.base import Row, Table
 
 
 class ChannelStatus(IntEnum):
-    """The status of a channel."""
+    """The status of a payment channel."""
 
     OPEN = 1
-    CLOSING = 2  # the payer closed it; the payee may still redeem
+    CLOSING = 2  # the payer has closed it, but the payee can still redeem
     CLOSED = 3
 
 
 @dataclass(frozen=True, slots=True)
 class ChannelRow(Row):
-    """Money deposited for the vouchers of one key.
+    """A payment channel with its deposit and the amount paid so far.
 
     Attributes:
-        channel: Its id.
+        channel: The channel's id.
         payer_account: The account that pays.
-        payee_account: The account that is paid; its owner redeems vouchers.
-        key: The key that signs its vouchers.
-        deposit: What is pinned at most: its CHANNEL's and every TOP_UP's.
-        paid: What it has paid so far.
-        highest: The cumulative amount of the last voucher that was redeemed; 0 before any. Above
-            `paid` if the deposit was too small for it.
-        challenge_ns: How long the payee may redeem once the payer closes.
-        closes_at_ns: While closing: when it ends by itself. Else 0.
-        status: Its status.
-        ended_at_ns: When it was closed; 0 until then.
+        payee_account: The account that is paid. Its owner redeems the vouchers.
+        key: The key that signs the vouchers.
+        deposit: The initial deposit plus all top-ups.
+        paid: The total paid so far.
+        highest: The cumulative amount of the last redeemed voucher, or 0. Exceeds `paid` if the
+            deposit did not cover it.
+        challenge_ns: How long the payee can still redeem after the payer closes.
+        closes_at_ns: The end of the challenge period while closing; otherwise 0.
+        status: The channel's status.
+        ended_at_ns: The time at which the channel closed; 0 until then.
     """
 
     TABLE = Table.CHANNEL
@@ -65,10 +65,10 @@ class ChannelRow(Row):
 
     @property
     def is_open(self) -> bool:
-        """Whether it still pins money, open or closing, as far as its status says."""
+        """Whether the channel is open or still in its challenge period."""
         return self.status is not ChannelStatus.CLOSED
 
     @property
     def rest(self) -> int:
-        """What it can still pay while it is not closed; what it freed when it was."""
+        """The unpaid part of the deposit, which is released when the channel closes."""
         return self.deposit - self.paid

@@ -1,4 +1,4 @@
-"""Rows of claims: what payers owe payees beyond what holds pinned."""
+"""The state row of a claim."""
 
 from dataclasses import dataclass
 from enum import IntEnum
@@ -18,18 +18,20 @@ class ClaimStatus(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class ClaimRow(Row):
-    """What a hold left owing. It is no balance: nobody can spend it.
+    """A debt left by a capture that exceeded the hold and the payer's available funds.
+
+    A claim is not a balance and cannot be spent.
 
     Attributes:
-        claim: Its id, which is that of the hold.
-        payer_account: The account whose owner owes it.
-        payee_account: The account that it is owed to.
-        amount: What became a claim in all.
-        paid: What of it was paid.
-        waived: What of it the payee gave up.
-        opened_at_ns: Timestamp of the CAPTURE that opened it.
-        ended_at_ns: When the last of it was paid or waived; 0 while it is open.
-        status: Its status.
+        claim: The claim's id, which equals the hold's id.
+        payer_account: The debtor's account.
+        payee_account: The creditor's account.
+        amount: The total amount claimed.
+        paid: The amount paid so far.
+        waived: The amount that the payee has waived.
+        opened_at_ns: The timestamp of the CAPTURE that created the claim.
+        ended_at_ns: The time at which it was fully paid or waived; 0 while open.
+        status: The claim's status.
     """
 
     TABLE = Table.CLAIM
@@ -58,10 +60,10 @@ class ClaimRow(Row):
 
     @property
     def is_open(self) -> bool:
-        """Whether something is still owed."""
+        """Whether the claim is still outstanding."""
         return self.status is ClaimStatus.OPEN
 
     @property
     def rest(self) -> Amount:
-        """What is still owed."""
+        """The amount that has been neither paid nor waived."""
         return Amount(self.amount - self.paid - self.waived)

@@ -1,4 +1,4 @@
-"""Rows of corrections: what was given back of a record's amount, and the disputes about it."""
+"""The state rows of refunded and disputed payments."""
 
 from dataclasses import dataclass
 from enum import IntEnum
@@ -10,24 +10,24 @@ from tallystick_ledger.state_rows.base import Row, Table
 
 
 class DisputeStatus(IntEnum):
-    """How a dispute was answered. An open one whose deadline has passed is rejected by that."""
+    """The status of a dispute. An OPEN dispute past its deadline counts as rejected."""
 
     OPEN = 1
-    ACCEPTED = 2  # wholly or in part
+    ACCEPTED = 2  # fully or in part
     REJECTED = 3
 
 
 @dataclass(frozen=True, slots=True)
 class CorrectionRow(Row):
-    """How much of what a record paid was given back so far.
+    """A payment that has been corrected, with the total refunded so far.
 
     Attributes:
-        cited: Sequence number of the record.
-        cited_at_ns: Its timestamp.
+        cited: The payment's sequence number.
+        cited_at_ns: The payment's timestamp.
         payer_account: The account that paid.
         payee_account: The account that was paid.
-        amount: What the record moved: the ceiling.
-        corrected: What of it was given back, at least 1.
+        amount: The payment's amount, which limits the total of refunds.
+        corrected: The total refunded so far; at least 1.
     """
 
     TABLE = Table.CORRECTION
@@ -51,25 +51,24 @@ class CorrectionRow(Row):
 
 @dataclass(frozen=True, slots=True)
 class DisputeRow(Row):
-    """The last dispute about a record.
+    """The latest dispute over a payment.
 
     Attributes:
-        cited: Sequence number of the record.
-        cited_at_ns: Its timestamp.
-        payer_account: The account that paid; its owner disputes.
-        payee_account: The account that was paid; its owner answers.
-        amount: What the record moved.
-        disputed: What is asked back.
-        accepted: What the answer gave back; 0 without one.
-        deadline_ns: When it counts as rejected unless it was answered before.
-        opened_at_ns: Timestamp of its DISPUTE.
-        answered_at_ns: Timestamp of its DISPUTE_ANSWER; 0 without one.
-        reason: Of its DISPUTE.
-        status: Its status.
-        rolled: Whether the last cut-off of netting rolled its amount over into the open window.
-        repeated: Whether netting does not wait for it: an earlier dispute about the record was
-            rejected, or the account has too many that netting waits for. Never in version 1 of the
-            rules.
+        cited: The payment's sequence number.
+        cited_at_ns: The payment's timestamp.
+        payer_account: The account that paid. Its owner opened the dispute.
+        payee_account: The account that was paid. Its owner responds.
+        amount: The payment's amount.
+        disputed: The amount in dispute.
+        accepted: The amount refunded by the response; 0 without one.
+        deadline_ns: The time at which an unanswered dispute counts as rejected.
+        opened_at_ns: The timestamp of the DISPUTE.
+        answered_at_ns: The timestamp of the DISPUTE_ANSWER; 0 without one.
+        reason: The reason given in the DISPUTE.
+        status: The dispute's status.
+        rolled: Whether the last WINDOW_CLOSE rolled its amount over into the open window.
+        repeated: Whether netting ignores the dispute, because an earlier one over the payment was
+            rejected or the account has too many. Always false in rules version 1.
     """
 
     TABLE = Table.DISPUTE
@@ -107,5 +106,5 @@ class DisputeRow(Row):
     repeated: bool = False
 
     def is_open_at(self, timestamp_ns: int) -> bool:
-        """Whether it can still be answered."""
+        """Returns whether the dispute is unanswered and before its deadline."""
         return self.status is DisputeStatus.OPEN and timestamp_ns < self.deadline_ns

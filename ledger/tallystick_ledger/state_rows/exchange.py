@@ -1,4 +1,4 @@
-"""Rows of exchange quotes that were taken: how much was given under them."""
+"""The state row of an exchange quote."""
 
 from dataclasses import dataclass
 
@@ -9,14 +9,14 @@ from tallystick_ledger.state_rows.base import Row, Table
 
 @dataclass(frozen=True, slots=True)
 class ExchangeRow(Row):
-    """An exchange quote that was taken at least once, and whose time is not over.
+    """An unexpired exchange quote that has been used, with the total paid under it.
 
     Attributes:
-        quote: Its id, which stands for all that it says.
-        maker: The principal whose key signed it.
-        cap: How much may be given under it in all.
-        given: How much was given so far.
-        not_after_ns: The last time at which it may be taken.
+        quote: The quote's id, a hash of its contents.
+        maker: The principal whose key signed the quote.
+        cap: The maximum total that the maker pays under the quote.
+        given: The total that the maker has paid so far.
+        not_after_ns: The last time at which the quote can be accepted.
     """
 
     TABLE = Table.EXCHANGE

@@ -1,4 +1,4 @@
-"""Rows of what must not come twice: envelope ids and UNIQUE references, and for how long."""
+"""The state rows that deduplicate envelopes and idempotency keys."""
 
 from dataclasses import dataclass
 
@@ -18,15 +18,15 @@ from tallystick_ledger.state_rows.base import Row, Table
 
 @dataclass(frozen=True, slots=True)
 class LiveIdRow(Row):
-    """An envelope id that is used up, for as long as it could come again.
+    """A used envelope id, retained for as long as the envelope could be resent.
 
     Attributes:
-        first_sequence: Sequence number of the envelope's first record.
+        first_sequence: The sequence number of the envelope's first record.
         principal: The signer's principal.
-        envelope_id: The id.
-        header_digest: SHA-256 of the header: tells the same envelope from another.
-        block_timestamp_ns: When it was ordered.
-        record_count: Records of the envelope.
+        envelope_id: The envelope's id.
+        header_digest: SHA-256 of the header, which distinguishes a duplicate from a conflict.
+        block_timestamp_ns: The timestamp of the envelope's block.
+        record_count: The number of records in the envelope.
     """
 
     TABLE = Table.LIVE_ID
@@ -50,14 +50,14 @@ class LiveIdRow(Row):
 
 @dataclass(frozen=True, slots=True)
 class ReferenceRow(Row):
-    """A UNIQUE reference that was used.
+    """A used idempotency key (UNIQUE reference), retained to detect duplicates.
 
     Attributes:
-        sequence_number: Of the record that used it.
+        sequence_number: The sequence number of the record that used the key.
         principal: The signer's principal.
-        group: References are unique per principal and group.
-        reference: The number, not 0.
-        timestamp_ns: Of the record.
+        group: The record's group. Keys are unique per principal and group.
+        reference: The key itself; not 0.
+        timestamp_ns: The record's timestamp.
     """
 
     TABLE = Table.REFERENCE
@@ -79,13 +79,13 @@ class ReferenceRow(Row):
 
 @dataclass(frozen=True, slots=True)
 class ReferenceWindowRow(Row):
-    """How long references are remembered, after operators have changed it.
+    """The retention period and quota of idempotency keys, as set by the operators.
 
     Attributes:
-        window_ns: How long references are remembered.
-        former_ns: The former, longer time: references promised it are remembered that long.
-        former_until_ns: The log time until which the former time applies.
-        cap: How many of each principal.
+        window_ns: The retention period of idempotency keys.
+        former_ns: The previous, longer retention period, which existing keys keep.
+        former_until_ns: The log time until which `former_ns` applies.
+        cap: The maximum number of retained keys per principal.
     """
 
     TABLE = Table.REFERENCE_WINDOW
@@ -104,5 +104,5 @@ class ReferenceWindowRow(Row):
     cap: int
 
     def at(self, now_ns: int) -> int:
-        """Returns how long references are remembered at a moment."""
+        """Returns the retention period that applies at `now_ns`."""
         return self.former_ns if now_ns <= self.former_until_ns else self.window_ns

@@ -1,4 +1,4 @@
-"""Rows of recoveries that are pending: which key is to become OWNER, and when."""
+"""The state row of a pending key recovery."""
 
 from dataclasses import dataclass
 
@@ -9,14 +9,14 @@ from tallystick_ledger.state_rows.base import Row, Table
 
 @dataclass(frozen=True, slots=True)
 class RecoveryRow(Row):
-    """A recovery that waits for its time, or for a veto.
+    """A key recovery that is waiting for its delay to pass.
 
     Attributes:
-        principal: The principal whose OWNER keys are to be replaced.
-        key: The key that is to become OWNER.
-        recovery_key: The RECOVERY key that began it.
-        begun_at: Sequence number of its RECOVER.
-        due_ns: When it takes effect; until before that it can be vetoed.
+        principal: The principal whose OWNER keys will be replaced.
+        key: The key that will become the OWNER key.
+        recovery_key: The RECOVERY key that started the recovery.
+        begun_at: The sequence number of the RECOVER.
+        due_ns: The time at which it takes effect and can no longer be vetoed.
     """
 
     TABLE = Table.RECOVERY

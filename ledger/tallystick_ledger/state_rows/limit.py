@@ -1,4 +1,4 @@
-"""Rows of limits: the limits themselves, what counts against them, lines of keys, and zones."""
+"""The state rows of spending limits, key chains and time zones."""
 
 import struct
 from dataclasses import dataclass
@@ -28,32 +28,32 @@ from tallystick_ledger.records.zone import (
 from tallystick_ledger.state_rows.base import Row, Table
 from tallystick_ledger.zones import ZoneTable
 
-LimitKey = NewType("LimitKey", bytes)  # 56 bytes: which limit it is
+LimitKey = NewType("LimitKey", bytes)  # 56-byte primary key of a limit
 
 # target, window, reserved; subject; unit
 _LIMIT_KEY: Final = struct.Struct("<HH4x32s16s")
-_NO_OFFSET: Final = limits.MAX_OFFSET_S  # an offset stands in the row plus a day
+_NO_OFFSET: Final = limits.MAX_OFFSET_S  # offsets are stored plus one day
 
 
 def limit_key(target: LimitTarget, window: LimitWindow, subject: bytes, unit: UnitId) -> LimitKey:
-    """Returns the key of a limit's row: there is one limit of each kind."""
+    """Returns the 56-byte primary key of a spending limit."""
     return LimitKey(_LIMIT_KEY.pack(target, window, subject, unit))
 
 
 @dataclass(frozen=True, slots=True)
 class LimitRow(Row):
-    """A limit, with what it has counted in its window.
+    """A spending limit with its usage in the current window.
 
     Attributes:
-        target: What it limits.
-        window: The time over which it counts.
-        subject: 32 bytes: a key (the first of its line), one id, or the ids of both accounts.
-        unit: The unit that it counts.
-        zone: The zone of its days and months; zero for UTC.
-        amount: The most in one window.
-        used: What it has counted since `since_ns`.
-        since_ns: Timestamp of the record that began the window.
-        ends_at_ns: When the window ends; 0 for one that does not.
+        target: The type of subject that is limited.
+        window: The period over which spending is counted.
+        subject: 32 bytes: the first key of a rotation chain, one id, or two account ids.
+        unit: The unit in which spending is counted.
+        zone: The time zone that defines days and months; zero for UTC.
+        amount: The maximum per window.
+        used: The amount counted since `since_ns`.
+        since_ns: The timestamp of the record that started the window.
+        ends_at_ns: The end of the window; 0 if it never ends.
     """
 
     TABLE = Table.LIMIT
@@ -83,30 +83,30 @@ class LimitRow(Row):
 
     @property
     def limit_key(self) -> LimitKey:
-        """The row's key."""
+        """The limit's 56-byte primary key."""
         return limit_key(self.target, self.window, self.subject, self.unit)
 
     def is_over_at(self, timestamp_ns: int) -> bool:
-        """Whether the window has ended, so that nothing counts any more."""
+        """Returns whether the limit's stored window has ended at `timestamp_ns`."""
         return 0 < self.ends_at_ns <= timestamp_ns
 
     def used_at(self, timestamp_ns: int) -> Amount:
-        """What counts at this time: nothing once the window has ended."""
+        """Returns the limit's usage at `timestamp_ns`, which is 0 once the window has ended."""
         return Amount(0) if self.is_over_at(timestamp_ns) else self.used
 
 
 @dataclass(frozen=True, slots=True)
 class LineRow(Row):
-    """The line of a key: a key and those that replaced it by rotation.
+    """A key's rotation chain and, for a chain's first key, its delegation parent.
 
-    There is a row for each key that replaced another (in version 1 of the rules only for SPEND
-    keys), and for the first of a line that has a parent. Any other key is a line by itself, without
-    a parent.
+    A rotation chain is a key together with its successors. There is a row for each key that
+    replaced another (in rules version 1, only SPEND keys), and for the first key of a chain that
+    has a parent. Any other key is a chain of its own, without a parent.
 
     Attributes:
-        key: The key.
-        line: The first key of its line.
-        parent: The first key of the line above; zero for none, and for keys that are not first.
+        key: The public key.
+        line: The first key of its rotation chain.
+        parent: The first key of the parent chain; zero for none, and for successor keys.
     """
 
     TABLE = Table.LINE
@@ -124,19 +124,21 @@ class LineRow(Row):
 
 @dataclass(frozen=True, slots=True)
 class MarkRow(Row):
-    """What a hold or channel counts against a limit, so that it can be given back.
+    """The amount that one hold or channel has counted against one spending limit.
+
+    The mark allows the unspent part to be returned to the limit.
 
     Attributes:
-        pin: The hold or channel.
-        limit: The limit's key: target, window, subject and unit.
-        since_ns: The limit's when this was counted: it names the window.
-        amount: What of the hold or channel counts in that window.
+        pin: The id of the hold or channel.
+        limit: The limit's primary key: target, window, subject and unit.
+        since_ns: The start of the limit's window in which the amount was counted.
+        amount: The amount counted in that window.
 
     Fields of the limit's key:
-        target: That of the limit.
-        window: That of the limit.
-        subject: That of the limit.
-        unit: That of the limit.
+        target: The limit's target type.
+        window: The limit's window type.
+        subject: The limit's subject.
+        unit: The limit's unit.
     """
 
     TABLE = Table.MARK
@@ -159,11 +161,10 @@ class MarkRow(Row):
 
     @property
     def window(self) -> LimitWindow:
-        """That of the limit."""
+        """The window type of the marked limit."""
         return LimitWindow(_LIMIT_KEY.unpack(self.limit)[1])
 
     def encode(self) -> bytes:
-        """See `Row.encode`."""
         limit = _LIMIT_KEY.unpack(self.limit)
         return self.LAYOUT.pack(self.pin, *limit, self.since_ns, u128_bytes(self.amount))
 
@@ -176,20 +177,20 @@ class MarkRow(Row):
 
 @dataclass(frozen=True, slots=True)
 class ZoneRow(Row):
-    """The table of a zone that is in force.
+    """The current table of UTC offsets for a time zone.
 
     Attributes:
-        zone: Its id.
-        name: Its name.
-        version: How often it was published.
-        table: What is known of its offset.
+        zone: The time zone's id.
+        name: The time zone's name.
+        version: The number of times that its table has been published.
+        table: The table of UTC offsets.
 
     Fields of the table:
-        from_ns: Beginning of the table.
-        horizon_ns: End of the table.
-        first_offset: Seconds to add to UTC from `from_ns` on, plus 86,400.
-        transition_count: How many changes of the offset follow.
-        transitions: At most 64, each a u64 instant and the u32 offset from then on.
+        from_ns: The start of the period that the table covers.
+        horizon_ns: The end of the period that the table covers.
+        first_offset: The UTC offset in seconds from `from_ns` on, plus 86,400.
+        transition_count: The number of transitions.
+        transitions: Up to 64 pairs of a u64 time and the u32 offset from then on.
     """
 
     TABLE = Table.ZONE
@@ -211,7 +212,6 @@ class ZoneRow(Row):
     table: ZoneTable
 
     def encode(self) -> bytes:
-        """See `Row.encode`."""
         table = self.table
         return self.LAYOUT.pack(
             self.zone,

@@ -1,4 +1,4 @@
-"""Rows of mandates: what payees may meter against, and how much of it they have used."""
+"""The state rows of mandates and of the holds created under them."""
 
 from dataclasses import dataclass
 
@@ -17,19 +17,19 @@ from tallystick_ledger.state_rows.base import Row, Table
 
 @dataclass(frozen=True, slots=True)
 class MandateRow(Row):
-    """A permission to meter.
+    """A payer's authorization for a payee to charge an account, with its usage.
 
     Attributes:
-        mandate: Its id.
+        mandate: The mandate's id.
         payer_account: The account that pays.
-        payee: The principal that may meter.
-        card: The only card that may price the charges; zero for any.
-        cap: Of all charges together.
-        cap_each: Of each charge.
-        used: What was charged so far; refunds do not restore it.
-        expires_at_ns: The time from which it permits nothing.
-        created_at_ns: Timestamp of its MANDATE.
-        ended_at_ns: Timestamp of its MANDATE_END; 0 without one.
+        payee: The principal that may charge the account.
+        card: The only rate card that may price the charges; zero for any.
+        cap: The maximum total of all charges.
+        cap_each: The maximum of each charge.
+        used: The total charged or reserved so far. Refunds do not reduce it.
+        expires_at_ns: The time at which the mandate expires.
+        created_at_ns: The timestamp of the MANDATE.
+        ended_at_ns: The timestamp of the MANDATE_END; 0 without one.
     """
 
     TABLE = Table.MANDATE
@@ -60,21 +60,21 @@ class MandateRow(Row):
 
     @property
     def over_at_ns(self) -> TimestampNs:
-        """From when on it permits nothing: ended, or expired."""
+        """The time at which the mandate was cancelled, or else its expiry."""
         return self.ended_at_ns or self.expires_at_ns
 
     def is_over(self, timestamp_ns: int) -> bool:
-        """Whether it permits nothing any more."""
+        """Returns whether the mandate is cancelled or expired at `timestamp_ns`."""
         return self.over_at_ns <= timestamp_ns
 
 
 @dataclass(frozen=True, slots=True)
 class MandatedHoldRow(Row):
-    """Says under which mandate a payee made a hold.
+    """The link from a hold to the mandate under which the payee created it.
 
     Attributes:
-        hold: The hold.
-        mandate: The mandate, which counts what the hold may charge; it may have been forgotten.
+        hold: The hold's id.
+        mandate: The mandate that the hold counts against. It may have been pruned.
     """
 
     TABLE = Table.MANDATED_HOLD

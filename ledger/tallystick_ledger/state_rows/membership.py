@@ -1,4 +1,4 @@
-"""Rows of who runs a ledger: its nodes, the operators' quorum, and the TLS authorities."""
+"""The state rows of nodes, the operator quorum and TLS authorities."""
 
 from dataclasses import dataclass
 from typing import Self
@@ -26,18 +26,18 @@ from tallystick_ledger.state_rows.base import Row, Table
 
 @dataclass(frozen=True, slots=True)
 class NodeRow(Row):
-    """A node that the ledger has, had or is to have. Rows stay for good, as no id is used again.
+    """A current, former or invited node. Rows are never deleted, so ids are not reused.
 
     Attributes:
-        raft_id: Its id.
-        ordered_at: Sequence number of the last order about it; 0 for the genesis.
-        number: The configuration that last changed it; 0 for none. The largest of all rows is the
-            number of the present configuration.
-        role: What it is.
-        wish: What it is to be, as operators wish: LEARNER, VOTER or GONE.
-        keys: Its keys.
-        next_keys: The keys that it is to have from the next configuration on; often the same.
-        addresses: That for other nodes, then those for clients; empty for the genesis.
+        raft_id: The node's id.
+        ordered_at: The sequence number of the last proposal about the node; 0 for the genesis.
+        number: The configuration that last changed the node, or 0. The largest across all rows is
+            the current configuration number.
+        role: The node's current role.
+        wish: The role that the operators have requested: LEARNER, VOTER or GONE.
+        keys: The node's current keys.
+        next_keys: The node's keys from the next configuration on; usually the same.
+        addresses: The peer address, then the client addresses; empty for genesis nodes.
     """
 
     TABLE = Table.NODE
@@ -64,14 +64,14 @@ class NodeRow(Row):
 
     @classmethod
     def new(cls, raft_id: int, role: NodeRole, keys: NodeKeys, addresses: str = "") -> Self:
-        """Returns the row of a node that is to vote, and that nobody has ordered yet."""
+        """Creates the row of a genesis node, whose desired role is voter."""
         wish = NodeRole.VOTER
         return cls(raft_id, SequenceNumber(0), 0, role, wish, keys, keys, addresses)
 
     def steps(self, number: int) -> tuple[Members, ...]:
-        """Returns the changes of this node that the configuration with this number may make.
+        """Returns the MEMBERS records that would move the node toward its desired state.
 
-        A newcomer learns first. Each node can have its next keys without waiting for its next role.
+        A new node becomes a learner first. A key change does not have to wait for a role change.
         """
         next_role = NodeRole.LEARNER if self.role is NodeRole.INVITED else self.wish
         return tuple(
@@ -83,11 +83,11 @@ class NodeRow(Row):
 
 @dataclass(frozen=True, slots=True)
 class QuorumRow(Row):
-    """How many operators decide; there is no row while it is what the genesis says.
+    """The operator quorum, if a proposal has changed it since the genesis.
 
     Attributes:
-        quorum: How many.
-        since: Sequence number of the QUORUM that completed the order.
+        quorum: The number of operators that must approve a proposal.
+        since: The sequence number of the QUORUM record that completed the proposal.
     """
 
     TABLE = Table.QUORUM
@@ -100,11 +100,11 @@ class QuorumRow(Row):
 
 @dataclass(frozen=True, slots=True)
 class AuthorityRow(Row):
-    """A TLS authority whose certificates clients trust.
+    """A TLS certificate authority that clients trust.
 
     Attributes:
-        certificate_hash: SHA-256 of its own certificate, DER.
-        since: Sequence number of the AUTHORITY that completed the order.
+        certificate_hash: SHA-256 of the authority's DER certificate.
+        since: The sequence number of the AUTHORITY record that completed the proposal.
     """
 
     TABLE = Table.AUTHORITY

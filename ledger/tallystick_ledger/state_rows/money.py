@@ -1,4 +1,4 @@
-"""Rows of accounts and holds."""
+"""The state rows of accounts, holds and cross-ledger destinations."""
 
 from dataclasses import dataclass
 from enum import IntEnum, IntFlag
@@ -11,7 +11,7 @@ from tallystick_ledger.state_rows.base import Row, Table
 
 
 class AccountFlags(IntFlag):
-    """What an account is."""
+    """The type and status flags of an account."""
 
     NONE = 0
     ISSUANCE = 1
@@ -23,7 +23,7 @@ class AccountFlags(IntFlag):
 
 
 class HoldStatus(IntEnum):
-    """The status of a hold. All but OPEN are ends."""
+    """The status of a hold. All statuses except OPEN are final."""
 
     OPEN = 1
     CAPTURED = 2
@@ -33,18 +33,18 @@ class HoldStatus(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class AccountRow(Row):
-    """An account and its four columns, in the unit's smallest step.
+    """An account with its pending and posted totals, in minor units.
 
     Attributes:
-        account: Its id.
-        owner: The principal that owns it.
-        unit: Its unit.
-        flags: Its flags. The issuance account of a deferred unit is not DEFERRED.
-        credit_limit: How far it may go below zero.
-        debits_pending: Pinned by open holds that it pays.
-        debits_posted: Paid, ever.
-        credits_pending: Promised by open holds that pay it.
-        credits_posted: Received, ever.
+        account: The account's id.
+        owner: The principal that owns the account.
+        unit: The account's unit.
+        flags: The account's flags. A deferred unit's issuance account is not DEFERRED.
+        credit_limit: How far below zero the balance may go.
+        debits_pending: The amount reserved for outgoing payments.
+        debits_posted: The total ever paid.
+        credits_pending: The amount reserved for incoming payments.
+        credits_posted: The total ever received.
     """
 
     TABLE = Table.ACCOUNT
@@ -73,35 +73,38 @@ class AccountRow(Row):
 
     @property
     def is_frozen(self) -> bool:
-        """Whether money may neither leave nor reach it for the time being."""
+        """Whether the account is frozen by its owner or suspended by the operators."""
         return bool(self.flags & (AccountFlags.FROZEN | AccountFlags.SUSPENDED))
 
     @property
     def balance(self) -> int:
-        """What it has received less what it has paid: below zero where it is in debt."""
+        """Posted credits minus posted debits. May be negative."""
         return self.credits_posted - self.debits_posted
 
     @property
     def available(self) -> int:
-        """What it can spend now: money on hold counts as spent. Below zero for issuance only."""
+        """The amount that can be spent: balance plus credit limit minus pending debits.
+
+        Negative only for issuance accounts.
+        """
         return self.balance + self.credit_limit - self.debits_pending
 
 
 @dataclass(frozen=True, slots=True)
 class HoldRow(Row):
-    """Money pinned for a payee.
+    """A hold: funds reserved for a payee, with the amount captured so far.
 
     Attributes:
-        hold: Its id.
+        hold: The hold's id.
         payer_account: The account that pays.
-        payee_account: The account that is paid; its owner captures.
-        maximum: What is pinned at most.
-        captured: What it has paid so far.
-        expires_at_ns: The time at which the rest returns by itself.
-        status: Its status.
-        ended_at_ns: The time of its end; 0 while open.
-        created_at_ns: Time of its RESERVE, from which its longest life counts.
-        mode: How it is priced. All but FLAT have terms.
+        payee_account: The account that is paid. Its owner captures the hold.
+        maximum: The total amount reserved.
+        captured: The amount captured so far.
+        expires_at_ns: The time at which uncaptured funds are released automatically.
+        status: The hold's status.
+        ended_at_ns: The time at which the hold closed; 0 while open.
+        created_at_ns: The timestamp of the RESERVE, from which the maximum lifetime counts.
+        mode: How the hold is priced. All modes except FLAT have terms.
     """
 
     TABLE = Table.HOLD
@@ -132,23 +135,23 @@ class HoldRow(Row):
 
     @property
     def is_open(self) -> bool:
-        """Whether it can still pay, as far as its status says."""
+        """Whether the hold's status is OPEN. The hold may already be past its expiry."""
         return self.status is HoldStatus.OPEN
 
     @property
     def rest(self) -> int:
-        """What it can still pay while it is open; what it freed when it ended."""
+        """The uncaptured amount, which is released when the hold closes."""
         return self.maximum - self.captured
 
 
 @dataclass(frozen=True, slots=True)
 class DestinationRow(Row):
-    """Says whom the payee of a hold is to pay on another ledger. It is forgotten with the hold.
+    """The cross-ledger destination of a hold. It is pruned together with the hold.
 
     Attributes:
-        hold: The hold.
-        destination: As in its RESERVE.
-        delivered: As in its CAPTURE; 0 without one.
+        hold: The hold's id.
+        destination: The destination given in the RESERVE.
+        delivered: The delivering transfer's sequence number from the CAPTURE; 0 without one.
     """
 
     TABLE = Table.DESTINATION

@@ -1,4 +1,4 @@
-"""Rows of netting: deferred units, their members, their windows, and who owes whom how much."""
+"""The state rows for netting debts in deferred units."""
 
 from dataclasses import dataclass
 from enum import IntEnum
@@ -9,14 +9,14 @@ from tallystick_ledger.state_rows.base import Row, Table
 
 
 class MemberStatus(IntEnum):
-    """The status of a member."""
+    """The status of a netting member."""
 
     JOINED = 1
-    FAILED = 2  # until it owes nothing and joins again
+    FAILED = 2  # until it has paid its debts and joins again
 
 
 class WindowStatus(IntEnum):
-    """The status of a window that is no longer open."""
+    """The status of a netting window that is no longer open."""
 
     CLOSED = 1
     SETTLED = 2
@@ -24,13 +24,13 @@ class WindowStatus(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class DeferredUnitRow(Row):
-    """A unit of obligations, and the window that collects them.
+    """The settlement unit and open netting window of a deferred unit.
 
     Attributes:
         unit: The deferred unit.
-        settlement_unit: In which net positions are paid.
-        open_window: Number of the window that collects what is posted now, from 1.
-        opened_at: Sequence number of the UNIT or WINDOW_CLOSE that opened it.
+        settlement_unit: The unit in which net positions are paid.
+        open_window: The number of the open window, starting at 1.
+        opened_at: The sequence number of the UNIT or WINDOW_CLOSE that opened that window.
     """
 
     TABLE = Table.DEFERRED_UNIT
@@ -50,13 +50,13 @@ class DeferredUnitRow(Row):
 
 @dataclass(frozen=True, slots=True)
 class MemberRow(Row):
-    """An account that takes part in netting.
+    """An account that takes part in its deferred unit's netting.
 
     Attributes:
-        account: In the deferred unit.
-        settlement_account: Pays and is paid in the settlement unit.
-        maximum_debit: That of its last JOIN; 0 once it failed.
-        status: Its status.
+        account: The member's account in the deferred unit.
+        settlement_account: The account that pays or receives the net position.
+        maximum_debit: The debt limit from the last JOIN; 0 after a default.
+        status: The member's status.
     """
 
     TABLE = Table.MEMBER
@@ -76,11 +76,11 @@ class MemberRow(Row):
 
 @dataclass(frozen=True, slots=True)
 class AdmissionRow(Row):
-    """How much an account of a deferred unit may owe, as the unit's issuer has decided.
+    """The debt limit that a deferred unit's issuer has approved for an account.
 
     Attributes:
-        account: In the deferred unit.
-        maximum_debit: The highest that its JOIN can ask for.
+        account: The account in the deferred unit.
+        maximum_debit: The highest debt limit that a JOIN may request.
     """
 
     TABLE = Table.ADMISSION
@@ -92,16 +92,16 @@ class AdmissionRow(Row):
 
 @dataclass(frozen=True, slots=True)
 class WindowRow(Row):
-    """A window that was cut off.
+    """A closed or settled netting window.
 
     Attributes:
         unit: The deferred unit.
-        window: Its number.
-        status: Its status.
-        closed_at_ns: Timestamp of its WINDOW_CLOSE.
-        settled_at_ns: Timestamp of its SETTLE; 0 before.
-        gross: What its pairs added up to when it was settled; 0 before.
-        moved: What was paid in the settlement unit; 0 before.
+        window: The window's number.
+        status: The window's status.
+        closed_at_ns: The timestamp of the WINDOW_CLOSE.
+        settled_at_ns: The timestamp of the SETTLE; 0 until then.
+        gross: The sum of all debts before netting; 0 until settled.
+        moved: The total paid in the settlement unit; 0 until settled.
     """
 
     TABLE = Table.WINDOW
@@ -128,14 +128,14 @@ class WindowRow(Row):
 
 @dataclass(frozen=True, slots=True)
 class PairRow(Row):
-    """What one account paid another in a window that is not settled.
+    """The gross debt of one member to another in an unsettled netting window.
 
     Attributes:
         unit: The deferred unit.
-        window: The open or the closed one.
-        debtor_account: The account that paid in the deferred unit, and owes it.
-        creditor_account: The account that was paid.
-        amount: At least 1.
+        window: The number of the open or closed window.
+        debtor_account: The account that paid in the deferred unit, and so owes the amount.
+        creditor_account: The account that is owed the amount.
+        amount: The debt; at least 1.
     """
 
     TABLE = Table.PAIR

@@ -1,4 +1,4 @@
-"""Rows of cards, of their lines, and of what priced holds are bound to."""
+"""The state rows of rate cards, price lines and the terms of priced holds."""
 
 from dataclasses import dataclass
 from enum import IntEnum
@@ -34,7 +34,7 @@ from tallystick_ledger.state_rows.base import Row, Table
 
 
 class CardStatus(IntEnum):
-    """The status of a card."""
+    """The status of a rate card."""
 
     DRAFT = 1
     PUBLISHED = 2
@@ -42,20 +42,20 @@ class CardStatus(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class CardRow(Row):
-    """A card; its lines have rows of their own.
+    """A draft or published rate card, without its price lines.
 
     Attributes:
-        card: Its id.
+        card: The rate card's id.
         owner: The provider.
-        unit: The unit of its prices.
-        lines_root: Tree hash over its lines.
-        supersedes: The card that it ends; zero for none.
-        effective_from_ns: The time from which it prices holds.
-        created_at_ns: Time of its CARD.
-        published_at_ns: Time of its CARD_PUBLISH; 0 for a draft.
+        unit: The unit of the card's prices.
+        lines_root: The Merkle root of the card's lines.
+        supersedes: The card that this one replaces; zero for none.
+        effective_from_ns: The time at which the card takes effect.
+        created_at_ns: The timestamp of the CARD.
+        published_at_ns: The timestamp of the CARD_PUBLISH; 0 for a draft.
         superseded_from_ns: The time from which it prices no new holds; 0 unless superseded.
-        line_count: How many lines it has once it is published.
-        status: Its status.
+        line_count: The number of lines that the published card has.
+        status: The card's status.
         length_meters: The meters whose sum is a request's length.
     """
 
@@ -92,43 +92,43 @@ class CardRow(Row):
 
     @property
     def meter_count(self) -> int:
-        """How many length meters it has."""
+        """The number of length meters."""
         return len(self.length_meters)
 
     @property
     def is_published(self) -> bool:
-        """Whether it binds its owner."""
+        """Whether the rate card has been published."""
         return self.status is CardStatus.PUBLISHED
 
     def is_effective(self, at_ns: int) -> bool:
-        """Whether a RESERVE at this time may name it."""
+        """Returns whether the rate card is published and in effect at `at_ns`."""
         ends = self.superseded_from_ns or limits.MAX_U64 + 1
         return self.is_published and self.effective_from_ns <= at_ns < ends
 
 
 @dataclass(frozen=True, slots=True)
 class PriceLineRow(Row):
-    """A line of a card, as its PRICE says it.
+    """One price line of a rate card.
 
     Attributes:
-        line: Its id.
-        card: The card.
-        index: Its place in the card, from 0.
-        model: NAME of the model.
-        meter: NAME of the meter.
-        tier: NAME of the tier; zero for ANY.
-        region: NAME of the region; zero for ANY.
-        same_as: The meter whose price applies; zero for none.
-        price: Per million of the meter, in the unit's smallest step.
-        leaf_hash: Its leaf in the card's tree.
-        above: Applies to requests whose length is greater.
-        flags: FREE, SAME_AS.
-        window: When it applies, in UTC.
+        line: The line's id.
+        card: The rate card's id.
+        index: The line's zero-based position in the card.
+        model: The model's name id.
+        meter: The meter's name id.
+        tier: The tier's name id; zero for ANY.
+        region: The region's name id; zero for ANY.
+        same_as: The meter whose price applies instead; zero for none.
+        price: Minor units per million metered units.
+        leaf_hash: The line's leaf hash in the card's Merkle tree.
+        above: The request length above which the line applies.
+        flags: FREE or SAME_AS, if set.
+        window: The weekly time window in which the line applies, in UTC.
 
     Fields of the window:
-        start_minute: First minute of the day, 0 to 1,439.
-        end_minute: The minute after the last, 1 to 1,440.
-        weekdays: A bit for each, Monday first.
+        start_minute: The first minute of the day, from 0 to 1,439.
+        end_minute: The exclusive end minute, from 1 to 1,440.
+        weekdays: One bit per weekday, starting with Monday.
     """
 
     TABLE = Table.PRICE_LINE
@@ -167,11 +167,10 @@ class PriceLineRow(Row):
 
     @property
     def place(self) -> tuple[NameId, NameId, NameId, NameId]:
-        """Where it is looked up: (model, meter, tier, region)."""
+        """The line's lookup key: its model, meter, tier and region."""
         return self.model, self.meter, self.tier, self.region
 
     def encode(self) -> bytes:
-        """See `Row.encode`."""
         window = self.window
         return self.LAYOUT.pack(
             self.line,
@@ -214,18 +213,18 @@ class PriceLineRow(Row):
 
 @dataclass(frozen=True, slots=True)
 class TermsRow(Row):
-    """What a priced hold is bound to: the terms of its RESERVE.
+    """The pricing terms of a priced hold.
 
     Attributes:
-        hold: The hold.
-        card: The card that prices it, or the quote.
-        model: NAME of the model.
-        tiers: Those that may be served; empty: only lines for ANY apply.
-        regions: Likewise.
-        end_user: A salted tag of the end user; zero for none.
-        overrun: What becomes of a charge above the maximum.
-        debt_limit: With DEBT, how much may be charged above the maximum; else 0.
-        beyond: What was charged so far that the hold did not pay.
+        hold: The hold's id.
+        card: The rate card or quote that prices the hold.
+        model: The model's name id.
+        tiers: The permitted tiers. If empty, only ANY lines apply.
+        regions: The permitted regions. If empty, only ANY lines apply.
+        end_user: A salted tag that identifies the end user; zero for none.
+        overrun: The policy for a charge above the hold's maximum.
+        debt_limit: With DEBT, how much may be charged above the maximum; otherwise 0.
+        beyond: The total charged so far that the reserved funds did not cover.
     """
 
     TABLE = Table.TERMS
@@ -253,5 +252,8 @@ class TermsRow(Row):
     beyond: Amount = Amount(0)  # noqa: RUF009
 
     def permits(self, tier: bytes, region: bytes) -> bool:
-        """Whether this tier and this region may have been served; none where none is listed."""
+        """Returns whether the terms permit the given tier and region.
+
+        An empty list permits only the zero id.
+        """
         return tier in (self.tiers or (NO_ID,)) and region in (self.regions or (NO_ID,))

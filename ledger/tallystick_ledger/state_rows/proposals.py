@@ -1,4 +1,4 @@
-"""Rows of what operators decide together: the rules in force, and orders that wait for more."""
+"""The state rows of rules upgrades and pending operator proposals."""
 
 from dataclasses import dataclass
 
@@ -10,11 +10,11 @@ from tallystick_ledger.state_rows.base import Row, Table
 
 @dataclass(frozen=True, slots=True)
 class RulesRow(Row):
-    """The rules version that blocks name after an upgrade; there is no row before the first.
+    """The rules version in block headers, if it is newer than that of the genesis.
 
     Attributes:
-        version: Of the rules.
-        since: First sequence number of the first block that named it.
+        version: The rules version.
+        since: The first sequence number of the first block with that version.
     """
 
     TABLE = Table.RULES
@@ -27,13 +27,13 @@ class RulesRow(Row):
 
 @dataclass(frozen=True, slots=True)
 class ChangeOverRow(Row):
-    """When the ledger changed over to version 3 of the rules; there is no row if it began with it.
+    """The point at which rules version 3 took effect in an upgraded ledger.
 
-    What ended before that stays as it was by the older rules.
+    Objects that expired earlier are still governed by the older rules.
 
     Attributes:
-        since: Sequence number of the UPGRADE.
-        since_ns: Timestamp of the same record.
+        since: The sequence number of the UPGRADE.
+        since_ns: The timestamp of the UPGRADE.
     """
 
     TABLE = Table.CHANGE_OVER
@@ -46,13 +46,13 @@ class ChangeOverRow(Row):
 
 @dataclass(frozen=True, slots=True)
 class OrderRow(Row):
-    """A record that some operators have signed, and that waits for more of them.
+    """An operator proposal that is waiting for a quorum of signatures.
 
     Attributes:
-        proposed_at: Sequence number of the first of these records.
-        timestamp_ns: Of the same record.
-        digest: Hash of its head.
-        signers: Principals of the operators, in the order in which they signed.
+        proposed_at: The sequence number of the first operator's record.
+        timestamp_ns: The timestamp of that record.
+        digest: The hash of the record's head.
+        signers: The operators' principals, in the order in which they signed.
     """
 
     TABLE = Table.ORDER

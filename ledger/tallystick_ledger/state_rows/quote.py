@@ -1,4 +1,4 @@
-"""Rows of quotes that were redeemed: their prices, and how much was agreed under them."""
+"""The state rows of redeemed quotes."""
 
 from dataclasses import dataclass
 
@@ -19,17 +19,17 @@ from tallystick_ledger.state_rows.base import Row, Table
 
 @dataclass(frozen=True, slots=True)
 class QuoteRow(Row):
-    """A quote that was redeemed at least once.
+    """A redeemed quote with its prices and the amount committed under it.
 
     Attributes:
-        quote: Its id.
-        provider: The principal whose key signed it.
-        beneficiary: The only principal that may redeem it.
-        unit: The unit of its prices.
-        cap: How much may be agreed under it in all.
-        agreed: How much was agreed so far; what a hold does not use is not given back.
-        not_after_ns: The last time at which it may be redeemed.
-        lines: Its prices, laid out and ordered as in the quote.
+        quote: The quote's id.
+        provider: The principal whose key signed the quote.
+        beneficiary: The only principal that may redeem the quote.
+        unit: The unit of the quote's prices.
+        cap: The maximum total that can be committed under the quote.
+        agreed: The total committed so far. Unused parts of holds are not returned.
+        not_after_ns: The last time at which the quote can be redeemed.
+        lines: The price lines, in the same layout and order as in the quote.
     """
 
     TABLE = Table.QUOTE
@@ -57,19 +57,20 @@ class QuoteRow(Row):
 
     @property
     def line_count(self) -> int:
-        """How many prices it has."""
+        """The number of price lines."""
         return len(self.lines)
 
 
 @dataclass(frozen=True, slots=True)
 class QuoteKeyRow(Row):
-    """The key that has signed a quote: while it is good, the quote can be redeemed again.
+    """The key that signed a redeemed quote.
 
-    There is a row for each quote that was redeemed under version 3 of the rules.
+    The quote can be reused only while this key is valid. There is a row for each quote redeemed
+    under rules version 3.
 
     Attributes:
-        quote: Its id.
-        key: The provider's key.
+        quote: The quote's id.
+        key: The provider's signing key.
     """
 
     TABLE = Table.QUOTE_KEY

@@ -1,14 +1,14 @@
-"""Who may read which state rows: one line for each table.
+"""Declares which principals may read the rows of each state table.
 
-A principal may read the rows that name it, directly or through rows of other tables. A path says
-how: `payer_account.owner` is the owner of the account in the field `payer_account`. AUDIT keys read
-all rows of these tables. Nobody reads a table without a line here.
+A principal may read the rows that refer to it, directly or through other rows. Paths describe these
+references: `payer_account.owner` is the owner of the account in the field `payer_account`. AUDIT
+keys can read all rows of the listed tables. Unlisted tables cannot be read.
 
-Rows that every active key may read are found by their ids only: a key can list what concerns its
-own principal, and nothing else.
+Rows that are public to all active keys can be looked up only by id. A key can list only its own
+principal's rows.
 
-`make layouts` passes this on to the kernel, which leaves out what a reader may not see, and writes
-the table in docs/operations/security.md.
+`make layouts` generates the kernel's access filter and the table in docs/operations/security.md
+from this module.
 """
 
 from dataclasses import dataclass
@@ -19,15 +19,15 @@ from tallystick_ledger.state_rows.base import Table
 
 @dataclass(frozen=True, slots=True)
 class Readers:
-    """Who may read the rows of a table.
+    """The read access policy of one state table.
 
     Attributes:
-        parties: Paths to principals. Their keys can read the row.
-        everybody: Path to a field. If it is not zero, every active key can read the row.
-        partly: Paths to principals who can read the row without the fields in `hidden`.
-        hidden: Adjacent fields, which such a reader gets as zero.
-        by_any_key: Whether keys of every scope can read for their principal. Otherwise only OWNER,
-            SPEND, METER and READ keys can.
+        parties: Paths to the principals whose keys can read the row.
+        everybody: Path to a field. If that field is non-zero, every active key can read the row.
+        partly: Paths to the principals that can read the row without the `hidden` fields.
+        hidden: Adjacent fields that are zeroed for the readers in `partly`.
+        by_any_key: Whether keys of any scope can read for their principal, instead of only OWNER,
+            SPEND, METER and READ keys.
     """
 
     parties: tuple[str, ...] = ()
@@ -60,9 +60,9 @@ READERS: Final[dict[Table, Readers]] = {
     Table.DISPUTE: Readers(_BOTH_SIDES),
     Table.MANDATE: Readers(("payer_account.owner", "payee")),
     Table.GRANT: Readers(("pool_account.owner", "grantee")),
-    Table.LIMIT: Readers(),  # in the list of the principal whose spending it bounds
+    Table.LIMIT: Readers(),  # readable only in the limited principal's own list
     Table.ZONE: Readers(everybody="zone"),
-    Table.LIST: Readers(("owner",), everybody="list_id"),  # grants name those that bind them
+    Table.LIST: Readers(("owner",), everybody="list_id"),  # grants refer to their lists
     Table.RELATION: Readers(("registrar",)),
     Table.CLAIM: Readers(_BOTH_SIDES),
     Table.RECOVERY: Readers(("principal",)),

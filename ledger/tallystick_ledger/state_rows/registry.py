@@ -1,4 +1,4 @@
-"""Rows of the registry: principals, keys, names and units, and the ledger's own row."""
+"""The state rows of the ledger's position, principals, keys, names and units."""
 
 import hashlib
 from dataclasses import dataclass
@@ -29,7 +29,7 @@ from tallystick_ledger.state_rows.base import Row, Table
 
 
 class KeyStatus(IntEnum):
-    """Whether a key may sign; its `until_ns` counts as well."""
+    """The status of a key. Expiry is tracked separately, by `until_ns`."""
 
     ACTIVE = 1
     REVOKED = 2
@@ -37,11 +37,11 @@ class KeyStatus(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class LedgerRow(Row):
-    """The position of the ledger.
+    """The sequence number and earliest timestamp of the next block.
 
     Attributes:
-        next_sequence: Sequence number of the next record.
-        min_next_timestamp_ns: Smallest timestamp of the next block; 0 before the first.
+        next_sequence: The sequence number of the next record.
+        min_next_timestamp_ns: The earliest timestamp of the next block; 0 before the first.
     """
 
     TABLE = Table.LEDGER
@@ -58,12 +58,12 @@ class LedgerRow(Row):
 
 @dataclass(frozen=True, slots=True)
 class PrincipalRow(Row):
-    """An owner of keys and accounts.
+    """A registered principal: an owner of keys and accounts.
 
     Attributes:
-        principal: Its id.
-        principal_type: Its type.
-        registered_at: Sequence number of its registration; 0 for the genesis.
+        principal: The principal's id.
+        principal_type: The principal's type.
+        registered_at: The sequence number of its registration; 0 for the genesis.
     """
 
     TABLE = Table.PRINCIPAL
@@ -81,16 +81,16 @@ class PrincipalRow(Row):
 
 @dataclass(frozen=True, slots=True)
 class KeyRow(Row):
-    """A key, which belongs to one principal for ever.
+    """A registered key, which belongs permanently to one principal.
 
     Attributes:
         key: The public key.
-        principal: Its principal.
-        scope: Its scope.
-        status: Its status.
-        registered_at: Sequence number of its registration; 0 for the genesis.
-        until_ns: When it expires; 0 for never.
-        revoked_at: Sequence number of its revocation; 0 if it is not revoked.
+        principal: The principal that owns the key.
+        scope: The operations that the key may sign.
+        status: Whether the key is active or revoked.
+        registered_at: The sequence number of its registration; 0 for the genesis.
+        until_ns: The key's expiry; 0 for none.
+        revoked_at: The sequence number of its revocation; 0 if it is not revoked.
     """
 
     TABLE = Table.KEY
@@ -116,10 +116,10 @@ class KeyRow(Row):
 
 @dataclass(frozen=True, slots=True)
 class ForgottenKeyRow(Row):
-    """A key that made room for others. It can never be registered again.
+    """The tombstone of an evicted key, which prevents it from being registered again.
 
     Attributes:
-        half: The second half of the key.
+        half: The last 16 bytes of the public key.
     """
 
     TABLE = Table.FORGOTTEN_KEY
@@ -129,20 +129,20 @@ class ForgottenKeyRow(Row):
 
     @classmethod
     def of(cls, key: PublicKey) -> Self:
-        """Makes the row of a key."""
+        """Creates the tombstone of a key from its last 16 bytes."""
         return cls(key[limits.ID_BYTES :])
 
 
 @dataclass(frozen=True, slots=True)
 class NameRow(Row):
-    """A registered name; its text stands in the log.
+    """A registered name. The state stores only the hash of its text.
 
     Attributes:
-        name: Its id.
-        owner: The principal that registered it.
-        name_kind: The kind of thing that it names.
-        length: Bytes of the text.
-        text_hash: SHA-256 of the text.
+        name: The name's id.
+        owner: The principal that registered the name.
+        name_kind: The category of the name.
+        length: The length of the text in bytes.
+        text_hash: SHA-256 of the text, which itself is stored in the log.
     """
 
     TABLE = Table.NAME
@@ -163,20 +163,20 @@ class NameRow(Row):
 
     @classmethod
     def of_text(cls, name: NameId, owner: PrincipalId, name_kind: NameKind, text: str) -> Self:
-        """Makes the row of a name."""
+        """Creates a name's row from its text."""
         raw = text.encode()
         return cls(name, owner, name_kind, len(raw), hashlib.sha256(raw).digest())
 
 
 @dataclass(frozen=True, slots=True)
 class UnitRow(Row):
-    """What amounts are counted in.
+    """A unit with its issuer, symbol and number of decimal places.
 
     Attributes:
-        unit: Its id, which is also that of its issuance account.
-        issuer: The principal that may issue it.
-        symbol: 1 to 16 characters.
-        exponent: Decimal places.
+        unit: The unit's id, which is also the id of its issuance account.
+        issuer: The principal that may issue the unit.
+        symbol: The unit's symbol, 1 to 16 characters.
+        exponent: The number of decimal places.
     """
 
     TABLE = Table.UNIT

@@ -1,7 +1,7 @@
-"""Rows of subsidies: grants, the shares that they pay of holds, lists of ids, relations.
+"""The state rows of grants, their shares of holds, lists and relations.
 
-The money of a grant stands in the account with the grant's id; its row says whom and what it is
-for. Rows of table 24 are as long as their lists, all others of one length.
+A grant's money is in the account with the grant's id. List rows (table 24) vary in length. All
+other rows have a fixed length.
 """
 
 from dataclasses import dataclass
@@ -33,7 +33,7 @@ from tallystick_ledger.state_rows.base import Row, Table
 
 
 class GrantStatus(IntEnum):
-    """The status of a grant. One that is not open pays only what holds pin."""
+    """The status of a grant. A grant that is not open pays only for existing holds."""
 
     OPEN = 1
     EXPIRED = 2
@@ -42,26 +42,26 @@ class GrantStatus(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class GrantRow(Row):
-    """A sponsor's money for a principal. Its account has what is left.
+    """A grant with its restrictions. Its money is in the account with the same id.
 
     Attributes:
-        grant: Its id, and that of its account.
-        pool_account: The account that the money came from and returns to.
-        grantee: The principal whose holds it pays for.
-        providers: LIST of principals; zero for any. So the next two, of NAMEs.
-        models: LIST of models.
-        regions: LIST of regions.
-        registrar: The registrar whose relations count; zero for none.
-        exclusivity: Zero for none.
-        amount: What was set aside.
-        cap: What it pays of one charge at most; 0 for no cap.
-        expires_at_ns: The time at which the rest returns.
-        created_at_ns: Timestamp of its GRANT: the last criterion in the order in which grants pay.
-        ended_at_ns: When it expired or was clawed back; 0 while open.
-        settled_at_ns: When it had ended and no hold used any of it; 0 before.
-        ratio: Share of each charge, in parts per million.
-        priority: Lower pays first.
-        status: Its status.
+        grant: The id of the grant and of its account.
+        pool_account: The account that funded the grant and receives the remainder.
+        grantee: The principal whose holds the grant subsidizes.
+        providers: A LIST of the principals that may be paid; zero for any.
+        models: A LIST of eligible models; zero for any.
+        regions: A LIST of eligible regions; zero for any.
+        registrar: The principal whose RELATION records apply; zero for none.
+        exclusivity: A tag that the grantee's active grants cannot share; zero for none.
+        amount: The amount granted.
+        cap: The maximum that the grant pays per charge; 0 for no cap.
+        expires_at_ns: The time at which the remainder is returned.
+        created_at_ns: The timestamp of the GRANT, the final tie-breaker in payment order.
+        ended_at_ns: The time at which it expired or was clawed back; 0 while open.
+        settled_at_ns: The time at which it had ended and no hold used it; 0 until then.
+        ratio: The grant's share of each charge, in parts per million.
+        priority: The payment order. Grants with a lower number pay first.
+        status: The grant's status.
     """
 
     TABLE = Table.GRANT
@@ -106,27 +106,30 @@ class GrantRow(Row):
 
     @property
     def is_open(self) -> bool:
-        """Whether it has not ended, as far as its status says."""
+        """Whether the grant's status is OPEN."""
         return self.status is GrantStatus.OPEN
 
     @property
     def burn_order(self) -> tuple[int, int, int]:
-        """Grants pay in this order; no two are alike, since no two records have one timestamp."""
+        """The sort key for the order in which grants pay: priority, expiry, creation time.
+
+        There are no ties, since record timestamps are unique.
+        """
         return self.priority, self.expires_at_ns, self.created_at_ns
 
     def is_live(self, timestamp_ns: int) -> bool:
-        """Whether new holds can pin some of it."""
+        """Returns whether the grant is open and unexpired at `timestamp_ns`."""
         return self.is_open and timestamp_ns < self.expires_at_ns
 
 
 @dataclass(frozen=True, slots=True)
 class Share(Packed):
-    """What a grant pays of a hold.
+    """The part of a hold that one grant funds.
 
     Attributes:
-        grant: The grant.
-        maximum: What it pins in all, at least 1.
-        paid: What of it was captured.
+        grant: The grant's id.
+        maximum: The amount reserved from the grant; at least 1.
+        paid: The amount captured from the grant so far.
     """
 
     LAYOUT = Layout(48, grant=id_at(0), maximum=u128_at(16), paid=u128_at(32))
@@ -137,19 +140,19 @@ class Share(Packed):
 
     @property
     def rest(self) -> int:
-        """What it still pins while the hold is open."""
+        """The part of the share that has not been paid."""
         return self.maximum - self.paid
 
 
 @dataclass(frozen=True, slots=True)
 class SharesRow(Row):
-    """The grants that pay a part of a hold, fixed by its RESERVE.
+    """The grants that fund part of a hold, as determined by its RESERVE.
 
     Attributes:
-        hold: The hold.
-        whole: Its maximum at that time, of which the shares are parts.
-        shares: 1 to 4, in the order in which grants pay. Each is a grant (16 bytes), the u128
-            maximum of what it pins, and the u128 amount that it has paid.
+        hold: The hold's id.
+        whole: The hold's initial maximum, of which the shares are parts.
+        shares: 1 to 4 shares in payment order. Each is a grant id (16 bytes), the u128 amount
+            reserved and the u128 amount paid.
     """
 
     TABLE = Table.SHARES
@@ -167,18 +170,18 @@ class SharesRow(Row):
 
     @property
     def share_count(self) -> int:
-        """How many there are."""
+        """The number of shares."""
         return len(self.shares)
 
 
 @dataclass(frozen=True, slots=True)
 class ListRow(Row):
-    """An immutable set of ids.
+    """An immutable set of ids that grants can refer to. Rows vary in length.
 
     Attributes:
-        list_id: Its id.
-        owner: The principal that made it.
-        ids: 1 to 256, ascending. They follow the other fields: only lists differ in length.
+        list_id: The list's id.
+        owner: The principal that created the list.
+        ids: 1 to 256 ids in ascending order, stored after the other fields.
     """
 
     TABLE = Table.LIST
@@ -190,16 +193,15 @@ class ListRow(Row):
 
     @property
     def id_count(self) -> int:
-        """How many there are."""
+        """The number of ids in the list."""
         return len(self.ids)
 
     def encode(self) -> bytes:
-        """See `Row.encode`."""
         return self.LAYOUT.write(self) + b"".join(self.ids)
 
     @classmethod
     def split(cls, rows: bytes) -> list[bytes]:
-        """See `Row.split`."""
+        """Splits concatenated list rows, using each row's id count."""
         found, count = [], cls.LAYOUT.slice_of("id_count")
         while rows:
             ids = int.from_bytes(rows[count], "little")
@@ -212,7 +214,7 @@ class ListRow(Row):
 
     @classmethod
     def decode(cls, data: bytes) -> Self:
-        """See `Row.decode`."""
+        """Decodes a list row, raising `RowError` if it is invalid or not canonical."""
         head = cls.LAYOUT.size
         count = (len(data) - head) // limits.ID_BYTES
         if len(data) != head + limits.ID_BYTES * count or not 1 <= count <= limits.MAX_LIST_IDS:
@@ -232,13 +234,13 @@ class ListRow(Row):
 
 @dataclass(frozen=True, slots=True)
 class RelationRow(Row):
-    """A registrar's statement that two principals are related.
+    """A registrar's declaration that two principals are related.
 
     Attributes:
-        registrar: The registrar that states it.
-        first: A principal.
-        second: Another one, with a higher id.
-        stated_at_ns: Timestamp of its RELATION.
+        registrar: The principal that declared the relation.
+        first: The principal with the lower id.
+        second: The principal with the higher id.
+        stated_at_ns: The timestamp of the RELATION.
     """
 
     TABLE = Table.RELATION
@@ -258,5 +260,5 @@ class RelationRow(Row):
 
     @property
     def key(self) -> tuple[PrincipalId, PrincipalId, PrincipalId]:
-        """Registrar and both principals."""
+        """The row's primary key: the registrar and the two principals."""
         return self.registrar, self.first, self.second

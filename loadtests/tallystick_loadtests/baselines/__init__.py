@@ -1,5 +1,6 @@
-"""`tallystick bench --beside PEER`: the ledger and other systems in turn, on one machine.
+"""Benchmarks etcd and PostgreSQL on the same machine, for comparison.
 
-`compare` runs the pairs, `table` prints them, `etcd` and `postgres` start a peer and drive it with
-its own load tool. loadtests/README.md says what can be compared and what cannot.
+`comparison` runs the pairs and `table` prints them. `etcd` and `postgres` start a baseline system
+(a "peer") and drive it with its own load tool. loadtests/README.md explains the limits of the
+comparison.
 """

@@ -1,8 +1,8 @@
-"""The ledger and its peers in turn: ledger, peer, ledger, peer, each on a new cluster.
+"""Runs the ledger and a baseline system alternately and compares their results.
 
-A machine that others use, too, changes its speed from minute to minute. So a run is compared with
-the one beside it, and the median of these ratios is what counts. Each cluster is removed before the
-next one starts, so that what is still to be written does not slow that down.
+The speed of a shared machine varies from minute to minute, so each run is compared with the
+adjacent one, and the median ratio is reported. Every run gets a new cluster, which is deleted
+before the next starts so that pending writes do not slow it down.
 """
 
 import statistics
@@ -31,26 +31,26 @@ PEERS: Final[dict[PeerName, Callable[[Path], Peer]]] = {
 
 @dataclass(frozen=True, slots=True)
 class Pair:
-    """Two runs, one right after the other."""
+    """One ledger run and the baseline run that immediately followed it."""
 
     ledger: Report
     peer: Figures
 
     @property
     def of_ledger(self) -> Figures:
-        """The figures of the ledger's report that are compared."""
+        """The ledger's throughput and latency."""
         latency_ms = self.ledger.latency_ms
         return Figures(self.ledger.transfers_per_s, latency_ms["p50"], latency_ms["p99"])
 
     @property
     def per_verification(self) -> float:
-        """Transfers in the time in which one thread verifies one signature."""
+        """The ledger's throughput divided by the machine's signature verification rate."""
         return self.ledger.transfers_per_s / self.ledger.machine.verify_per_s
 
 
 @dataclass(frozen=True, slots=True)
 class Comparison:
-    """All pairs of one profile beside one peer, which is given by name and version."""
+    """The paired runs of the ledger and one baseline system under one profile."""
 
     profile: Profile
     beside: str
@@ -58,7 +58,7 @@ class Comparison:
 
     @property
     def medians(self) -> dict[str, Figures]:
-        """Of the ledger, of the peer, and of the ratios of the pairs."""
+        """The median results of the ledger and the baseline, and their median ratios."""
         return {
             "ledger": medians([pair.of_ledger for pair in self.pairs]),
             "peer": medians([pair.peer for pair in self.pairs]),
@@ -67,13 +67,13 @@ class Comparison:
 
     @property
     def per_verification(self) -> float | None:
-        """Its median over the pairs; only of `bulk`, where one signature is for thousands."""
+        """The median `Pair.per_verification` for the bulk profile, or else None."""
         if self.profile is not Profile.BULK:
             return None
         return round(statistics.median(pair.per_verification for pair in self.pairs), 2)
 
     def as_json(self) -> dict[str, object]:
-        """With all single runs."""
+        """Returns the medians and all individual runs as a JSON object."""
         content: dict[str, object] = {"profile": self.profile, "beside": self.beside}
         content |= {name: asdict(figures) for name, figures in self.medians.items()}
         if self.per_verification is not None:
@@ -86,7 +86,7 @@ class Comparison:
 
 @dataclass(frozen=True, slots=True)
 class Comparisons:
-    """The results of `--beside`."""
+    """All comparisons of one `tallystick bench --beside` run."""
 
     nodes: int
     seconds: float
@@ -94,12 +94,12 @@ class Comparisons:
 
     @property
     def machine(self) -> Machine:
-        """The median of each figure over all runs of the ledger."""
+        """The median machine measurements across all runs."""
         runs = [pair.ledger.machine for each in self.comparisons for pair in each.pairs]
         return Machine(*map(statistics.median, zip(*map(astuple, runs), strict=True)))
 
     def as_json(self) -> dict[str, object]:
-        """The object that `--json` prints."""
+        """Returns the object that `--json` prints."""
         return {
             "nodes": self.nodes,
             "seconds": self.seconds,
@@ -120,22 +120,22 @@ def compare(
     seconds: float,
     pairs: int,
 ) -> Comparisons:
-    """Runs the ledger and its peers in turn.
+    """Runs `pairs` pairs of ledger and baseline runs for each baseline and profile.
 
     Args:
-        names: The peers.
-        profile: What is sent; None for all profiles that a peer supports.
-        directory: On a real disk; nothing stays in it.
-        screen: Shows the progress.
-        nodes: Of the ledger's clusters.
-        seconds: Length of each timed part.
-        pairs: Of runs, for each peer and profile.
+        names: The baseline systems.
+        profile: The workload, or None for all profiles that each baseline supports.
+        directory: A scratch directory on a real disk.
+        screen: Shows progress.
+        nodes: Number of nodes in the ledger's clusters.
+        seconds: Duration of each measurement.
+        pairs: Number of paired runs per baseline and profile.
 
     Raises:
-        BenchError: A peer is not installed, cannot do this or failed, or a run does not count.
-        ClusterError: A cluster of the ledger could not be made or started.
+        BenchError: A baseline is missing, unsupported or failed, or a run was invalid.
+        ClusterError: A ledger cluster could not be created or started.
     """
-    directory = directory.resolve()  # programs run in places of their own
+    directory = directory.resolve()  # the programs run in other working directories
     plan = [(peer, each) for peer in _found(names, directory) for each in _able(peer, profile)]
     return Comparisons(
         nodes,
@@ -159,11 +159,7 @@ def _found(names: Sequence[PeerName], directory: Path) -> list[Peer]:
 
 
 def _able(peer: Peer, profile: Profile | None) -> tuple[Profile, ...]:
-    """The profiles to run beside a peer.
-
-    Raises:
-        PeerUnableError: It cannot do what was asked for.
-    """
+    """Returns the profiles to run, raising `PeerUnableError` for an unsupported one."""
     if profile is None:
         return peer.profiles
     if profile not in peer.profiles:

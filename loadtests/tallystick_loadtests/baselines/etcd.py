@@ -1,7 +1,7 @@
-"""etcd: a cluster on the loopback, driven by its own tool `benchmark`.
+"""Benchmarks a local etcd cluster with etcd's own `benchmark` tool.
 
-One put of 256 bytes stands for one transfer. The tool counts puts instead of seconds, so a short
-run beforehand, which also warms the cluster up, finds out how many fill the time.
+One put of 256 bytes stands for one transfer. The tool takes a number of puts instead of a duration,
+so a short warm-up run estimates how many are needed.
 """
 
 import re
@@ -28,7 +28,7 @@ LOAD_TOOL: Final = "benchmark"
 VALUE_BYTES: Final = 256
 KEYS: Final = 100_000
 CLIENTS_PER_CONNECTION: Final = 4
-# The tool prints no 99th percentile of fewer than 100.
+# The tool prints no 99th percentile for fewer than 100 puts.
 FIRST_PUTS: Final = 200
 WARM_UP_S: Final = 0.5
 HEALTH_TIMEOUT_S: Final = 1.0
@@ -43,7 +43,7 @@ _ERRORS: Final = re.compile(r"^Error distribution:\s*(.*)", re.MULTILINE | re.DO
 
 
 class Etcd:
-    """An installed etcd; made by `find`."""
+    """The etcd baseline, in which one put stands for one transfer."""
 
     profiles = (Profile.LONE, Profile.CALLERS)
 
@@ -54,11 +54,7 @@ class Etcd:
 
     @classmethod
     def find(cls) -> Self:
-        """Looks for its programs on PATH.
-
-        Raises:
-            PeerMissingError: One of them is not there.
-        """
+        """Finds `etcd` and `benchmark` on the PATH, or raises `PeerMissingError`."""
         found = {name: shutil.which(name) for name in (SERVER, LOAD_TOOL)}
         server, load_tool = found[SERVER], found[LOAD_TOOL]
         if server is None or load_tool is None:
@@ -71,7 +67,7 @@ class Etcd:
         return cls(server, load_tool, version_in(programs.run(server, "--version")))
 
     def measure(self, profile: Profile, directory: Path, *, nodes: int, seconds: float) -> Figures:
-        """One run on a new cluster of as many members as the ledger has; see `Peer`."""
+        """Starts a cluster, warms it up and measures puts for about `seconds`."""
         programs = Programs(directory, environment_without("ETCD_"))
         clients = SHAPES[profile].window
         with self._cluster(programs, nodes) as endpoints:
@@ -85,7 +81,7 @@ class Etcd:
 
     @contextmanager
     def _cluster(self, programs: Programs, members: int) -> Iterator[list[str]]:
-        """Addresses for clients of a running cluster."""
+        """Runs an etcd cluster and yields its client addresses once it is healthy."""
         addresses = free_addresses(2 * members)
         clients, peers = addresses[:members], addresses[members:]
         everybody = ",".join(f"m{number}=http://{peer}" for number, peer in enumerate(peers))
@@ -136,7 +132,7 @@ class Etcd:
 
 
 def _is_healthy(address: str) -> bool:
-    """Whether a member answers and knows a leader."""
+    """Returns whether an etcd member's `/health` endpoint responds with 200."""
     connection = HTTPConnection(address, timeout=HEALTH_TIMEOUT_S)
     try:
         connection.request("GET", "/health")
@@ -148,10 +144,10 @@ def _is_healthy(address: str) -> bool:
 
 
 def parse(output: str) -> Figures:
-    """Reads the summary of `benchmark put --precise`.
+    """Parses throughput and latency from the output of etcd's `benchmark` tool.
 
     Raises:
-        PeerFailedError: Puts failed, or it is not such a summary.
+        PeerFailedError: Some puts failed, or the output could not be parsed.
     """
     if errors := _ERRORS.search(output):
         raise PeerFailedError(f"{LOAD_TOOL} reports errors: {errors[1].strip()}")

@@ -1,4 +1,4 @@
-"""The interface to a system that the ledger is compared with."""
+"""The interface and result type that all baseline systems share."""
 
 import re
 import statistics
@@ -14,7 +14,7 @@ _VERSION = re.compile(r"\d+(?:\.\w+)+")
 
 
 class PeerName(StrEnum):
-    """Systems that the ledger can be compared with."""
+    """A baseline system that `--beside` accepts."""
 
     ETCD = "etcd"
     POSTGRES = "postgres"
@@ -22,11 +22,11 @@ class PeerName(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Figures:
-    """Rate and latencies of a run, or what those of one run are divided by those of another.
+    """The throughput and latency of one run, or their ratios between two runs.
 
     Attributes:
-        transfers_per_s: For etcd, puts.
-        p50_ms, p99_ms: Of messages: in `bulk`, of a whole envelope or transaction.
+        transfers_per_s: Transfers per second, or puts per second for etcd.
+        p50_ms, p99_ms: Latency per message. In `bulk`, per whole envelope or transaction.
     """
 
     transfers_per_s: float
@@ -34,12 +34,12 @@ class Figures:
     p99_ms: float
 
     def over(self, other: Self) -> "Figures":
-        """Each figure divided by the other's."""
+        """Returns the ratio of each measurement to the corresponding one in `other`."""
         return _each(lambda pair: round(pair[0] / pair[1], 3), (self, other))
 
 
 def medians(runs: Sequence[Figures]) -> Figures:
-    """The median of each figure by itself."""
+    """Returns the median of each measurement across runs."""
     return _each(lambda values: round(statistics.median(values), 3), runs)
 
 
@@ -48,31 +48,32 @@ def _each(combine: Callable[[tuple[float, ...]], float], runs: Sequence[Figures]
 
 
 class Peer(Protocol):
-    """An installed system."""
+    """A baseline system with which the ledger is compared."""
 
     @property
     def title(self) -> str:
-        """Its name and version."""
+        """The system's name and version, for display."""
 
     @property
     def profiles(self) -> tuple[Profile, ...]:
-        """The profiles that it supports."""
+        """The benchmark profiles that the system supports."""
 
     def measure(self, profile: Profile, directory: Path, *, nodes: int, seconds: float) -> Figures:
-        """Makes one run.
+        """Starts the system in `directory`, measures one profile and stops the system.
 
         Args:
             profile: One of `profiles`.
-            directory: Empty, on a real disk; removed afterwards by the caller.
-            nodes: Of the ledger: the peer keeps as many copies as a majority of them.
-            seconds: Length of the timed part.
+            directory: An empty directory on a real disk, which the caller removes.
+            nodes: The ledger's node count. The system keeps at least a majority of that many
+                copies.
+            seconds: Duration of the measurement.
 
         Raises:
-            PeerFailedError: One of its programs failed.
+            PeerFailedError: One of the system's programs failed.
         """
 
 
 def version_in(text: str) -> str:
-    """The first version number in what a program says of itself."""
+    """Returns the first version number in a program's output."""
     found = _VERSION.search(text)
     return found[0] if found else "of unknown version"

@@ -1,10 +1,10 @@
-"""PostgreSQL: a primary with synchronous standbys, driven by its own `pgbench`.
+"""Benchmarks PostgreSQL with synchronous replication, using `pgbench`.
 
-All talk through sockets in a directory of their own, which costs less than the loopback and lets in
-nobody else.
+All connections use Unix sockets in a private directory, which is faster than loopback TCP and keeps
+other users out.
 
-PostgreSQL refuses to run as root, as which many containers run everything. Its programs then run as
-the user `postgres`, which its packages create.
+PostgreSQL refuses to run as root, which is common in containers. Its programs then run as the user
+`postgres`.
 """
 
 import math
@@ -33,10 +33,10 @@ from tallystick_loadtests.errors import PeerFailedError, PeerMissingError
 from tallystick_loadtests.profiles import SHAPES, Profile
 
 PROGRAMS: Final = ("initdb", "pg_basebackup", "pgbench", "postgres", "psql")
-# Debian keeps them out of PATH, one directory for each version.
+# Debian installs the programs outside PATH, in one directory per version.
 DEBIAN: Final = Path("/usr/lib/postgresql")
 USER: Final = "postgres"
-# Part of a socket's name; nothing listens on the network.
+# Only part of the socket's name; nothing listens on the network.
 PORT: Final = "5432"
 US_PER_MS: Final = 1_000
 
@@ -44,7 +44,7 @@ SETTINGS: Final = {
     "listen_addresses": "",
     "fsync": "on",
     "synchronous_commit": "on",
-    # What a server of this size would be given; a checkpoint would fall into some runs only.
+    # Realistic settings for this machine size. A checkpoint would skew only some of the runs.
     "shared_buffers": "1GB",
     "max_wal_size": "8GB",
     "checkpoint_timeout": "15min",
@@ -55,7 +55,7 @@ _FAILED: Final = re.compile(r"^number of failed transactions: ([1-9].*)", re.MUL
 
 
 class Postgres:
-    """An installed PostgreSQL; made by `find`."""
+    """The PostgreSQL baseline: a primary with synchronous standbys."""
 
     profiles = (Profile.LONE, Profile.CALLERS, Profile.BULK)
 
@@ -66,13 +66,12 @@ class Postgres:
 
     @classmethod
     def find(cls, directory: Path) -> Self:
-        """Looks for a directory with all its programs on PATH, then where Debian has them.
+        """Finds the PostgreSQL programs and checks that they can access `directory`.
 
-        Args:
-            directory: Below which all runs will be.
+        Searches PATH, then Debian's directories.
 
         Raises:
-            PeerMissingError: There is none, or no user that may run them there.
+            PeerMissingError: The programs were not found, or no suitable user can run them.
         """
         versions = sorted(DEBIAN.glob("*/bin"), key=lambda path: _number(path.parent), reverse=True)
         places = [*map(Path, os.get_exec_path()), *versions]
@@ -94,8 +93,11 @@ class Postgres:
         return cls(binaries, programs.user, version)
 
     def measure(self, profile: Profile, directory: Path, *, nodes: int, seconds: float) -> Figures:
-        """One run on new servers, as many as are a majority of the ledger's nodes; see `Peer`."""
-        # The path of a socket may have a hundred characters, which `directory` may need for itself.
+        """Starts the servers, creates the schema and runs `pgbench` for `seconds`.
+
+        The number of servers equals a majority of the ledger's `nodes`.
+        """
+        # Socket paths are limited to about 100 characters, which `directory` may already exceed.
         with TemporaryDirectory(prefix="tallystick-") as sockets:
             connection = {"PGHOST": sockets, "PGPORT": PORT, "PGUSER": USER, "PGDATABASE": USER}
             programs = Programs(directory, environment_without("PG") | connection, self._user)
@@ -127,7 +129,7 @@ class Postgres:
 
     @contextmanager
     def _servers(self, programs: Programs, *, standbys: int) -> Iterator[None]:
-        """A primary whose commits wait for all of its standbys."""
+        """Runs a primary and its standbys, yielding once all standbys are synchronous."""
         primary = programs.directory / "primary"
         making = (f"--username={USER}", "--auth=trust", "--encoding=UTF8", "--no-locale")
         self._run(programs, "initdb", f"--pgdata={primary}", "--no-sync", *making)
@@ -152,7 +154,7 @@ class Postgres:
             "synchronous_standby_names": waited_for,
         }
         options = [f"--{name}={value}" for name, value in settings.items()]
-        # SIGQUIT is its "immediate shutdown": no checkpoint for data that are thrown away.
+        # SIGQUIT means "immediate shutdown", which skips the checkpoint of this throwaway data.
         return programs.serving(
             data.name, self._binaries / "postgres", "-D", data, *options, stop=signal.SIGQUIT
         )
@@ -161,7 +163,7 @@ class Postgres:
         return programs.run(self._binaries / name, *options)
 
     def _query(self, programs: Programs, sql: str) -> str:
-        """What the primary answers to one or more statements, as plain text."""
+        """Runs SQL with `psql` and returns its output."""
         options = ("--no-psqlrc", "--quiet", "--no-align", "--tuples-only", "--set=ON_ERROR_STOP=1")
         return self._run(programs, "psql", *options, f"--command={sql}").strip()
 
@@ -177,7 +179,7 @@ def _has_all(directory: Path) -> bool:
 
 
 def _number(version: Path) -> float:
-    """Of a directory called after a version: 9.6, 15."""
+    """Returns the version in a Debian directory name, or 0 if it is not a number."""
     try:
         return float(version.name)
     except ValueError:
@@ -185,10 +187,12 @@ def _number(version: Path) -> float:
 
 
 def _user_besides_root() -> pwd.struct_passwd | None:
-    """The user that runs PostgreSQL: None for that of this process, unless that is root.
+    """Returns the `postgres` user if running as root, which PostgreSQL does not allow.
+
+    Returns None for any other user.
 
     Raises:
-        PeerMissingError: It is root, and there is no other.
+        PeerMissingError: The process runs as root and the `postgres` user does not exist.
     """
     if os.geteuid() != 0:
         return None
@@ -202,15 +206,15 @@ def _user_besides_root() -> pwd.struct_passwd | None:
 
 
 def parse(output: str, logs: str, transfers_each: int) -> Figures:
-    """Reads what pgbench printed, and its log of transactions.
+    """Parses throughput from `pgbench` output and latency from its transaction logs.
 
     Args:
-        output: With the rate; older versions print one with and then one without connecting.
-        logs: A line a transaction; the third word is how many microseconds it took.
-        transfers_each: In a transaction.
+        output: The summary. Older versions print two rates; the last excludes connection time.
+        logs: One line per transaction, with the latency in microseconds as the third field.
+        transfers_each: Number of transfers per transaction.
 
     Raises:
-        PeerFailedError: Transactions failed, or none was made.
+        PeerFailedError: Some transactions failed, or none completed.
     """
     if failed := _FAILED.search(output):
         raise PeerFailedError(f"pgbench reports failed transactions: {failed[1]}")

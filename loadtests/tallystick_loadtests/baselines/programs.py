@@ -1,7 +1,7 @@
-"""A peer's programs: found, run to their end, or serving for the length of a block.
+"""Runs the servers and command-line tools of baseline systems.
 
-Each gets a session of its own. Ctrl-C in a terminal then reaches only the benchmark, which ends
-them in order.
+Each program runs in its own session, so Ctrl-C reaches only the benchmark, which then stops them in
+order.
 """
 
 import os
@@ -25,9 +25,9 @@ POLL_S: Final = 0.05
 
 
 def environment_without(prefix: str) -> dict[str, str]:
-    """This process's environment without a peer's own variables, which would change its settings.
+    """Returns the environment in the C locale, without variables that have `prefix`.
 
-    Messages are in English, because figures are read from them.
+    Those variables could change a baseline's settings. The C locale keeps its output parseable.
     """
     kept = {name: value for name, value in os.environ.items() if not name.startswith(prefix)}
     return kept | {"LC_ALL": "C"}
@@ -35,24 +35,21 @@ def environment_without(prefix: str) -> dict[str, str]:
 
 @dataclass(frozen=True, slots=True)
 class Server:
-    """A server program."""
+    """A running server process and its log file."""
 
     process: subprocess.Popen[str]
     log: Path
 
     def fail(self, reason: str) -> PeerFailedError:
-        """An error with the end of what the server wrote."""
+        """Creates an error that includes the end of the server's log."""
         return PeerFailedError(f"{self.log.stem} {reason}: {_tail(self.log.read_text())}")
 
 
 @dataclass(frozen=True, slots=True)
 class Programs:
-    """How the programs of one run are started.
+    """Runs programs in a given directory and environment, optionally as another user.
 
-    Attributes:
-        directory: Where they run and write.
-        environment: All of it.
-        user: Whose processes they are; None for the user of this one.
+    A `user` of None means the current user.
     """
 
     directory: Path
@@ -60,12 +57,12 @@ class Programs:
     user: pwd.struct_passwd | None = None
 
     def give(self, path: Path) -> None:
-        """Lets the programs have a file or directory for themselves."""
+        """Makes `user`, if set, the owner of `path`."""
         if self.user is not None:
             os.chown(path, self.user.pw_uid, self.user.pw_gid)
 
     def write(self, name: str, text: str) -> Path:
-        """Makes a file that nobody but the programs can read."""
+        """Writes a private file that the programs can read and returns its path."""
         path = self.directory / name
         path.touch(mode=0o600)
         path.write_text(text, encoding="utf-8")
@@ -73,11 +70,7 @@ class Programs:
         return path
 
     def run(self, *command: str | Path, timeout_s: float = ANSWER_TIMEOUT_S) -> str:
-        """What a program writes to its standard output.
-
-        Raises:
-            PeerFailedError: It could not be started, failed, or took too long.
-        """
+        """Runs a command and returns its output, raising `PeerFailedError` if it fails."""
         name = Path(command[0]).name
         with self._start(command, subprocess.PIPE) as process:
             try:
@@ -96,15 +89,13 @@ class Programs:
     def serving(
         self, name: str, *command: str | Path, stop: signal.Signals = signal.SIGTERM
     ) -> Iterator[Server]:
-        """A server that is gone after the block, however that ends.
+        """Runs a server for the duration of the block, logging to `name`.log.
 
-        Args:
-            name: Of its log.
-            command: Stays in the foreground.
-            stop: Ends it quickly and with all its children. If it does not, it is killed.
+        The command must stay in the foreground. It is stopped with the signal `stop`, and killed if
+        it does not exit in time.
 
         Raises:
-            PeerFailedError: It could not be started.
+            PeerFailedError: The server could not be started.
         """
         log = self.directory / f"{name}.log"
         with log.open("wb") as output:
@@ -142,11 +133,7 @@ class Programs:
 
 
 def wait_until(ready: Callable[[], bool], servers: Sequence[Server]) -> None:
-    """Waits for servers that have just been started.
-
-    Raises:
-        PeerFailedError: One of them ended, or they are not ready in time.
-    """
+    """Polls `ready`, raising `PeerFailedError` on timeout or if a server exits."""
     deadline_s = time.monotonic() + READY_TIMEOUT_S
     while not ready():
         for server in servers:

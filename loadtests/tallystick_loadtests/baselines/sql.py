@@ -1,8 +1,8 @@
-"""A ledger in PostgreSQL, as quick as its promises allow, and the two scripts that load it.
+"""The SQL schema and `pgbench` scripts of the PostgreSQL baseline.
 
-Balances never fall below zero, and no request counts twice. An account is locked before it changes
-and in one order, so that nobody waits in a circle. There are no foreign keys: the number of changed
-accounts shows that they exist, at a lower cost.
+The schema is tuned for speed while keeping balances non-negative and requests idempotent. Accounts
+are locked in a fixed order to avoid deadlocks. There are no foreign keys: checking the number of
+updated rows is cheaper.
 """
 
 from typing import Final
@@ -80,7 +80,7 @@ BEGIN
 END $$;
 """
 
-# For pgbench, with the variables `accounts` and `transfers`.
+# Scripts for pgbench. They use the variables `accounts` and `transfers`.
 ONE: Final = r"""
 \set payer random(1, :accounts)
 \set payee (:payer + random(0, :accounts - 2)) % :accounts + 1

@@ -1,4 +1,4 @@
-"""The comparison as a table in Markdown, so that it can be pasted into a page as it is."""
+"""Prints the comparison with baseline systems as a Markdown table."""
 
 from dataclasses import astuple
 
@@ -12,7 +12,7 @@ from tallystick_loadtests.machine import processor
 
 
 def print_comparisons(found: Comparisons, console: Console) -> None:
-    """Three rows for each comparison, and below them the machine that it was made on."""
+    """Prints each comparison's medians and ratios, and the machine's measurements."""
     table = Table("profile", "system", box=box.MARKDOWN)
     for name in ("transfers/s", "p50 ms", "p99 ms"):
         table.add_column(name, justify="right")

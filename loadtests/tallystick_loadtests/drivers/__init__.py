@@ -1,4 +1,4 @@
-"""Drivers send messages and time the answers: by a stream, single calls, or the SDK."""
+"""Load drivers, which send requests to a cluster in different ways."""
 
 from typing import Protocol
 
@@ -7,11 +7,11 @@ from tallystick_loadtests.pacing import Pacer
 
 
 class Driver(Protocol):
-    """Drives one timed part; one instance each."""
+    """Sends load for one measurement at the pace that a `Pacer` sets. Not reusable."""
 
     @property
     def outcome(self) -> Outcome:
-        """The answers so far."""
+        """The counts and latencies collected so far."""
 
     async def run(self, pacer: Pacer) -> None:
-        """Sends until the pacer ends it and waits for all answers; connects before it starts it."""
+        """Connects, starts the pacer, sends until it stops, and awaits all responses."""

@@ -1,7 +1,7 @@
-"""Calls of `await client.payments.transfer(…)`: many tasks share one client of one process.
+"""A load driver that makes concurrent transfer calls through the SDK.
 
-The timed part includes everything that such a program does: making the record, hashing, signing,
-packing, the network, and the wake-up of the caller.
+The measurement includes all client work: building the record, hashing, signing, batching, the
+network and waking the caller.
 """
 
 import asyncio
@@ -19,12 +19,12 @@ from tallystick_loadtests.pacing import Pacer
 
 @dataclass(slots=True)
 class CallerDriver:
-    """Drives one client of the SDK.
+    """Runs `callers` tasks that share one SDK client and each await one transfer.
 
     Attributes:
-        target: The ledger.
-        party: The payer; its accounts are paid, too.
-        callers: Tasks that each wait for their own transfer.
+        target: The cluster under test.
+        party: The owner of all accounts used.
+        callers: Number of concurrent tasks.
         generator: Chooses accounts and amounts.
         outcome: See `Driver`.
     """
@@ -36,7 +36,7 @@ class CallerDriver:
     outcome: Outcome = field(default_factory=Outcome)
 
     async def run(self, pacer: Pacer) -> None:
-        """Calls until the pacer ends it; waits for all answers."""
+        """Connects, starts the pacer and sends transfers until the pacer stops."""
         target, party = self.target, self.party
         signer = Signer(SigningKey(party.seed), party.principal)
         async with AsyncClient(

@@ -1,8 +1,8 @@
-"""Sends prepared messages over one SubmitStream.
+"""A load driver that sends pre-signed messages over one gRPC stream.
 
-One task writes while there is room in the window, another reads answers, which come in order. A
-broken stream is opened again to the new leader, and unanswered messages are sent again, byte
-for byte, before any new one; their latency goes on counting.
+One task writes while the window has room, and another reads the responses, which arrive in order.
+If the stream breaks, it is reopened to the new leader, and unanswered messages are resent unchanged
+before any new ones. Their latency includes the interruption.
 """
 
 import asyncio
@@ -21,20 +21,13 @@ ANSWER_TIMEOUT_S: Final = 60.0
 _BROKEN: Final = (aio.AioRpcError, aio.UsageError, asyncio.InvalidStateError, TimeoutError)
 
 Sent = tuple[int, float]
-"""Position of a message, and the moment from which its latency counts."""
+"""A sent message's index and the time from which its latency is measured."""
 
 
 class StreamDriver:
-    """Drives one stream."""
+    """Streams messages to the leader, with at most `window` of them in flight."""
 
     def __init__(self, target: Target, messages: list[bytes], window: int) -> None:
-        """Prepares; nothing is opened yet.
-
-        Args:
-            target: The ledger.
-            messages: Up to 1 MiB of envelopes each.
-            window: Messages under way at once.
-        """
         self.outcome = Outcome()
         self._target = target
         self._leader = Leader(target)
@@ -46,7 +39,7 @@ class StreamDriver:
         self._changed = asyncio.Event()
 
     async def run(self, pacer: Pacer) -> None:
-        """Sends until the pacer ends it; waits for all answers."""
+        """Sends all messages, reconnecting and resending after a failure or redirect."""
         started = False
         while True:
             async with self._target.channel(self._leader.address) as channel:
@@ -65,7 +58,7 @@ class StreamDriver:
         self.outcome.elapsed_s = pacer.elapsed_s
 
     async def _converse(self, call: StreamCall, pacer: Pacer) -> bool:
-        """Sends and reads until all is answered (True) or the stream breaks (False)."""
+        """Exchanges messages on one stream and returns False if it was interrupted."""
         room = asyncio.Semaphore(self._window)
         writer = asyncio.create_task(self._write(call, pacer, room))
         writer.add_done_callback(lambda _: self._changed.set())
@@ -97,7 +90,7 @@ class StreamDriver:
         return True
 
     async def _write(self, call: StreamCall, pacer: Pacer, room: asyncio.Semaphore) -> None:
-        """Writes what is due, the unanswered of an earlier stream first."""
+        """Writes resends, then new messages, whenever the window has room."""
         while True:
             await room.acquire()
             turn = self._again.popleft() if self._again else await pacer.next()

@@ -1,7 +1,7 @@
-"""Sends prepared envelopes by unary Submit calls, a fixed number of them under way at once.
+"""A load driver that sends each pre-signed message in its own unary call.
 
-Each worker takes a turn, sends its message and waits for the answer. A message without an answer is
-sent again, byte for byte, and its latency goes on counting. All share one channel.
+A fixed number of workers share one channel, and each has one call in flight. An unanswered message
+is resent unchanged, and its latency includes the retries.
 """
 
 import asyncio
@@ -19,16 +19,9 @@ ANSWER_TIMEOUT_S: Final = 10.0
 
 
 class UnaryDriver:
-    """Drives single calls."""
+    """Sends messages to the leader from `workers` concurrent tasks."""
 
     def __init__(self, target: Target, messages: list[bytes], workers: int) -> None:
-        """Prepares; nothing is opened yet.
-
-        Args:
-            target: The ledger.
-            messages: What is sent, one after another.
-            workers: Calls under way at once.
-        """
         self.outcome = Outcome()
         self._leader = Leader(target)
         self._target = target
@@ -38,7 +31,7 @@ class UnaryDriver:
         self._submits: dict[str, AsyncSubmit] = {}
 
     async def run(self, pacer: Pacer) -> None:
-        """Sends until the pacer ends it; waits for all answers."""
+        """Sends all messages, retrying each one until a leader responds."""
         try:
             self._submit_at(self._leader.address)
             for channel in self._channels.values():
@@ -73,5 +66,5 @@ class UnaryDriver:
                         break
                     hint = answer.leader
                 outcome.interruptions += 1
-                if self._leader.address == address:  # nobody has noticed it meanwhile
+                if self._leader.address == address:  # no other worker has switched nodes yet
                     await asyncio.sleep(self._leader.failed(hint))

@@ -1,1 +1,1 @@
-"""Load by locust users."""
+"""Runs Locust load tests against a cluster."""

@@ -1,12 +1,14 @@
-"""The command behind `make locust`.
+"""The command line of the Locust load test.
+
+Usage:
 
     python -m tallystick_loadtests.swarm run --seconds 30 --users 64
     python -m tallystick_loadtests.swarm prepare --cluster my-cluster --out my-load
 
-`run` makes a cluster, lets locust load it, and ends with exit code 1 if a request failed or an
-acknowledged envelope is not on disk. `prepare` only writes what locust needs to load a cluster that
-runs already; loadtests/README.md has the distributed run. `up` and `check` are what a locust that
-was started by hand does before and after (local_cluster.py).
+`run`, which `make locust` uses, creates a cluster and runs Locust against it. It exits with 1 if a
+request failed or an acknowledged envelope is not on disk. `prepare` only writes the files that
+Locust needs for a running cluster; see loadtests/README.md for distributed runs. A manually started
+Locust calls `up` and `check` before and after its run (local_cluster.py).
 """
 
 import json
@@ -51,7 +53,7 @@ def run(
     ] = None,
     as_json: Annotated[bool, typer.Option("--json", help="Print one JSON object.")] = False,
 ) -> None:
-    """Load a cluster of its own, headless."""
+    """Run Locust against a new local cluster and check that nothing was lost."""
     screen = Screen(Console(stderr=as_json or not sys.stdout.isatty()))
     numbers = tuple(int(number) for number in steps.split(",") if number)
     settings = SwarmSettings(nodes, users, bulk_users, seconds, user_rate, numbers, step_s, workers)
@@ -72,7 +74,7 @@ def prepare_load(
     cluster: Annotated[Path, typer.Option(help="Directory of a running cluster.")],
     out: Annotated[Path, typer.Option(help="Directory to write; give it to locust.")],
 ) -> None:
-    """Register payers on a running cluster, and write the files that locust needs."""
+    """Create test accounts on a running cluster and write a load directory for Locust."""
     with complaints("locust"):
         prepare(ClusterLayout.open(cluster), out)
     typer.echo(f"{DIRECTORY_VARIABLE}={out}")
@@ -83,7 +85,7 @@ _OwnDirectory = Annotated[Path, typer.Option("--dir", help="The cluster's direct
 
 @app.command("up", hidden=True)
 def up(directory: _OwnDirectory) -> None:
-    """Make and start a cluster, and prepare a load of it."""
+    """Start a cluster and prepare its load directory."""
     with complaints("locust"):
         layout = start_cluster(directory, nodes=DEFAULT_NODES)
         prepare(layout, directory / LOAD)
@@ -92,7 +94,7 @@ def up(directory: _OwnDirectory) -> None:
 
 @app.command("check", hidden=True)
 def check(directory: _OwnDirectory) -> None:
-    """Stop a cluster that `up` made, and look for all that was acknowledged."""
+    """Stop the cluster and check that every acknowledged envelope was stored."""
     with complaints("locust"):
         acknowledged, lost = read_back(ClusterLayout.open(directory), directory / LOAD)
     typer.echo(
@@ -105,7 +107,7 @@ def check(directory: _OwnDirectory) -> None:
 
 
 def _print(report: SwarmReport) -> None:
-    """One line for each kind of request; the last line is a summary."""
+    """Prints the report as text."""
     for name, each in report.by_name.items():
         latency_ms = each.latency_ms
         typer.echo(

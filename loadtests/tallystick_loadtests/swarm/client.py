@@ -1,8 +1,8 @@
-"""A blocking client for greenlets: one channel to each node, shared by all users of a process.
+"""The blocking gRPC client that Locust users share.
 
-It does what a plain program with generated stubs would do: unary Submit, following the hint to the
-leader, sending the same bytes again until its patience ends. Import it only after gevent has
-patched the standard library and gRPC.
+It behaves like a plain program with generated stubs: it calls the unary Submit, follows leader
+hints, and resends the same bytes until it times out. All users in a process share one channel per
+node. Import it only after gevent has patched the standard library and gRPC.
 """
 
 import time
@@ -21,29 +21,24 @@ PATIENCE_S: Final = 10.0
 
 
 class NotAcceptedError(Exception):
-    """The message was refused, or not answered in time."""
+    """A message was rejected, or no leader accepted it in time."""
 
 
 class SwarmClient:
-    """Submits messages for all users of one process."""
+    """Submits messages to the leader, following redirects and retrying failures."""
 
     def __init__(self, target: Target, sleep: Callable[[float], None] = time.sleep) -> None:
-        """Prepares; nothing is opened yet.
-
-        Args:
-            target: The ledger.
-            sleep: Waits between two attempts.
-        """
+        """Creates a client that waits between retries by calling `sleep`."""
         self._leader = Leader(target)
         self._credentials = grpc.ssl_channel_credentials(target.ca_pem)
         self._submits: dict[str, Submit] = {}
         self._sleep = sleep
 
     def submit(self, message: bytes) -> wire.SubmitResponse:
-        """Sends a message until it is ordered.
+        """Submits a message, retrying for up to `PATIENCE_S`, and returns the response.
 
         Raises:
-            NotAcceptedError: It was refused in whole or in part, or `PATIENCE_S` are over.
+            NotAcceptedError: Any part of the message was rejected, or the retries timed out.
         """
         give_up_s = time.perf_counter() + PATIENCE_S
         while True:
@@ -60,7 +55,7 @@ class SwarmClient:
                 reason, hint = code.name, answer.leader
             if time.perf_counter() > give_up_s:
                 raise NotAcceptedError(reason)
-            if self._leader.address == address:  # no other user has noticed it meanwhile
+            if self._leader.address == address:  # no other user has switched nodes yet
                 self._sleep(self._leader.failed(hint))
 
     def _at(self, address: str) -> Submit:
@@ -71,7 +66,7 @@ class SwarmClient:
 
 
 def _accepted(answer: wire.SubmitResponse) -> wire.SubmitResponse:
-    """The answer, if all that it answers was ordered and is OK."""
+    """Returns the response, or raises `NotAcceptedError` if anything was rejected."""
     bad = codes_of(answer) - {Code.OK, Code.DUPLICATE}
     if bad:
         raise NotAcceptedError(", ".join(sorted(code.name for code in bad)))

@@ -1,14 +1,14 @@
-"""The directory with the target of locust processes, and their reports.
+"""The directory through which Locust workers get their setup and report results.
 
 ::
 
     DIR/load.json            endpoints and genesis
     DIR/ca.pem               certificates to trust
-    DIR/population.json      who pays, with their keys
-    DIR/told-PID.json        what one process did: `Told`
+    DIR/population.json      the payers and their keys
+    DIR/told-PID.json        one process's statistics: `Told`
     DIR/acknowledged-PID     SHA-256 of the header of each acknowledged envelope, 32 bytes each
 
-A copy of the first three is all that a locust worker on another machine needs.
+A Locust worker on another machine needs only a copy of the first three.
 """
 
 import json
@@ -22,7 +22,7 @@ from tallystick_ledger.limits import HASH_BYTES
 from tallystick_loadtests.connection import Target
 from tallystick_loadtests.errors import LoadNotPreparedError
 
-# Environment variable that names the directory to locust processes.
+# The environment variable that gives Locust processes the directory's path.
 DIRECTORY_VARIABLE: Final = "TALLYSTICK_LOAD_DIR"
 _LOAD: Final = "load.json"
 _CA: Final = "ca.pem"
@@ -31,14 +31,14 @@ _POPULATION: Final = "population.json"
 
 @dataclass(frozen=True, slots=True)
 class Told:
-    """The report of one locust process.
+    """The statistics that one Locust worker reports.
 
     Attributes:
-        signed: Envelopes that it signed before its users started.
-        signed_late: Envelopes that it had to sign while they ran; those were slowed down by it.
-        cpu_s: User and system time while they ran.
-        wall_s: For how long they ran.
-        transfers: That were answered OK.
+        signed: Number of envelopes signed before the users started.
+        signed_late: Number of envelopes signed during the run, which slowed the users down.
+        cpu_s: User plus system CPU time during the run.
+        wall_s: Duration of the run.
+        transfers: Number of successful transfers.
     """
 
     signed: int
@@ -50,13 +50,7 @@ class Told:
 
 @dataclass(frozen=True, slots=True)
 class LoadDirectory:
-    """A prepared load.
-
-    Attributes:
-        path: Where it is.
-        target: The ledger.
-        population: Who pays.
-    """
+    """A directory with the cluster's connection details, test keys and worker results."""
 
     path: Path
     target: Target
@@ -64,7 +58,7 @@ class LoadDirectory:
 
     @classmethod
     def write(cls, path: Path, target: Target, population: Population) -> Self:
-        """Writes what `open` reads."""
+        """Creates a load directory that only its owner can access."""
         path.mkdir(mode=0o700, parents=True, exist_ok=True)
         content = {"endpoints": list(target.endpoints), "genesis": target.genesis.hex()}
         (path / _LOAD).write_text(json.dumps(content, indent=1) + "\n")
@@ -74,11 +68,7 @@ class LoadDirectory:
 
     @classmethod
     def open(cls, path: Path) -> Self:
-        """Reads a prepared load.
-
-        Raises:
-            LoadNotPreparedError: There is none.
-        """
+        """Opens a load directory, raising `LoadNotPreparedError` if files are missing."""
         try:
             content = json.loads((path / _LOAD).read_text())
             population = Population.read(path / _POPULATION)
@@ -93,10 +83,10 @@ class LoadDirectory:
 
     @classmethod
     def from_environment(cls) -> Self:
-        """Reads the load that the environment names.
+        """Opens the load directory named by `TALLYSTICK_LOAD_DIR`.
 
         Raises:
-            LoadNotPreparedError: It names none.
+            LoadNotPreparedError: The variable is not set, or files are missing.
         """
         path = os.environ.get(DIRECTORY_VARIABLE)
         if not path:
@@ -106,17 +96,17 @@ class LoadDirectory:
         return cls.open(Path(path))
 
     def tell(self, told: Told, acknowledged: list[bytes]) -> None:
-        """Writes the report of this process."""
+        """Writes this process's statistics and acknowledged header digests."""
         (self.path / f"told-{os.getpid()}.json").write_text(json.dumps(asdict(told)))
         (self.path / f"acknowledged-{os.getpid()}").write_bytes(b"".join(acknowledged))
 
     def told(self) -> list[Told]:
-        """The reports of all processes that had users."""
+        """Reads the statistics of all workers."""
         paths = sorted(self.path.glob("told-*.json"))
         return [Told(**json.loads(path.read_text())) for path in paths]
 
     def acknowledged(self) -> list[bytes]:
-        """Header digests of all envelopes that were acknowledged to any process."""
+        """Reads the header digests of the envelopes acknowledged to all workers."""
         digests: list[bytes] = []
         for path in sorted(self.path.glob("acknowledged-*")):
             content = path.read_bytes()

@@ -1,4 +1,4 @@
-"""The figures of a locust run: locust's own statistics, and what our processes add to them."""
+"""Computes the report of a Locust run."""
 
 from collections import Counter
 from dataclasses import dataclass
@@ -7,19 +7,19 @@ from typing import Any
 from tallystick_loadtests.machine import Machine
 from tallystick_loadtests.swarm.directory import Told
 
-# A process that runs users this much of the time has no time left for more of them.
+# The CPU utilization at which a Locust process counts as saturated.
 BOUND_SHARE = 0.9
 
 
 @dataclass(frozen=True, slots=True)
 class Requests:
-    """Requests of one name, as locust counted them.
+    """The counts, rate and latency of one type of Locust request.
 
     Attributes:
-        requests: All of them.
-        failures: Of these, how many failed.
-        per_s: From the first to the last.
-        latency_ms: p50, p99 and max; locust rounds to about two digits.
+        requests: Total number of requests.
+        failures: Number of failed requests.
+        per_s: Mean rate from the start to the last request.
+        latency_ms: p50, p99 and max. Locust rounds to about two significant digits.
     """
 
     requests: int
@@ -30,23 +30,23 @@ class Requests:
 
 @dataclass(frozen=True, slots=True)
 class SwarmReport:
-    """The figures of one locust run.
+    """The results of one Locust run.
 
     Attributes:
-        nodes: Of the cluster.
-        users: At most at once; of them `bulk_users` send bulk.
-        workers: Locust worker processes; 0 for a single process.
-        seconds: Length of the run.
-        transfers_per_s: Answered OK.
-        by_name: `transfer` and `bulk`.
-        signed_late: Envelopes that were signed while users ran; should be 0.
-        locust_busy: Share of the time for which the busiest locust process ran on a core.
-        locust_bound: Whether that is so much that locust itself was the bound.
-        cpu_s: By process; `client` is all locust processes together.
-        acknowledged: Envelopes.
-        lost: Of these, not found on disk in the end.
-        machine: The machine's own figures.
-        git_commit: What was measured.
+        nodes: Number of nodes in the cluster.
+        users: Peak number of concurrent users, including the `bulk_users`.
+        workers: Number of Locust worker processes; 0 for a single process.
+        seconds: Duration of the run.
+        transfers_per_s: Successful transfers per second.
+        by_name: Statistics for `transfer` and `bulk` requests.
+        signed_late: Number of envelopes signed during the run; should be 0.
+        locust_busy: CPU utilization of the busiest Locust process.
+        locust_bound: Whether Locust itself was the bottleneck.
+        cpu_s: CPU time by process. `client` is the sum of all Locust processes.
+        acknowledged: Number of acknowledged envelopes.
+        lost: Number of acknowledged envelopes not found on disk.
+        machine: The machine's baseline speeds.
+        git_commit: The commit that was measured.
     """
 
     nodes: int
@@ -67,12 +67,12 @@ class SwarmReport:
 
     @property
     def failures(self) -> int:
-        """Requests that failed."""
+        """The total number of failed requests."""
         return sum(each.failures for each in self.by_name.values())
 
 
 def requests_of(statistics: list[dict[str, Any]]) -> dict[str, Requests]:
-    """Reads what `locust --json-file` wrote: by name."""
+    """Converts Locust's JSON statistics to results by request name."""
     return {each["name"]: _requests(each) for each in statistics}
 
 
@@ -93,7 +93,7 @@ def _requests(entry: dict[str, Any]) -> Requests:
 
 
 def _quantile(times: Counter[float], share: float) -> float:
-    """The smallest time at or below which this share of all lie."""
+    """Returns a quantile of a histogram of response times, or 0 if it is empty."""
     wanted = share * times.total()
     seen = 0
     for milliseconds in sorted(times):
@@ -104,11 +104,11 @@ def _quantile(times: Counter[float], share: float) -> float:
 
 
 def busiest(told: list[Told]) -> float:
-    """Share of the time for which the busiest process ran on a core."""
+    """Returns the CPU utilization of the busiest worker, as a fraction of one core."""
     return round(max((each.cpu_s / each.wall_s for each in told if each.wall_s), default=0.0), 2)
 
 
 def transfers_per_s(told: list[Told]) -> float:
-    """Transfers that were answered OK, of all processes."""
+    """Returns the combined transfer rate of all workers."""
     wall_s = max((each.wall_s for each in told), default=0.0)
     return round(sum(each.transfers for each in told) / wall_s, 1) if wall_s else 0.0

@@ -1,9 +1,8 @@
-"""A new cluster for a locust without a prepared load.
+"""Starts and stops a temporary cluster for a standalone Locust process.
 
-It is made in a new directory below the current one before the first user starts. After the last one
-has ended, all that was acknowledged is looked for on a node's disk, and the directory is removed.
-All of this happens in processes of its own: locust's are patched by gevent, which asyncio and
-threads of gRPC do not bear.
+The cluster is created under the current directory before the first user starts. Afterwards, all
+acknowledged envelopes are checked on a node's disk and the directory is removed. This runs in
+subprocesses, because gevent's patches in Locust break asyncio and gRPC's threads.
 """
 
 import shutil
@@ -24,22 +23,17 @@ TIMEOUT_S: Final = 180.0
 
 @dataclass(frozen=True, slots=True)
 class OwnCluster:
-    """A cluster that belongs to one locust process; made by `start`.
-
-    Attributes:
-        directory: Where it is.
-        load: What the users need.
-    """
+    """A temporary cluster that is managed through subprocesses."""
 
     directory: Path
     load: LoadDirectory
 
     @classmethod
     def start(cls) -> Self:
-        """Makes a cluster, starts it and registers payers.
+        """Starts and populates a cluster in a new temporary directory.
 
         Raises:
-            SetupFailedError: One of these did not work; says why.
+            SetupFailedError: The cluster could not be created or populated.
         """
         directory = Path(tempfile.mkdtemp(prefix="tallystick-locust-", dir=Path.cwd()))
         code = _command("up", directory)
@@ -49,10 +43,9 @@ class OwnCluster:
         return cls(directory, LoadDirectory.open(directory / LOAD))
 
     def finish(self) -> int:
-        """Reads back, stops the nodes and removes the directory.
+        """Checks for lost envelopes, removes the cluster and returns the check's exit code.
 
-        Returns:
-            1 if an acknowledged envelope is not on disk or that cannot be told, else 0.
+        The code is 1 if an acknowledged envelope is missing or the check could not run.
         """
         try:
             return _command("check", self.directory)
@@ -61,6 +54,6 @@ class OwnCluster:
 
 
 def _command(name: str, directory: Path) -> int:
-    """Runs one of our commands and shows its output."""
+    """Runs a subcommand of the `swarm` module and returns its exit code."""
     command = [sys.executable, "-m", MODULE, name, "--dir", str(directory)]
     return subprocess.run(command, check=False, timeout=TIMEOUT_S).returncode

@@ -1,7 +1,7 @@
-"""Envelopes that are signed before users start, so that no key is touched in the timed part.
+"""Pools of pre-signed envelopes for Locust users.
 
-A pool that runs dry signs more on the spot and counts that: the figures of such a run contain the
-client's own signing, and the run says so.
+Signing in advance keeps it out of the measurement. A pool that runs empty signs more on demand and
+counts them, so that the report can flag the run.
 """
 
 import os
@@ -14,20 +14,21 @@ from typing import Final
 from tallystick_cluster.population import LIFETIME_NS, Population
 from tallystick_loadtests.signing import bulk_messages, single_messages
 
-# Between two of these, other greenlets run: a worker that is silent for seconds is given up.
+# Batch sizes for signing. Other greenlets run between batches, since Locust drops a worker that is
+# silent for seconds.
 SINGLES_PER_SLICE: Final = 100
 SINGLES_WHEN_DRY: Final = 20
-# Dropped that long before they expire; a request may wait for its turn.
+# Envelopes are discarded this long before they expire, since a request may be queued.
 MARGIN_NS: Final = 60_000_000_000
 
 
 @dataclass(slots=True)
 class Pool:
-    """Signed messages of one kind; users take from it.
+    """A queue of pre-signed envelopes that discards those about to expire.
 
     Attributes:
-        make: Signs that many messages.
-        per_slice: How many of them before others get a turn.
+        make: Signs the given number of messages.
+        per_slice: Number of messages to sign before yielding to other greenlets.
     """
 
     make: Callable[[int], list[bytes]]
@@ -37,19 +38,14 @@ class Pool:
     _messages: deque[tuple[int, bytes]] = field(default_factory=deque)
 
     def fill(self, count: int, give_way: Callable[[], None]) -> None:
-        """Signs messages until there are `count`.
-
-        Args:
-            count: How many the pool shall hold.
-            give_way: Called in between, to let others run.
-        """
+        """Signs envelopes until there are `count`, calling `give_way` between batches."""
         self._drop_old()
         while len(self._messages) < count:
             self._add(min(self.per_slice, count - len(self._messages)))
             give_way()
 
     def take(self) -> bytes:
-        """Returns a message, each only once."""
+        """Returns the oldest envelope, signing more first if the pool is empty."""
         self._drop_old()
         if not self._messages:
             self.signed_late += self._add(min(self.per_slice, SINGLES_WHEN_DRY))
@@ -69,12 +65,12 @@ class Pool:
 
 
 def single_pool(population: Population) -> Pool:
-    """Envelopes of one transfer."""
+    """Creates a pool of single-transfer envelopes."""
     return Pool(lambda count: single_messages(_seed(), population, count), SINGLES_PER_SLICE)
 
 
 def bulk_pool(population: Population) -> Pool:
-    """Envelopes of 8,190 transfers."""
+    """Creates a pool of envelopes with 8,190 transfers each."""
     return Pool(
         lambda count: [each for _ in range(count) for each in bulk_messages(_seed(), population)],
         1,

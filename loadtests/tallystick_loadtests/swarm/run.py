@@ -1,8 +1,7 @@
-"""A locust run against a cluster of its own: start, prepare, load, stop, read back.
+"""Runs Locust against a new cluster and collects its results.
 
-Locust runs in processes of its own, as anybody would start it: one, or a master and workers. Its
-exit code is ours, so that a failed request fails the run; so does an acknowledged envelope that is
-not on disk in the end.
+Locust runs in separate processes: either one, or a master and workers. A failed request fails the
+run through Locust's exit code, and so does an acknowledged envelope that is missing from disk.
 """
 
 import json
@@ -39,12 +38,12 @@ from tallystick_loadtests.swarm.local_cluster import LOAD
 from tallystick_loadtests.usage import Usage, growth
 
 LOCUSTFILE: Final = Path(__file__).parents[2] / "locustfile.py"
-# Transfers signed in advance for each second: above what locust on one core has ever sent.
+# Transfers to sign in advance per second of the run, above Locust's best rate on one core.
 SINGLES_PER_S: Final = 5_000
-# For a user that loses its first seconds.
+# Extra seconds of envelopes to sign, in case a user loses its first seconds.
 SPARE_S: Final = 5.0
 STOP_TIMEOUT_S: Final = 15
-# Beyond the run itself: signing, starting, stopping.
+# Extra time allowed for signing, startup and shutdown.
 PATIENCE_S: Final = 240.0
 HOST: Final = "127.0.0.1"
 STATISTICS: Final = "statistics"
@@ -52,17 +51,17 @@ STATISTICS: Final = "statistics"
 
 @dataclass(frozen=True, slots=True)
 class SwarmSettings:
-    """Settings of a locust run.
+    """The parameters of one Locust run.
 
     Attributes:
-        nodes: Of the cluster.
-        users: At once.
-        bulk_users: Of these, how many send bulk.
-        seconds: Length of the run; not looked at with `steps`.
-        user_rate: Transfers a second of each user; 0 for as many as are answered.
-        steps: Numbers of users, one step after another; empty for none.
-        step_s: Length of a step.
-        workers: Worker processes; 0 for a single process.
+        nodes: Number of nodes in the cluster.
+        users: Number of concurrent users.
+        bulk_users: Number of those users that send bulk envelopes.
+        seconds: Duration of the run. Ignored with `steps`.
+        user_rate: Transfers per second per user; 0 for no limit.
+        steps: Number of users in each step; empty for a constant load.
+        step_s: Duration of each step.
+        workers: Number of worker processes; 0 for a single process.
     """
 
     nodes: int = 3
@@ -76,11 +75,11 @@ class SwarmSettings:
 
     @property
     def length_s(self) -> float:
-        """How long users run."""
+        """The duration of the run in seconds, including all steps."""
         return self.step_s * len(self.steps) if self.steps else self.seconds
 
     def arguments(self) -> list[str]:
-        """Locust's, for the process that decides."""
+        """Returns the command-line arguments for the Locust master or single process."""
         share = max(1, self.workers)
         singles = SINGLES_PER_S * self.length_s
         if self.user_rate:
@@ -104,10 +103,10 @@ class SwarmSettings:
 
 
 def prepare(layout: ClusterLayout, directory: Path) -> LoadDirectory:
-    """Registers payers on a running cluster, and writes the files that locust processes need.
+    """Populates a running cluster and writes its load directory.
 
     Raises:
-        SetupFailedError: Accounts and money were refused.
+        SetupFailedError: The accounts could not be created and funded.
     """
     shape = SHAPES[Profile.UNARY]
     plan = populate(layout, parties=shape.parties, accounts_each=shape.accounts_each)
@@ -115,17 +114,12 @@ def prepare(layout: ClusterLayout, directory: Path) -> LoadDirectory:
 
 
 def read_back(layout: ClusterLayout, load: Path) -> tuple[int, int]:
-    """Stops a cluster once all nodes have caught up, and looks for what was acknowledged.
+    """Stops the cluster and returns the numbers of acknowledged and lost envelopes.
 
-    Args:
-        layout: A running cluster that nobody submits to any more.
-        load: The directory that locust processes left their acknowledgements in.
-
-    Returns:
-        How many envelopes were acknowledged, and how many of them are not on disk.
+    Nothing may be submitted to the cluster any more. `load` is the load directory.
 
     Raises:
-        NotCaughtUpError: A node stays silent or behind.
+        NotCaughtUpError: A node stays unreachable or behind.
     """
     try:
         wait_for_all(layout)
@@ -138,19 +132,13 @@ def read_back(layout: ClusterLayout, load: Path) -> tuple[int, int]:
 
 
 def run_swarm(settings: SwarmSettings, directory: Path, screen: Screen) -> tuple[SwarmReport, int]:
-    """Makes a run.
+    """Runs Locust against a new cluster and returns the report and Locust's exit code.
 
-    Args:
-        settings: Of the locust run.
-        directory: Where cluster and load are made; it stays.
-        screen: Shows the progress.
-
-    Returns:
-        The figures, and locust's exit code: 1 if a request failed.
+    The exit code is 1 if a request failed.
 
     Raises:
-        BenchError: The run could not be made, or nobody was served.
-        ClusterError: The cluster could not be made or started.
+        BenchError: The run failed, or no request succeeded.
+        ClusterError: The cluster could not be created or started.
     """
     with Session.open(directory, settings.nodes, Profile.UNARY, screen) as session:
         machine = session.machine()
@@ -191,7 +179,7 @@ def run_swarm(settings: SwarmSettings, directory: Path, screen: Screen) -> tuple
 
 
 def _locust(settings: SwarmSettings, load: Path) -> int:
-    """Runs locust; returns its exit code."""
+    """Runs Locust and its workers, and returns Locust's exit code."""
     environment = os.environ | {DIRECTORY_VARIABLE: str(load), "GRPC_VERBOSITY": "ERROR"}
     command = [sys.executable, "-m", "locust", "-f", str(LOCUSTFILE)]
     deciding = [
@@ -217,14 +205,14 @@ def _locust(settings: SwarmSettings, load: Path) -> int:
 def _process(
     command: list[str], environment: dict[str, str], log: Path
 ) -> Iterator[subprocess.Popen[bytes]]:
-    """A process whose output goes to a file, and which does not outlive the block for long."""
+    """Runs a process that logs to `log`, and ensures that it exits after the block."""
     with log.open("ab") as output:
         process = subprocess.Popen(
             command, env=environment, stdin=subprocess.DEVNULL, stdout=output, stderr=output
         )
     try:
         yield process
-        # A worker that its master has given up would wait for it for a minute.
+        # A worker that its master has dropped would otherwise wait for a minute.
         for end in (process.terminate, process.kill):
             try:
                 process.wait(STOP_TIMEOUT_S)

@@ -1,1 +1,1 @@
-"""Node administration: join, key backup and rotation, recovery, repair and audit."""
+"""Administrative tasks: audit, joining, key rotation, recovery and log repair."""

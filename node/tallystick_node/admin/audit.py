@@ -1,18 +1,17 @@
-"""An audit: a whole ledger checked from its bytes, by somebody who trusts none of its nodes.
+"""Offline audit that replays the log from the genesis and verifies every block.
 
-Theory of operation. What goes in is the genesis and the blocks in their order; nothing that a node
-derived from them is looked at. Each block is checked as a follower checks it (layout, sequence
-numbers, times, every signature, every root) and then applied by the kernel, which gives results,
-effects, state and log tree anew. On the way the tree is compared with what nodes have signed for
-other people: checkpoints and receipts. So whoever keeps one of these can find out, at any time,
-whether the log that he is shown is the one that he was promised.
+The audit trusts no node. Its only inputs are the genesis and the blocks; it ignores everything that
+a node derived from them. Each block is validated as a follower would validate it (layout, sequence
+numbers, timestamps, signatures and Merkle roots) and applied by the kernel, which recomputes the
+results, effects, state and log tree. Along the way, the tree is compared with checkpoints and
+receipts that nodes have signed. The holder of either can therefore verify at any time that the log
+is consistent with it.
 
-On request the executable specification applies the same blocks beside the kernel. It was written
-apart from it and is slow, some thousand records a second; both have to agree on every leaf.
+Optionally, the executable specification applies the same blocks, and must agree with the kernel on
+every leaf. It is an independent implementation and is slow: a few thousand records per second.
 
-What blocks cite is looked up among those that were applied before (`_Past`), from this audit's own
-results. They are kept in a temporary file, so memory does not grow with the log but for 24 bytes a
-block.
+Cited records are resolved from the audit's own results (`_Past`). These are stored in a temporary
+file, so memory grows by only 24 bytes per block.
 """
 
 import os
@@ -41,16 +40,16 @@ from tallystick_node.directory_sync import private
 from tallystick_node.errors import NodeError
 from tallystick_node.storage import Store
 
-_BODY_BYTES: Final = slice(32, 36)  # of a block's header
-_RULES_BYTES: Final = slice(6, 8)  # likewise
+_BODY_BYTES: Final = slice(32, 36)  # in the block header
+_RULES_BYTES: Final = slice(6, 8)  # in the block header
 _SEED_BYTES: Final = 32
 
 
 class AuditError(NodeError):
-    """The ledger is not what it has to be.
+    """The audit found an invalid block or a mismatch with a signed checkpoint.
 
     Attributes:
-        block: Number of the block that is wrong, from 1; 0 where it is no single one.
+        block: The 1-based number of the invalid block, or 0 if no single block is at fault.
     """
 
     def __init__(self, block: int, why: str) -> None:
@@ -59,32 +58,32 @@ class AuditError(NodeError):
 
 
 class Blocks(Protocol):
-    """Where the blocks come from."""
+    """A source of log blocks that supports iteration and lookup by number."""
 
     def __iter__(self) -> Iterator[bytes]:
-        """Yields each block, in the order of the log."""
+        """Yields the blocks in log order."""
 
     def block(self, number: int) -> bytes:
-        """A block that was read before, by its number from 1."""
+        """Returns a previously yielded block by its 1-based number."""
 
 
 @dataclass(slots=True)
 class Audited:
-    """What an audit has seen, all of it right.
+    """Totals and final hashes of a successful audit.
 
     Attributes:
-        blocks: How many.
-        envelopes: Likewise.
-        records: CONTs counted.
-        signatures: Those of envelopes and of possessions, and of vouchers.
+        blocks: Number of blocks.
+        envelopes: Number of envelopes.
+        records: Number of records, including CONT records.
+        signatures: Number of envelope, proof-of-possession and voucher signatures.
         first_ns: Timestamp of the first record.
         last_ns: Timestamp of the last block.
-        tree_size: Envelopes in the log tree.
-        tree_root: 32 bytes.
-        state_digest: 32 bytes.
-        compared: Sizes of signed trees that the log has had, with the signed root.
-        operators: Keys of the genesis' operators that are not revoked.
-        operator_quorum: How many operators decide at the end.
+        tree_size: Number of envelopes in the log tree.
+        tree_root: The log tree's root hash (32 bytes).
+        state_digest: The hash of the final state (32 bytes).
+        compared: The tree sizes at which the log matched a signed root.
+        operators: The genesis operator keys that have not been revoked.
+        operator_quorum: The operator quorum at the end of the log.
     """
 
     blocks: int = 0
@@ -112,20 +111,20 @@ def audit(
     on_block: Callable[[int], None] = lambda _: None,
     on_applied: Callable[[bytes, Applied], None] = lambda _, __: None,
 ) -> Audited:
-    """Checks a ledger from its first block to its last.
+    """Replays a log from the genesis, verifying every block and signature.
 
     Args:
-        genesis: What it began with, from a source that is trusted.
-        blocks: Its log.
-        signed: Roots of the log tree that nodes have signed, 32 bytes each, by size.
-        by_specification: Have the specification apply every block, too.
-        threads: How many verify signatures.
-        random_bytes: For the batches of signatures; nobody else may foretell them.
-        on_block: Called with the number of each block that was right.
-        on_applied: Called with each block that was right, and with what became of it.
+        genesis: The ledger's genesis, from a trusted source.
+        blocks: The log to audit.
+        signed: Log tree roots (32 bytes) that nodes have signed, keyed by tree size.
+        by_specification: Whether to cross-check every block with the executable specification.
+        threads: Number of threads that verify signatures.
+        random_bytes: Randomness for batch signature verification. Must be unpredictable.
+        on_block: Called with the number of each valid block.
+        on_applied: Called with each valid block and its results.
 
     Raises:
-        AuditError: Something is wrong; nothing behind it was looked at.
+        AuditError: A check failed. The audit stops at the first failure.
     """
     kernel, found = Kernel(genesis.encode()), Audited()
     second = _Specification(genesis) if by_specification else None
@@ -187,7 +186,7 @@ def _compare(number: int, size: int, signed: Mapping[int, bytes], root: bytes) -
 
 
 def _finish(kernel: Kernel, found: Audited, signed: Mapping[int, bytes]) -> None:
-    """Looks at the whole, once the last block was applied."""
+    """Checks the invariants and remaining checkpoints, and records the final hashes."""
     broken = kernel.verify_invariants()
     if broken:
         raise AuditError(0, f"the state contradicts itself: {'; '.join(broken[:3])}")
@@ -206,30 +205,26 @@ def _is_active(kernel: Kernel, key: PublicKey) -> bool:
 
 
 class _Specification:
-    """The second implementation of the rules."""
+    """Cross-checks the Rust kernel against the executable specification."""
 
     def __init__(self, genesis: Genesis) -> None:
         self._state = State.from_genesis(genesis)
         self._postings = Postings()
 
     def compare(self, number: int, block: bytes, applied: Applied) -> None:
-        """Applies a block that the kernel has applied.
-
-        Raises:
-            AuditError: The two differ.
-        """
+        """Applies a block and raises AuditError if the results differ from the kernel's."""
         own = apply_block(self._state, block, self._postings.of(block))
         if b"".join(own.leaf_hashes) != applied.leaf_hashes:
             raise AuditError(number, "kernel and specification have different results for it")
         self._postings.add(block, own.results, own.effects, own.effect_counts)
 
     def digest(self) -> bytes:
-        """The state's."""
+        """Returns the state digest computed by the specification."""
         return digest(self._state)
 
 
 class _Past:
-    """The blocks that were applied, as `citations_of` asks for them."""
+    """The blocks audited so far and their results, for resolving cited records."""
 
     def __init__(self, blocks: Blocks, rows: IO[bytes]) -> None:
         self._blocks = blocks
@@ -238,7 +233,7 @@ class _Past:
         self._rows = rows
 
     def add(self, applied: Applied) -> None:
-        """Keeps what became of the next block."""
+        """Stores the results of the next block."""
         row = encode_applied(applied)
         self._rows.seek(self._row_ends[-1])
         self._rows.write(row)
@@ -246,36 +241,30 @@ class _Past:
         self._first_sequences.append(applied.first_sequence)
 
     def index_of_sequence(self, sequence: int) -> int | None:
-        """Number of the last block that begins at or before it."""
+        """Returns the number of the block that contains the record `sequence`."""
         return bisect_right(self._first_sequences, sequence) or None
 
     def payload(self, index: int) -> bytes:
-        """That block."""
         return self._blocks.block(index)
 
     def applied_rows(self, index: int) -> bytes:
-        """What `encode_applied` made of it."""
+        """Returns the encoded results of the block numbered `index`."""
         start, end = self._row_ends[index - 1], self._row_ends[index]
         self._rows.seek(start)
         return self._rows.read(end - start)
 
 
 class NodeBlocks:
-    """The blocks in a stopped node's store."""
+    """Reads blocks from a stopped node's store."""
 
     def __init__(self, store: Store, last_index: int | None = None) -> None:
-        """Reads nothing yet.
-
-        Args:
-            store: The node's.
-            last_index: Where to end; None for what is known to be committed.
-        """
+        """Reads up to log index `last_index`, which defaults to the commit index."""
         self._store = store
         self._last_index = store.commit_index if last_index is None else last_index
-        self._indexes = array("Q")  # Raft's own entries have no block
+        self._indexes = array("Q")  # Raft's internal entries contain no block
 
     def __iter__(self) -> Iterator[bytes]:
-        """Yields each block."""
+        """Yields the blocks in log order, skipping empty Raft entries."""
         self._indexes = array("Q")
         for index, payload in self._store.payloads(1, self._last_index + 1):
             if payload:
@@ -283,7 +272,7 @@ class NodeBlocks:
                 yield payload
 
     def block(self, number: int) -> bytes:
-        """A block that was read before, by its number from 1."""
+        """Returns a previously yielded block by its 1-based number."""
         payload = self._store.payload(self._indexes[number - 1])
         if payload is None:
             raise AuditError(number, "it has gone from the log since it was read")
@@ -291,36 +280,32 @@ class NodeBlocks:
 
 
 class Seekable(Protocol):
-    """What `FileBlocks` needs of a file."""
+    """A binary file that supports `seek` and `read`."""
 
     def seek(self, at: int, /) -> int:
-        """Goes to a place, counted from the beginning."""
+        """Moves to the absolute byte offset `at`."""
 
     def read(self, size: int, /) -> bytes:
-        """Reads so many bytes; fewer only at the end."""
+        """Reads `size` bytes, or fewer at the end of the file."""
 
 
 class FileBlocks:
-    """A log file: all blocks, back to back (format.md section 8)."""
+    """Reads a log file of concatenated blocks (format.md section 8)."""
 
     def __init__(self, file: Seekable) -> None:
-        """Reads nothing yet.
-
-        Args:
-            file: Open for reading; may be longer than memory.
-        """
+        """Wraps a file that is open for reading. The file may be larger than memory."""
         self._file = file
         self._starts = array("Q", [0])
 
     def __iter__(self) -> Iterator[bytes]:
-        """Yields each block."""
+        """Yields the blocks in log order."""
         self._starts = array("Q", [0])
         while block := self._read(len(self._starts), self._starts[-1]):
             self._starts.append(self._starts[-1] + len(block))
             yield block
 
     def block(self, number: int) -> bytes:
-        """A block that was read before, by its number from 1."""
+        """Returns a previously yielded block by its 1-based number."""
         return self._read(number, self._starts[number - 1])
 
     def _read(self, number: int, start: int) -> bytes:
@@ -336,14 +321,14 @@ class FileBlocks:
 
 
 def write_log(blocks: Iterable[bytes], path: Path) -> int:
-    """Writes a log file; returns how many blocks it has.
+    """Writes blocks to a new file and returns the number of blocks written.
 
     Raises:
-        FileExistsError: There is a file already.
-        OSError: It cannot be written.
+        FileExistsError: `path` already exists.
+        OSError: The file cannot be written.
     """
     count = 0
-    # It has the whole ledger in clear text. `Path.open` takes no opener.
+    # Private, as it holds the whole ledger in plaintext. `Path.open` accepts no opener.
     with open(path, "xb", opener=private) as file:
         for block in blocks:
             file.write(block)

@@ -1,20 +1,19 @@
-"""The file by which a node on another machine joins a running ledger.
+"""The join file, which carries the data needed to add a node to a ledger.
 
-Theory of operation
--------------------
-One file goes from an operator to whoever runs the new node (the provider), back, and back again:
+The file travels from an operator to the provider that runs the new node, back, and out again:
 
-| step | who | the file then has besides |
+| command | run by | adds to the file |
 |---|---|---|
-| `tallystick node invite` | operator | the ledger, where its nodes are, and the newcomer's number |
-| `tallystick node join` | provider | the order that invites this node, and its own certificate |
-| `tallystick node admit` | operator | the same certificate, signed by the ledger's authority |
+| `tallystick node invite` | operator | the genesis, the nodes' addresses and the new Raft id |
+| `tallystick node join` | provider | the proposal to invite the node, a self-signed certificate |
+| `tallystick node admit` | operator | the same certificate, signed by the ledger's CA |
 | the first start (`complete`) | provider | |
 
-Keys are made by the second step and never leave the node. The order has the public ones, and proofs
-that the node holds the others. Operators sign exactly these bytes. First they compare their
-fingerprint with what the provider tells them. So nothing in the file is secret, and whoever finds
-or changes it can at most keep the node from joining: the ledger takes a node for the order alone.
+The second step generates the keys, and the private keys never leave the node. The proposal contains
+the public keys and proofs of possession. Operators confirm its fingerprint with the provider and
+then sign exactly those bytes. The file therefore holds no secrets, and the ledger admits a node on
+the signed proposal alone. An attacker who reads or modifies the file can at most prevent the node
+from joining.
 """
 
 import base64
@@ -48,9 +47,9 @@ from tallystick_node.peers.identity import (
 
 FORMAT: Final = "tallystick/joining/v1"
 JOINING_FILE: Final = "joining.json"
-# Nodes and authorities change: later, the addresses in an invitation may lead nowhere.
+# Invitations expire because the nodes' addresses and the CAs change over time.
 VALID_NS: Final = 30 * 24 * 3600 * 1_000_000_000
-# Of a fingerprint. Whoever swaps the file can try keys until theirs has the same first digits.
+# Fingerprint lengths. An attacker who swaps the file could brute-force a short prefix.
 FINGERPRINT_DIGITS: Final = 40
 FEWEST_DIGITS: Final = 16
 
@@ -64,16 +63,16 @@ _log = structlog.get_logger(__name__)
 
 @dataclass(frozen=True, slots=True)
 class JoinFile:
-    """What the file says.
+    """The contents of a join file.
 
     Attributes:
-        genesis: Of the ledger.
-        raft_id: The newcomer's.
-        until_ns: When the invitation ends.
-        nodes: The state's table of nodes, with all addresses.
-        authorities: Certificates of the ledger's TLS authority, PEM.
-        order: The NODE record that invites the newcomer, as operators sign it; empty before `join`.
-        certificate: Of the newcomer, PEM; signed by itself before `admit`.
+        genesis: The ledger's genesis.
+        raft_id: The Raft id of the joining node.
+        until_ns: When the invitation expires.
+        nodes: The ledger's node table, with all addresses.
+        authorities: The ledger's CA certificates, in PEM format.
+        order: The proposed NODE record that operators sign. Empty before `join`.
+        certificate: The joining node's PEM certificate. Self-signed before `admit`.
     """
 
     genesis: Genesis
@@ -86,7 +85,7 @@ class JoinFile:
 
     @property
     def text(self) -> str:
-        """As a file."""
+        """The join file serialized as JSON, with a checksum."""
         content: dict[str, object] = {
             "format": FORMAT,
             "ledger": self.genesis.ledger_id.hex(),
@@ -102,11 +101,7 @@ class JoinFile:
 
     @classmethod
     def parse(cls, text: str) -> Self:
-        """Reads a file.
-
-        Raises:
-            JoiningError: It is something else, or damaged.
-        """
+        """Parses a join file, raising JoiningError if it is malformed or corrupt."""
         try:
             content = parse_json(text)
             is_one = content.pop("format") == FORMAT
@@ -130,16 +125,16 @@ class JoinFile:
         return found
 
     def require_time(self, now_ns: int) -> None:
-        """Raises JoiningError if the invitation has ended."""
+        """Raises JoiningError if the join file has expired."""
         if now_ns > self.until_ns:
             raise JoiningError("the invitation has ended: ask an operator for a new one")
 
     @property
     def record(self) -> Node:
-        """The order: it invites the node of the file, or gives it other keys.
+        """The proposed NODE record, which invites the node or changes its keys.
 
         Raises:
-            JoiningError: It does something else. Nobody should sign that unseen.
+            JoiningError: The record does anything else, so operators must not sign it unreviewed.
         """
         try:
             found = decode(self.order)
@@ -153,7 +148,7 @@ class JoinFile:
 
     @property
     def details(self) -> NodeDetails:
-        """What the order says of the node; raises what `record` does."""
+        """The joining node's keys and addresses. Raises the same errors as `record`."""
         details = self.record.details
         if details is None:
             raise JoiningError("the order in it says nothing of the node")
@@ -161,17 +156,17 @@ class JoinFile:
 
     @property
     def is_new(self) -> bool:
-        """Whether the node joins, and does not only get other keys."""
+        """Whether the file invites a new node rather than changing an existing one."""
         return self.record.operation is NodeOperation.INVITE
 
     @property
     def fingerprint(self) -> str:
-        """Names the order, as `tallystick proposal list` does."""
+        """The proposal's fingerprint, as shown by `tallystick proposal list`."""
         return hashlib.sha256(self.order).hexdigest()[:FINGERPRINT_DIGITS]
 
     @property
     def nodes_with_newcomer(self) -> bytes:
-        """The table of nodes as it is once the order has taken effect."""
+        """The node table, with an INVITED row for the joining node if it has no row yet."""
         details = self.details
         if self.raft_id in Membership.from_rows(self.genesis, self.nodes).known:
             return self.nodes
@@ -180,11 +175,11 @@ class JoinFile:
 
 
 def complete(directory: Path) -> None:
-    """Makes a node of a directory with which a provider has joined; does nothing to all others.
+    """Installs the certificate and node table from a join file, if one is present.
 
     Raises:
-        JoiningError: No operator has admitted the node yet, or the file is that of another one.
-        OSError: Something cannot be written.
+        JoiningError: No operator has admitted the node yet, or the file is for a different node.
+        OSError: A file cannot be written.
     """
     path = directory / JOINING_FILE
     if not path.exists():
@@ -206,7 +201,7 @@ def complete(directory: Path) -> None:
     path.unlink()
     try:
         keep(directory)
-    except OSError as error:  # a service may write only into its own directory
+    except OSError as error:  # a system service may be restricted to its own directory
         _log.warning("the copy of the node's keys lacks its certificate", why=str(error))
 
 

@@ -1,16 +1,16 @@
-"""The few files of a node to keep elsewhere, so that it can come back when its disk is lost.
+"""Key backup: the files that a node needs to recover from the loss of its disk.
 
-| in the copy | |
+| file | contents |
 |---|---|
-| node.toml, genesis.bin | where all nodes are, and which ledger this is |
-| nodes.bin | its nodes when this one was invited, if it joined later |
-| identity/ | the keys that the genesis names, and the certificate |
+| node.toml, genesis.bin | the nodes' addresses and the ledger's identity |
+| nodes.bin | the node table at the time of the invitation, if the node joined later |
+| identity/ | the keys listed in the genesis, and the certificate |
 
-INCARNATION is not among them. The other nodes know it, and talk to nobody who does not. So a thief
-of the copy can sign as the node, but neither votes nor gets the log in its place.
+INCARNATION is deliberately excluded. Peers reject a node that does not present it, so a thief of
+the backup can sign as the node but cannot vote or receive the log.
 
-The copy lies beside the node's directory, in `keep/`, and only its owner can read it. People have
-to take it to another disk.
+The backup is written to `keep/`, next to the node's directory, and is readable only by its owner.
+Operators must move it to another disk.
 """
 
 from pathlib import Path
@@ -48,16 +48,16 @@ KEPT_FILES: Final = (
 
 
 def keep_of(directory: Path) -> Path:
-    """Where the copy of a node's files lies."""
+    """Returns the key backup directory for the node directory `directory`."""
     directory = directory.resolve()
     return directory.parent / KEEP_DIRECTORY / directory.name
 
 
 def keep(directory: Path) -> Path:
-    """Copies what a node has of these files; returns where to.
+    """Backs up a node's keys and configuration and returns the backup's path.
 
     Raises:
-        OSError: They cannot be written.
+        OSError: The backup cannot be written.
     """
     copy = keep_of(directory)
     _copy(directory, copy, replace=True)
@@ -65,7 +65,7 @@ def keep(directory: Path) -> Path:
 
 
 def advice(copy: Path) -> str:
-    """What people should do with it."""
+    """Returns the message that advises an operator to store the key backup safely."""
     return (
         f"{copy} has a copy of the keys. Take it to another disk, and keep it secret: with it, a "
         "node can come back when its own disk is lost."
@@ -73,19 +73,19 @@ def advice(copy: Path) -> str:
 
 
 def put_back(copy: Path, directory: Path) -> None:
-    """Copies what a node's directory lacks of these files.
+    """Restores missing files from a key backup without overwriting existing files.
 
     Raises:
-        OSError: They cannot be read or written.
+        OSError: A file cannot be read or written.
     """
     _copy(copy, directory, replace=False)
 
 
 def replace_kept(source: Path, directory: Path) -> None:
-    """Gives a node's directory those of the files that another one has.
+    """Overwrites the node's keys and configuration with the files in `source`.
 
     Raises:
-        OSError: They cannot be read or written.
+        OSError: A file cannot be read or written.
     """
     _copy(source, directory, replace=True)
 

@@ -1,20 +1,18 @@
-"""New keys for a node that runs, because the old ones were stolen or are too old.
+"""Key rotation: switches a node to the new keys staged in its `next` directory.
 
-Theory of operation
--------------------
-`tallystick node rekey` makes keys in the node's directory `next/`, with a file for the operators
-(join.py). They sign the order that gives the node these keys, and a certificate. The node looks
-each second whether the file is back. It takes the keys into use
+`tallystick node rekey` generates keys in `next/`, along with a join file for the operators
+(join.py). The operators sign the proposal that assigns the keys, and a certificate. The node checks
+every second whether the file has been returned, and switches keys in either of two cases:
 
-1. when the ledger has given them to it, and a majority of the nodes before has signed that. Until
-   then the others talk to it by its open links, for `OLD_KEYS_S`. It does not wait for the
-   signatures once one of them refuses it, and gives its own later (previous_keys.py);
-2. or when most of the others do not know its old certificate any more: then the ledger has given it
-   the keys while it was away.
+1. The ledger has assigned the new keys, and a majority of the previous membership has signed the
+   change. Until then, peers keep using existing connections for `OLD_KEYS_S`. If a peer rejects the
+   node, it stops waiting for the signatures and adds its own later (previous_keys.py).
+2. A majority of its peers no longer recognize its old certificate, which means that the ledger
+   assigned the new keys while the node was unreachable.
 
-It stops in good order, replaces its files (`adopt`) and starts again. A crash meanwhile leaves the
-old keys or the new ones, never a mixture: `next/TAKEN` says that all is there, and `settle` goes on
-from that at each start.
+The node then shuts down gracefully, replaces its files (`adopt`) and restarts. A crash leaves
+either the old keys or the new ones, never a mix: `next/TAKEN` is the commit marker, and `settle`
+resumes from it at every start.
 """
 
 import shutil
@@ -50,14 +48,14 @@ _log = structlog.get_logger(__name__)
 
 @dataclass(frozen=True, slots=True)
 class Known:
-    """What a running node knows of itself.
+    """A running node's view of the membership, used to decide when to switch keys.
 
     Attributes:
-        raft_id: Its id.
-        membership: Who the nodes are now.
-        is_proved: Whether all changes of the nodes are proved.
-        is_unknown: Whether most of the others do not know its certificate.
-        is_refused: Whether one of them does not.
+        raft_id: The node's Raft id.
+        membership: The current membership.
+        is_proved: Whether every membership change has a signed proof.
+        is_unknown: Whether a majority of peers do not recognize the node's certificate.
+        is_refused: Whether at least one peer does not recognize the certificate.
     """
 
     raft_id: int
@@ -68,7 +66,7 @@ class Known:
 
 
 def new_table(directory: Path, known: Known) -> bytes:
-    """Returns the table of nodes to adopt new keys with; nothing while it is not time for that."""
+    """Returns the node table to adopt with the staged keys, or b"" if not yet due."""
     path = directory / NEXT_DIRECTORY / JOINING_FILE
     if not path.exists():
         return b""
@@ -87,14 +85,10 @@ def new_table(directory: Path, known: Known) -> bytes:
 
 
 def adopt(directory: Path, table: bytes) -> None:
-    """Gives a node that has stopped its next keys.
-
-    Args:
-        directory: The node's.
-        table: Of `new_table`.
+    """Switches a stopped node to its staged keys and the table from `new_table`.
 
     Raises:
-        OSError: Something cannot be written.
+        OSError: A file cannot be written.
     """
     taken = directory / NEXT_DIRECTORY
     joining = JoinFile.parse((taken / JOINING_FILE).read_text(encoding="utf-8"))
@@ -106,28 +100,31 @@ def adopt(directory: Path, table: bytes) -> None:
 
 
 def settle(directory: Path) -> None:
-    """Ends what `adopt` has begun, if it did.
+    """Completes a committed key switch, including one interrupted by a crash.
 
     Raises:
-        OSError: Something cannot be written.
+        OSError: A file cannot be written.
     """
     taken = directory / NEXT_DIRECTORY
     if not (taken / _TAKEN_FILE).exists():
         return
     replace_kept(taken, directory)
-    (taken / _TAKEN_FILE).unlink()  # first: what is half removed must not be taken again
+    (taken / _TAKEN_FILE).unlink()  # first, so a partly deleted directory is never adopted
     sync_directory(taken)
     shutil.rmtree(taken)
     _log.warning("the node has new keys")
     try:
         keep(directory)
-    except OSError as error:  # a service may write only into its own directory
+    except OSError as error:  # a system service may be restricted to its own directory
         _log.warning("the copy of the node's keys is that of its old ones", why=str(error))
 
 
 @lru_cache(maxsize=4)
 def _granted(content: bytes, directory: Path, authorities: bytes) -> NodeKeys | None:
-    """The keys of the file, if it is back from an operator; warns once of one that is no good."""
+    """Returns the staged keys once an operator has certified them, otherwise None.
+
+    The result is cached, so an invalid join file is logged only once.
+    """
     own = transport_identity((directory / IDENTITY_DIRECTORY / CERTIFICATE_FILE).read_bytes())
     try:
         joining = JoinFile.parse(content.decode(errors="replace"))

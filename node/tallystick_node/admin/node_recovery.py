@@ -1,24 +1,23 @@
-"""Brings a node back that has lost its directory, under its own id.
+"""Node recovery: rejoins a node under the same Raft id after it lost its directory.
 
-Theory of operation
--------------------
-Its keys were kept elsewhere (key_backup.py). Its log, its vote and all else that it promised are
-gone.
+The keys survive in the key backup (key_backup.py). The log, the vote and all other persistent Raft
+state are lost.
 
-1. `begin` puts the keys into the new directory, and draws a new incarnation.
-2. `find_nodes` learns who the others are by now; `draw_up` asks every one of them how things stand,
-   and writes what operators have to sign.
-3. `announce` brings the signed word to every other node. From then on they hear the new incarnation
-   and no longer the old one (peers/node_recovery.py).
-4. `finish` makes the store, in the latest term that any of them has reached.
+1. `begin` restores the keys into a new directory and generates a new incarnation.
+2. `find_nodes` discovers the current membership. `draw_up` queries every peer and drafts the
+   recovery statement for the operators to sign.
+3. `announce` sends the signed statement to every peer. From then on, peers accept the new
+   incarnation and reject the old one (peers/node_recovery.py).
+4. `finish` creates the store, in the highest term that any peer has reached.
 
-Then the node starts, and gets the log from the others like any follower. It neither votes nor
-stands for election before each of them has said how far its log goes, and it has as much itself
+The node then starts and catches up like any follower. It neither votes nor campaigns until every
+peer has reported its last log position and the node's own log has caught up with those positions
 (consensus/stale_replica.py).
 
-So **every** other node has to answer. What the lost node had acknowledged is on one of them at
-least, if a majority was there all the time; if two nodes of three are lost, it may be nowhere. Each
-step may be repeated, after a crash too: the directory is a node only when `finish` has ended.
+**Every** peer must therefore respond. An entry committed with the lost node's acknowledgement is on
+at least one of them, provided that a majority survived throughout. If two of three nodes are lost,
+it may be gone. Each step can be repeated, also after a crash: the directory cannot start as a node
+until `finish` completes.
 """
 
 import asyncio
@@ -61,37 +60,37 @@ from tallystick_node.peers.wire import RECOVER, SERVICE
 from tallystick_node.storage import Store
 from tallystick_node.storage.database import Database
 
-# Until `finish` has ended.
+# Holds the new incarnation until `finish` completes.
 NEW_INCARNATION_FILE: Final = f"{INCARNATION_FILE}.new"
 ANSWER_TIMEOUT_S: Final = 15.0
 
 Ask = Callable[[int, bytes], Awaitable[bytes]]
-"""Asks a peer. Raises RecoveryRefusedError if it refuses, and SilentError if it does not answer."""
+"""Sends a recovery request to a peer. Raises RecoveryRefusedError or SilentError."""
 
 
 AskAmong = Callable[[Mapping[int, Member], int, bytes], Awaitable[bytes]]
-"""The same with the nodes among which the peer is, and their addresses."""
+"""Like `Ask`, but the first argument supplies the peers' addresses."""
 
 ReadTable = Callable[[bytes], Membership]
 
 
 class SilentError(Exception):
-    """A peer does not answer."""
+    """A peer did not respond to a recovery request."""
 
 
 def begin(directory: Path, copy: Path, raft_id: int) -> NodeIdentity:
-    """Makes the node's directory, but for its store.
+    """Restores the node's keys from a backup and creates a pending new incarnation.
 
     Args:
-        directory: May be there already, without a store.
-        copy: What `keep` made.
-        raft_id: Of the node.
+        directory: The node's directory. It may exist, but must not contain a store.
+        copy: The key backup created by `keep`.
+        raft_id: The node's Raft id.
 
     Raises:
-        AlreadyInitialisedError: There is a store in the directory.
-        NotInitialisedError: A file is missing in the copy.
-        WrongStoreError: The keys are not those of this node.
-        OSError: Something cannot be written.
+        AlreadyInitialisedError: The directory contains a store.
+        NotInitialisedError: A file is missing from the key backup.
+        WrongStoreError: The keys belong to a different node.
+        OSError: A file cannot be written.
     """
     pending = directory / NEW_INCARNATION_FILE
     is_begun = pending.exists() and not (directory / INCARNATION_FILE).exists()
@@ -111,15 +110,16 @@ def begin(directory: Path, copy: Path, raft_id: int) -> NodeIdentity:
 async def find_nodes(
     membership: Membership, own: int, ask: AskAmong, read: ReadTable
 ) -> Membership:
-    """Returns the nodes of today, as the others know them.
+    """Returns the newest membership found by querying peers transitively.
 
-    Nobody has to be believed: nodes take a recovery only if it names all that they know.
+    The responses need not be trusted: a peer accepts a recovery only if it lists every node that
+    the peer knows.
 
     Args:
-        membership: The nodes that were kept with the keys. One of them has to answer.
-        own: Raft id of the node that starts anew.
-        ask: Asks one of these nodes.
-        read: Reads a table of nodes.
+        membership: The membership from the key backup. At least one member must respond.
+        own: The Raft id of the recovering node.
+        ask: Sends a request to a member.
+        read: Parses a node table.
     """
     while True:
         others = membership.others(own)
@@ -144,18 +144,18 @@ async def draw_up(
     former: Recovery | None = None,
     lost: Collection[int] = (),
 ) -> tuple[Recovery, int]:
-    """Returns what operators have to sign, and how many of them.
+    """Returns the recovery statement to sign and the number of signatures required.
 
     Args:
-        identity: Of the node that starts anew.
-        others: Raft ids of all other nodes but those that are lost, too.
-        ask: Asks one of them.
-        now_ns: The present.
-        former: What was drawn up before; the answer, if it is still good.
-        lost: Raft ids of the nodes that are lost, too.
+        identity: The identity of the recovering node.
+        others: The Raft ids of all peers, except those in `lost`.
+        ask: Sends a request to a peer.
+        now_ns: The current time.
+        former: An earlier draft, which is returned if it is still valid.
+        lost: The Raft ids of other nodes that have also lost their data.
 
     Raises:
-        RecoveryRefusedError: A node refuses, or does not answer.
+        RecoveryRefusedError: A peer rejected the request or did not respond.
     """
     standings = await _ask_all(others, b"", ask)
     incarnations = {raft_id: each.incarnation for raft_id, each in standings.items()}
@@ -184,10 +184,10 @@ async def draw_up(
 
 
 async def announce(signed: SignedRecovery, others: Collection[int], ask: Ask) -> Standing:
-    """Brings the operators' word to all other nodes; returns the answer with the latest term.
+    """Sends the signed recovery to all peers and returns the highest-term response.
 
     Raises:
-        RecoveryRefusedError: A node refuses it, or does not answer.
+        RecoveryRefusedError: A peer rejected the recovery or did not respond.
     """
     standings = await _ask_all(others, signed.encode(), ask)
     return max(standings.values(), key=lambda each: each.term)
@@ -201,21 +201,16 @@ def finish(
     *,
     database: type[Database] = Database,
 ) -> None:
-    """Makes the store; then the node may start.
+    """Creates the recovered node's empty store and activates its new incarnation.
 
-    Args:
-        directory: The node's.
-        identity: Of the node.
-        signed: The operators' word.
-        standing: What `announce` returned.
-        database: What keeps the rows.
+    `standing` is the response that `announce` returned. Afterwards the node can start.
 
     Raises:
-        OSError: It cannot be written.
+        OSError: The store cannot be written.
     """
     store = directory / DATABASE_DIRECTORY
     if store.exists():
-        shutil.rmtree(store)  # half of one, by this function: no node has run on it
+        shutil.rmtree(store)  # left by an interrupted call, so no node has run on it
     word = signed.encode()
     Store.create(store, identity, term=standing.term, recovery=word, database=database)
     if standing.nodes:
@@ -256,7 +251,7 @@ async def _ask_all(others: Collection[int], request: bytes, ask: Ask) -> dict[in
 async def ask_by_tls(
     identity: NodeIdentity, others: Mapping[int, Member], peer: int, request: bytes
 ) -> bytes:
-    """Asks a peer over its peer port; see `Ask`."""
+    """Sends a recovery request to a peer over mutual TLS and returns the response."""
     async with channel_to(identity, peer, others[peer].peer_address) as channel:
         call: aio.UnaryUnaryMultiCallable[bytes, bytes]
         call = channel.unary_unary(f"/{SERVICE}/{RECOVER}")

@@ -1,7 +1,8 @@
-"""The signing keys that a node had before its present ones, until the change is proved.
+"""Retains a node's previous signing keys until its key rotation has a signed proof.
 
-A majority of the nodes *before* a change signs it, with the keys of before. A node may have to take
-its new keys earlier than that (key_rotation.py), and the majority may need it.
+A membership change is signed by a majority of the *previous* membership, with the previous keys. A
+node may have to switch keys before it has signed (key_rotation.py), and its signature may be needed
+for that majority.
 """
 
 from pathlib import Path
@@ -18,14 +19,14 @@ from tallystick_node.peers.identity import (
 )
 
 FORMER_FILE: Final = f"{IDENTITY_DIRECTORY}/former.seeds"
-"""Seeds of a ledger key and a cosigner key, for each change."""
+"""The file with the previous ledger and cosigner key seeds, one pair per rotation."""
 
 
 def put_aside(directory: Path) -> None:
-    """Adds a node's present keys to its former ones.
+    """Appends the node's current signing seeds to the previous-keys file.
 
     Raises:
-        OSError: They cannot be written.
+        OSError: The file cannot be written.
     """
     path, keys = directory / FORMER_FILE, directory / IDENTITY_DIRECTORY
     seeds = b"".join((keys / name).read_bytes() for name in (LEDGER_SEED_FILE, COSIGNER_SEED_FILE))
@@ -35,7 +36,7 @@ def put_aside(directory: Path) -> None:
 def as_before(
     directory: Path, membership: Membership
 ) -> list[tuple[Member, SigningKey, SigningKey]]:
-    """Who among these a node was by its former keys, with its ledger key and cosigner key then."""
+    """Returns the previous key pairs that `membership` lists, each with its member."""
     seeds = _read(directory / FORMER_FILE)
     keys = [
         SigningKey(seeds[end - SEED_BYTES : end])
@@ -50,7 +51,7 @@ def as_before(
 
 
 def forget(directory: Path, proved: Membership) -> None:
-    """Removes a node's former keys if its present ones are among the proved."""
+    """Deletes the previous keys once a proven membership lists the current key."""
     path = directory / FORMER_FILE
     if path.exists():
         own = SigningKey((directory / IDENTITY_DIRECTORY / COSIGNER_SEED_FILE).read_bytes())

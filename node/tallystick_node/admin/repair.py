@@ -1,14 +1,13 @@
-"""Puts damaged payloads of a node's log back, from other nodes, while this one does not run.
+"""Offline repair of corrupt log entries with copies fetched from peers.
 
-Theory of operation
--------------------
-Term, length and SHA-256 of each entry are kept apart from its payload (storage/log.py). So it is
-known for certain which payloads are missing or changed, and what belongs there: only the very bytes
-that this node once wrote are taken, whoever sends them. Nothing changes that it has voted or
-acknowledged.
+Each entry's term, length and SHA-256 are stored separately from its payload (storage/log.py). The
+node therefore knows exactly which payloads are missing or corrupt, and accepts only the bytes that
+it originally wrote, whichever peer sends them. A repair never changes a vote or an acknowledged
+entry.
 
-What no digest covers cannot be put back like that: the vote, the terms, the end of the log. A node
-that may have lost any of it may have forgotten a promise, and `Store.open` refuses it here, too.
+The vote, the terms and the end of the log are not covered by a digest and cannot be repaired this
+way. A node that may have lost any of them could violate Raft's safety, so `Store.open` rejects it
+here too.
 """
 
 import asyncio
@@ -31,21 +30,21 @@ from tallystick_node.storage.rows import index_key
 ANSWER_TIMEOUT_S: Final = 10.0
 
 Ask = Callable[[int, int], Awaitable[bytes]]
-"""Asks a peer for the payload of a log index. Raises NoAnswerError."""
+"""Fetches a payload, given a peer's Raft id and a log index. Raises NoAnswerError."""
 
 
 class NoAnswerError(Exception):
-    """This peer did not give the payload."""
+    """A peer did not return the requested log entry."""
 
 
 @dataclass(frozen=True, slots=True)
 class Repaired:
-    """What a repair found and did.
+    """The result of a log repair.
 
     Attributes:
-        raft_id: Whose log it is.
-        entries: How many the log has; all of them are whole now.
-        put_back: Index of each entry that was damaged, and the Raft id of the node it came from.
+        raft_id: The Raft id of the repaired node.
+        entries: Number of entries in the log, all of them now intact.
+        put_back: Maps each repaired index to the Raft id of the peer that supplied the entry.
     """
 
     raft_id: int
@@ -56,19 +55,19 @@ class Repaired:
 async def repair(
     config: NodeConfig, identity: NodeIdentity, on_checked: Callable[[int, int], None]
 ) -> Repaired:
-    """Checks every entry of a node that does not run, and puts back what is damaged.
+    """Checks a stopped node's log and replaces corrupt entries with peers' copies.
 
-    It may be ended at any time and run again.
+    The repair can safely be interrupted and run again.
 
     Args:
-        config: Settings of the node; says where its peers are.
-        identity: Of the node; peers answer nobody else.
-        on_checked: Called with (entries checked, entries in all) now and then.
+        config: The node's settings, which give the peers' addresses.
+        identity: The node's identity, used to authenticate to peers.
+        on_checked: Called periodically with (entries checked, total entries).
 
     Raises:
-        ConfigError: The settings lack a node of the ledger.
-        DamagedLogError: What is damaged is not a payload, or no peer has the payload.
-        StartRefusedError: The store cannot be opened, for example because the node runs.
+        ConfigError: A node of the ledger is missing from the settings.
+        DamagedLogError: The corruption is not in a payload, or no peer has the payload.
+        StartRefusedError: The store cannot be opened, for example because the node is running.
     """
     others = config.membership(identity.genesis, identity.nodes).others(identity.raft_id)
     store = await asyncio.to_thread(
@@ -85,10 +84,10 @@ async def repair(
 async def put_back_damaged(
     store: Store, peers: Sequence[int], ask: Ask, on_checked: Callable[[int, int], None]
 ) -> dict[int, int]:
-    """The same for an open store; returns `Repaired.put_back`.
+    """Repairs corrupt entries and returns the source peer for each repaired index.
 
     Raises:
-        DamagedLogError: No peer has the payload of an entry.
+        DamagedLogError: No peer has the payload of a corrupt entry.
     """
     put_back: dict[int, int] = {}
     checked, last = 0, store.last_index
@@ -99,14 +98,14 @@ async def put_back_damaged(
         except DamagedLogError as error:
             lost = await asyncio.to_thread(store.lost_with, error.index)
             put_back |= dict.fromkeys(lost, await _put_back(store, lost, peers, ask))
-            # What stands before it has been checked: entries are read in their order.
+            # Entries are read in order, so all earlier ones have been checked.
             checked = error.index
         on_checked(checked, last)
     return put_back
 
 
 async def _put_back(store: Store, lost: Sequence[int], peers: Sequence[int], ask: Ask) -> int:
-    """Returns the peer that had the payloads."""
+    """Restores `lost` from the first peer with matching entries and returns its id."""
     reasons = []
     for peer in peers:
         try:
@@ -124,7 +123,7 @@ async def _put_back(store: Store, lost: Sequence[int], peers: Sequence[int], ask
 
 
 class _Peers:
-    """Connections to the other nodes, opened when they are needed."""
+    """Lazily opened gRPC channels for fetching log entries from peers."""
 
     def __init__(self, others: Mapping[int, Member], identity: NodeIdentity) -> None:
         self._others = others

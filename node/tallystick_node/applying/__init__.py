@@ -1,1 +1,1 @@
-"""Committed blocks through the kernel, and what is derived from them."""
+"""Applies committed log entries and maintains indexes, snapshots and segments."""

@@ -1,7 +1,7 @@
-"""Writes down how a block was applied, and reads it beside the block.
+"""Encodes and reads the stored results and effects of applied blocks.
 
-`tallystick_ledger.encoding.applied_block` has the layout. The row is derived, and rebuilt by
-replay.
+The layout is defined in `tallystick_ledger.encoding.applied_block`. These rows are derived data and
+are rebuilt by replay.
 """
 
 import struct
@@ -19,14 +19,14 @@ from tallystick_ledger.limits import (
 )
 
 _CODE: Final = struct.Struct("<H")
-# Rows of ``Applied.envelopes``.
+# Layout of the rows in ``Applied.envelopes``.
 ROW_BYTES: Final = 48
 CODE_OFFSET: Final = 12
 ORIGINAL_OFFSET: Final = 16
 
 
 def encode_applied(applied: Applied) -> bytes:
-    """The row for a block; empty when all its records were plain successes."""
+    """Encodes a block's results for storage; empty if all succeeded without effects."""
     if applied.plain:
         return b""
     counts = memoryview(applied.effect_counts).cast("I")
@@ -41,17 +41,17 @@ def encode_applied(applied: Applied) -> bytes:
 
 
 class AppliedBlock:
-    """A block of the log, and how it was applied.
+    """A block together with its stored results and effects.
 
     Attributes:
-        content: The block.
-        header: Its header.
-        next_sequence: Sequence number of the first record behind it.
-        applied: How it was applied.
+        content: The encoded block.
+        header: The block's header.
+        next_sequence: The sequence number of the first record after the block.
+        applied: The block's results and effects.
     """
 
     def __init__(self, content: bytes, row: bytes | None) -> None:
-        """Reads it; `row` is what `encode_applied` made, None or nothing for a plain block."""
+        """Decodes a block and its result row. An empty row means all records succeeded."""
         self.content = content
         self.header = header = block_header(content)
         self.next_sequence = header.first_sequence + header.record_count
@@ -59,7 +59,7 @@ class AppliedBlock:
         self.applied = AppliedRows.decode(row) if row else AppliedRows(none, none, b"", b"")
 
     def envelopes(self) -> Iterator[tuple[int, int, int]]:
-        """(first sequence number, records, offset) of each envelope, in order."""
+        """Yields each envelope's first sequence number, record count and byte offset."""
         offset, first = BLOCK_HEADER_BYTES, self.header.first_sequence
         for _ in range(self.header.envelope_count):
             count = _u32(self.content, offset + 12)
@@ -68,11 +68,11 @@ class AppliedBlock:
             first += count
 
     def results_of(self, first_sequence: int, count: int = 1) -> bytes:
-        """The 16-byte results of ``count`` records from this sequence number on."""
+        """Returns the 16-byte results of `count` records starting at `first_sequence`."""
         return self.applied.results_of(first_sequence - self.header.first_sequence, count)
 
     def timestamp_ns(self, sequence: int) -> int:
-        """That of a record."""
+        """Returns the log time of the record `sequence`."""
         return self.header.timestamp_ns + sequence - self.header.first_sequence
 
 

@@ -44,7 +44,7 @@ from tallystick_node.storage import Store
 from tallystick_node.storage.tree import Leaves
 
 OnApplied = Callable[[int, int, Applied | None], None]
-# What a node that was away catches up on was written long ago.
+# Older blocks, as seen when a node catches up, do not count against the log budget.
 _CHARGED_NS: Final = 86_400_000_000_000
 _PAYLOAD: Final = attrgetter("payload")
 
@@ -122,7 +122,6 @@ class Applier:
     is_next: Callable[[], bool] = lambda: False
 
     def __post_init__(self) -> None:
-        """Begins its workers."""
         self._sealer = Sealer(self.store, self.applied_index, self.machine)
         self._saver = SnapshotWriter(
             self.kernel, self.store, self.history, self.checkpoint_every_bytes, self.machine
@@ -135,7 +134,7 @@ class Applier:
         self._loop = asyncio.get_running_loop()
 
     def put(self, entries: Sequence[CommittedEntry]) -> None:
-        """Queues committed entries in log order."""
+        """Queues committed entries, batching small ones while no caller is waiting."""
         self._gathered += entries
         for entry in entries:
             self._gathered_bytes += len(entry.payload)
@@ -146,26 +145,26 @@ class Applier:
             self._timer = self._loop.call_later(GATHER_S, self.hurry)
 
     def hurry(self) -> None:
-        """Lets nothing that was put wait for company any longer."""
+        """Submits the batched entries to be applied without further delay."""
         if self._timer is not None:
             self._timer.cancel()
         entries, size_bytes = self._gathered, self._gathered_bytes
         self._gathered, self._gathered_bytes, self._timer = [], 0, None
         is_first = not self._waiting
         self._waiting += entries
-        # Many small ones, as after an absence, would keep the loop from everything else.
+        # Many small entries, as during catch-up, would starve the event loop.
         if not (is_first and 0 < len(entries) <= GATHERED_BLOCKS) or size_bytes > SMALL_WORK_BYTES:
             for _ in entries:
                 self._worker.put(self._apply_next)
         elif self.is_next():
             self._put_small(entries)
-        else:  # behind what is handed to the links in this turn, and to the disk
+        else:  # let this iteration's network sends and disk writes go first
             self._loop.call_soon(self._put_small, entries)
 
     def _put_small(self, entries: Sequence[CommittedEntry]) -> None:
-        """Applies these here if that takes less than the way to the worker and back."""
+        """Queues small entries, allowing them to run on the event loop if none can block."""
         is_small = (
-            # The worker may have applied some of them meanwhile, and a large block may be next.
+            # The worker may have applied some of these already, and a large block may be next.
             len(self._waiting) == len(entries)
             and self._waiting[0] is entries[0]
             and all(map(is_light, map(_PAYLOAD, entries)))
@@ -176,15 +175,15 @@ class Applier:
             self._worker.put(self._apply_next, is_small=is_small)
 
     async def stop(self) -> None:
-        """Applies what is queued, and has state saved."""
+        """Applies all queued entries, then stops the snapshot writer and the sealer."""
         self.hurry()
-        await asyncio.sleep(0)  # small ones are handed on in the loop's next turn
+        await asyncio.sleep(0)  # small entries are queued in the next loop iteration
         await self._worker.stop()
         await self._saver.stop(self.applied_index)
         await self._sealer.stop()
 
     def _apply_next(self) -> None:
-        """Applies what has waited longest: whoever does it, the log's order holds."""
+        """Applies the oldest queued entry, which preserves log order on any thread."""
         entry = self._waiting.popleft()
         index, term, payload = entry.index, entry.term, entry.payload
         if index != self.applied_index + 1:
@@ -193,12 +192,12 @@ class Applier:
         applied = apply_entry(self.kernel, self.store, index, payload, threads=self.threads)
         self.applied_index = index
         self.metrics.apply.observe(time.perf_counter() - started_s)
-        if applied is not None:  # before anybody hears of it, so that no reader misses the block
+        if applied is not None:  # before any notification, so no reader misses the block
             if applied.vouchers_verified:
                 self.metrics.vouchers_verified.inc(applied.vouchers_verified)
             if self.machine.clock_ns() - applied.timestamp_ns < _CHARGED_NS:
                 self.charge(payload)
-            if applied.has_new_nodes:  # read here, as the next block may change them again
+            if applied.has_new_nodes:  # read now, as the next block may change the table
                 self._worker.tell(self.on_new_nodes, self.kernel.nodes())
         self._worker.tell(self.on_applied, index, term, applied)
         if applied is not None:

@@ -1,12 +1,13 @@
-"""What a block cites, read from the log before the block is applied.
+"""Reads the earlier records that a block cites, before the block is applied.
 
-Theory of operation. The core says from a block's bytes which earlier records it cites: nearly
-always none. Each of them lies in a block that was applied before, whose entry and derived rows
-stand in the store by then: rows of blocks behind the last checkpoint are written, or written again
-by replay, before the next block is applied, and those before it were synced with it. So the same is
-found while a node runs, when it replays its log, and on every other node.
+The core extracts the cited sequence numbers from the block; usually there are none. Each cited
+record is in an earlier block, whose entry and derived rows are already in the store: rows after the
+last snapshot are written (or rewritten by replay) before the next block is applied, and earlier
+rows were synced with the snapshot. The lookup is therefore deterministic across normal operation,
+replay and all replicas.
 
-A cited record that cannot be read ends the process: going on without it would be another ledger.
+A cited record that cannot be read terminates the process, because continuing without it would make
+the state diverge.
 """
 
 import struct
@@ -19,31 +20,27 @@ from tallystick_ledger.ids import SequenceNumber, TimestampNs
 from tallystick_node.applying.applied_rows import AppliedBlock
 from tallystick_node.errors import DamagedLogError
 
-_CUT: Final = struct.Struct("<IIQ16s32s128s")  # as the core's cut_records has them
+_CUT: Final = struct.Struct("<IIQ16s32s128s")  # the output layout of the core's cut_records
 
 
 class AppliedLog(Protocol):
-    """Blocks that were applied, and what became of them; a `Store` is one."""
+    """Read access to applied blocks and their results, as provided by `Store`."""
 
     def index_of_sequence(self, sequence: int) -> int | None:
-        """Index of the last block that begins at or before this sequence number."""
+        """Returns the log index of the block that contains the record `sequence`."""
 
     def payload(self, index: int) -> bytes | None:
-        """The block at an index."""
+        """Returns the block at log index `index`, or None if there is no such entry."""
 
     def applied_rows(self, index: int) -> bytes | None:
-        """What `encode_applied` made of it; None or nothing for a plain block."""
+        """Returns the encoded results of the block at `index`, if any are stored."""
 
 
 def citations_of(log: AppliedLog, block: bytes) -> bytes:
-    """Returns the citations of the next block: 208 bytes for each record that it cites.
-
-    Args:
-        log: All blocks before it.
-        block: Its bytes.
+    """Returns the encoded postings that a block cites, 208 bytes per cited record.
 
     Raises:
-        DamagedLogError: One of these records cannot be read.
+        DamagedLogError: A cited record cannot be read from `log`.
     """
     packed = cited_sequences(block)
     if not packed:
@@ -53,7 +50,7 @@ def citations_of(log: AppliedLog, block: bytes) -> bytes:
     for number in numbers:
         by_block.setdefault(_index_of(log, number), []).append(number)
     found: dict[int, bytes] = {}
-    for index, group in by_block.items():  # each is read once, in whatever order it is cited
+    for index, group in by_block.items():  # read each block once, whatever the citation order
         found |= zip(group, _of_one_block(log, index, group), strict=True)
     return b"".join(found[number] for number in numbers)
 

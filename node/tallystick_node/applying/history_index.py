@@ -1,28 +1,26 @@
-"""The history index by account, kept up behind the answers.
+"""The per-account history index, maintained in the background.
 
-Theory of operation
--------------------
-The kernel gathers postings while it applies blocks (the core's `_history.pyi`). After each block
-whoever applies looks whether a chunk is full, takes it and queues it; a worker packs and writes it
-as a run and merges runs, `HISTORY_FANOUT` of a level into one of the next, so that a
-search reads few of them. Nothing of it is between a block and its answer. All nodes cut the same
-chunks, and a chunk *rests* until it is this node's turn, so that not all nodes write it at once.
+The kernel collects postings as it applies blocks (see the core's `_history.pyi`). After each block,
+the applying thread checks whether a chunk is full and queues it. A worker packs the chunk and
+writes it as a run. It also merges `HISTORY_FANOUT` runs of one level into one run of the next, so
+that a search reads few runs. None of this delays a response. All nodes cut identical chunks, so a
+full chunk is held back (*resting*) until this node's turn, which staggers the writes across nodes.
 
-What a search reads is always the whole: runs, chunks that wait to be written, and what the kernel
-gathers meet without gap or overlap. One lock makes each move from one to the next atomic.
+A search always sees the complete history: runs, queued chunks and the kernel's postings join
+without gaps or overlaps. A single lock makes each move between them atomic.
 
 Invariants:
 
-1. Runs, waiting chunks and the kernel's postings cover the records in this order, each once.
-2. One chunk rests, and at most `HISTORY_CHUNKS_WAITING` wait for the worker: above, applying
-   waits, so the lag is bounded.
-3. Before a checkpoint all that was gathered is written as a part of a chunk (`flush`): behind a
-   checkpoint the kernel gathers anew, so the index must reach it. Parts become one run once
-   their chunk is complete; so the runs are a function of the log, whenever a node was stopped.
-4. An index that does not reach the checkpoint is removed, and the log is replayed from its start.
+1. Runs, queued chunks and the kernel's postings, in that order, cover each record exactly once.
+2. At most one chunk is held back and at most `HISTORY_CHUNKS_WAITING` are queued for the worker.
+   Beyond that, applying blocks waits, which bounds the lag.
+3. Before a snapshot, all collected postings are written as a partial chunk (`flush`), because a
+   kernel restored from the snapshot starts with none. Partial runs are merged once their chunk is
+   complete, so the runs depend only on the log and not on when the node was stopped.
+4. An index that is behind the snapshot is deleted, and the log is replayed from the start.
 
-A failed write, or a page that is damaged, ends the process; in the latter case the catalogue goes
-first, so that the next start builds the index anew.
+A failed write or a corrupt page terminates the process. For a corrupt page, the catalogue is
+deleted first so that the next start rebuilds the index.
 """
 
 import threading
@@ -60,20 +58,20 @@ _FIRST_SEQUENCE: Final = 1  # format.md section 8
 
 
 def usable_catalogue(store: Store, chunk_records: int = HISTORY_CHUNK_RECORDS) -> Catalogue | None:
-    """The catalogue of an index that can be gone on with."""
+    """Returns the stored catalogue, or None if missing or for another chunk size."""
     catalogue = store.read_catalogue()
     is_usable = catalogue is not None and catalogue.chunk_records == chunk_records
     return catalogue if is_usable else None
 
 
 def covered_until(store: Store, chunk_records: int = HISTORY_CHUNK_RECORDS) -> int:
-    """Sequence number of the first record that is not in the index on disk."""
+    """Returns the first sequence number that the on-disk history index lacks."""
     catalogue = usable_catalogue(store, chunk_records)
     return _FIRST_SEQUENCE if catalogue is None else catalogue.end(_FIRST_SEQUENCE)
 
 
 class History:
-    """The index of one node. `applied` and `flush` belong to who applies."""
+    """A node's history index. Only the applying thread may call `applied` and `flush`."""
 
     def __init__(
         self,
@@ -83,17 +81,17 @@ class History:
         chunk_records: int = HISTORY_CHUNK_RECORDS,
         machine: Environment = THIS_MACHINE,
     ) -> None:
-        """Makes it go on from what is on disk.
+        """Opens the index, resetting it if the stored catalogue is unusable.
 
         Args:
-            kernel: State that the index on disk reaches (`covered_until`), or the genesis'.
-            store: Where the runs are.
-            chunk_records: Records of a chunk; another figure than that of the index on disk
-                builds it anew.
-            machine: For a worker.
+            kernel: The genesis state, or a state that the on-disk index covers (`covered_until`).
+            store: Stores the runs.
+            chunk_records: Records per chunk. A value that differs from the stored index's rebuilds
+                it.
+            machine: Provides the worker thread.
 
         Raises:
-            HistoryGapError: The kernel has applied records that are not in the index.
+            HistoryGapError: The kernel has applied records that the index lacks.
         """
         catalogue = usable_catalogue(store, chunk_records)
         if catalogue is None:
@@ -114,36 +112,36 @@ class History:
         self._kernel = kernel
         self._lock = threading.Lock()
         self._waiting: tuple[HistoryChunk, ...] = ()
-        # The last of those that wait, if the worker does not have it yet.
+        # The newest queued chunk, until it is handed to the worker.
         self._resting: HistoryChunk | None = None
         self._rest_records = chunk_records * store.turn // WRITE_TURNS
         self._merging: Iterator[None] | None = None
         self._worker = machine.worker(
             "history", limit=HISTORY_CHUNKS_WAITING, idle=self._merge_a_page
         )
-        self.stop = self._worker.stop  # merges are left for the next start
+        self.stop = self._worker.stop  # unfinished merges resume at the next start
 
-    # -- who applies -----------------------------------------------------------------------------
+    # -- applying thread -------------------------------------------------------------------------
 
     @property
     def is_behind(self) -> bool:
-        """Whether some of it waits for the disk; `applied` may have to wait, too, then."""
+        """Whether a chunk is waiting for the disk, in which case `applied` may block."""
         return len(self._waiting) > (self._resting is not None)
 
     def applied(self, next_sequence: int) -> None:
-        """A block was applied. Waits only where the disk cannot keep up.
+        """Records apply progress and queues the current chunk for writing when full.
 
-        Args:
-            next_sequence: Sequence number behind the block's last record.
+        Blocks only if the disk cannot keep up. `next_sequence` is the sequence number after the
+        block's last record.
         """
-        # The kernel knows it, too, but asking it gives the GIL away once a block.
+        # Tracked here because querying the kernel would release the GIL on every block.
         if next_sequence - self._chunk_first >= self._chunk_records:
             self._take()
         if self._resting and next_sequence - self._chunk_first >= self._rest_records:
             self._hand_over()
 
     def flush(self, then: Callable[[], None]) -> None:
-        """Has all that was applied so far written, unsynced; then the worker does something."""
+        """Queues an unsynced write of all collected postings, then `then`, on the worker."""
         self._take()
         self._hand_over()
         self._worker.put(then)
@@ -164,17 +162,17 @@ class History:
             self._worker.put(self._write, self._resting)
             self._resting = None
 
-    # -- the worker ------------------------------------------------------------------------------
+    # -- worker thread ---------------------------------------------------------------------------
 
     def _merge_a_page(self) -> bool:
-        """Goes on with the merge that is due; False if there is none, or no room for it."""
+        """Merges one page. Returns False if no merge is due or the disk is full."""
         self._merging = self._merging or self._next_merge()
-        # A merge writes anew what it reads, so it waits while the disk is full.
+        # A merge rewrites its input, so it pauses while the disk is full.
         if self._merging is None or self._store.room.fill >= Fill.FULL:
             return False
         with self._page_errors():
             if next(self._merging, True):
-                self._merging = None  # it has ended
+                self._merging = None  # the merge is complete
         return True
 
     def _write(self, chunk: HistoryChunk) -> None:
@@ -189,7 +187,7 @@ class History:
             self._waiting = self._waiting[1:]
 
     def _next_merge(self) -> Iterator[None] | None:
-        """The merge that is due; always the same one for the same runs."""
+        """Returns the next merge that is due, or None. The choice is deterministic."""
         runs = self._catalogue.runs
         parts = [run for run in runs if run.level == 0]
         complete = next((number for number, run in enumerate(parts, 1) if run.is_complete), None)
@@ -202,7 +200,7 @@ class History:
         return None
 
     def _merge(self, inputs: list[Run], level: int) -> Iterator[None]:
-        """Makes one run of neighbours; each step is the work of about one page."""
+        """Merges adjacent runs into one run at `level`, yielding after each page."""
         target = Run(level, inputs[0].first, inputs[-1].end, is_complete=True)
         self._store.clear_run(target)
         merge = HistoryMerge(target.first, len(inputs))
@@ -232,16 +230,13 @@ class History:
 
     @property
     def unwritten_records(self) -> int:
-        """Records that are found in memory only."""
+        """The number of applied records that the on-disk index does not cover yet."""
         return max(0, self._kernel.status().next_sequence - self._catalogue.end(_FIRST_SEQUENCE))
 
     def search(self, search: HistorySearch, *, account: bytes, newest_first: bool) -> None:
-        """Searches all there is.
+        """Runs a search over the in-memory chunks and on-disk runs, in the given order.
 
-        Args:
-            search: What is looked for.
-            account: 16 bytes, that of the search.
-            newest_first: The order of the search.
+        `account` (16 bytes) and `newest_first` must match the account and order of `search`.
         """
         with self._page_errors():
             if newest_first:
@@ -288,7 +283,7 @@ class History:
                 if chunk.end_sequence > search.low:
                     self._gathering.search_chunk(chunk, search)
                     search.narrow(chunk.end_sequence, until)
-            if search.low < first:  # nothing is gathered that far back, nor missing
+            if search.low < first:  # older records are in no chunk, and none are missing
                 search.narrow(first, until)
 
     @contextmanager

@@ -1,4 +1,4 @@
-"""Finds the records by which a block changed who runs the ledger: nodes and TLS authorities."""
+"""Finds the membership and certificate authority changes in an applied block."""
 
 from collections.abc import Iterator
 from typing import Final
@@ -16,13 +16,9 @@ _KINDS: Final = {kind.to_bytes(2, "little") for kind in (Kind.MEMBERS, Kind.AUTH
 def steps_of(
     index: int, payload: bytes, row: bytes, applied: Applied
 ) -> Iterator[MembershipChange]:
-    """Yields the steps of a block that has changed the table of nodes.
+    """Yields the block's successful MEMBERS and AUTHORITY records.
 
-    Args:
-        index: Log index of the block.
-        payload: The block.
-        row: As `encode_applied` made it.
-        applied: What the kernel said of it.
+    `index` and `payload` are the block's log entry, and `row` is the output of `encode_applied`.
     """
     block = AppliedBlock(payload, row)
     size = applied.first_leaf + len(applied.leaf_hashes) // HASH_BYTES

@@ -1,17 +1,17 @@
-"""Moves applied log entries from the database into segment files, beside the work.
+"""Moves applied log entries from the database into compressed segment files.
 
-Theory of operation. A start reads one row for each entry that is in no segment, so the sealer moves
-old entries into segments. All nodes cut the log at the same places (`SEGMENT_ENTRIES`,
-`SEGMENT_BYTES`). The sealer takes only applied entries, which nobody can replace any more.
+Startup reads one row per entry that is not in a segment, so sealing keeps startup fast. All nodes
+cut the log at the same positions (`SEGMENT_ENTRIES`, `SEGMENT_BYTES`). Only applied entries are
+sealed, because Raft never overwrites those.
 
-A worker adds entries to the next segment soon after they were applied, a small piece at a time. It
-rests after each piece, so that it takes `SEALING_SHARE` of one processor. While more comes in than
-it could seal, it takes less. When the segment is full, the worker syncs it and reads it back. Only
-then does the store rely on it (`LogRows.seal`). A crash before that leaves a file that counts for
-nothing, and the next start begins the segment anew.
+A worker appends entries to the next segment in small batches, soon after they are applied. It
+pauses after each batch to limit itself to `SEALING_SHARE` of one CPU, and uses less while entries
+arrive faster than it could seal them. When a segment is full, the worker syncs it and reads it
+back; only then does the store use it (`LogRows.seal`). A crash before that leaves a file that is
+ignored, and the next start rewrites the segment.
 
-Without room on the disk, the sealer waits. A damaged entry ends the sealing but not the node: the
-others may need this one.
+Sealing pauses while the disk is full. A corrupt entry stops sealing but not the node, which may be
+needed for a quorum.
 """
 
 import asyncio
@@ -37,7 +37,7 @@ _log = structlog.get_logger(__name__)
 
 
 class Cutter:
-    """Cuts the log of a store into segments. Belongs to one thread."""
+    """Writes applied entries to segment files, one batch at a time. Not thread-safe."""
 
     def __init__(
         self,
@@ -46,13 +46,7 @@ class Cutter:
         segment_entries: int = SEGMENT_ENTRIES,
         segment_bytes: int = SEGMENT_BYTES,
     ) -> None:
-        """Makes it.
-
-        Args:
-            store: Whose log it is.
-            segment_entries: A segment ends with the entry that brings it to so many,
-            segment_bytes: or to so many bytes of payload.
-        """
+        """Ends each segment at `segment_entries` entries or `segment_bytes` payload bytes."""
         self._store = store
         self._segment_entries = segment_entries
         self._segment_bytes = segment_bytes
@@ -60,17 +54,13 @@ class Cutter:
         self._written_bytes = 0
 
     def seal_some(self, applied_index: int) -> bool:
-        """Adds some entries to a segment; has the store rely on it when it is full.
+        """Writes the next batch of entries to a segment and returns whether more remain.
 
-        Args:
-            applied_index: Last index that was applied.
-
-        Returns:
-            Whether there is more to do at once.
+        A full segment is verified and handed to the store.
 
         Raises:
-            DamagedLogError: An entry is damaged.
-            OSError: There is no room, or the disk refuses. The next call begins the segment anew.
+            DamagedLogError: An entry is corrupt.
+            OSError: The disk is full or a write failed. The next call restarts the segment.
         """
         writer = self._writer
         low = self._store.open_from if writer is None else writer.next_index
@@ -94,20 +84,23 @@ class Cutter:
         return writer.next_index <= applied_index
 
     def close(self) -> None:
-        """Gives up the segment that was begun."""
+        """Abandons the unfinished segment file, if any."""
         if self._writer is not None:
             self._writer.close()
 
     def _finish(self, writer: SegmentWriter) -> None:
         segment = writer.finish()
-        Segment.open(segment.path).verify()  # before the rows go
+        Segment.open(segment.path).verify()  # before the rows are deleted
         self._store.seal(segment)
         self._store.free_rows()
         _log.info("old log was sealed", first_index=segment.first, last_index=segment.last)
 
 
 class Sealer:
-    """Seals the log of one node. `applied` belongs to who applies, the rest to the event loop."""
+    """Seals applied entries into segments on a rate-limited background thread.
+
+    Call `applied` on the applying thread, and everything else on the event loop.
+    """
 
     def __init__(
         self,
@@ -117,35 +110,28 @@ class Sealer:
         *,
         segment_entries: int = SEGMENT_ENTRIES,
     ) -> None:
-        """Makes it, and begins with what earlier releases or the last run left.
-
-        Args:
-            store: Whose log it is.
-            applied_index: Last index that was applied.
-            machine: For a worker and a clock.
-            segment_entries: As for a `Cutter`.
-        """
+        """Starts sealing any backlog left by the previous run or an earlier release."""
         self._cutter = Cutter(store, segment_entries=segment_entries)
         self._at_once = min(SEALED_AT_ONCE, segment_entries)
         self._applied_index = applied_index
         self._now_s = machine.monotonic_s
         self._waiting_count = applied_index + 1 - store.open_from
         self._waiting_bytes = 0
-        self._started_s = self._took_s = 0.0  # of the last piece
+        self._started_s = self._took_s = 0.0  # timing of the last batch
         self._is_busy = False
         self._loop = asyncio.get_running_loop()
         self._worker = machine.worker("sealer")
         self._begin_if_due()
 
     def applied(self, index: int, size_bytes: int) -> None:
-        """An entry was applied; has the worker continue once there are some."""
+        """Counts an applied entry and starts sealing if enough entries are waiting."""
         self._applied_index = index
         self._waiting_count += 1
         self._waiting_bytes += size_bytes
         self._begin_if_due()
 
     async def stop(self) -> None:
-        """Returns when nothing more is written. The next start begins the last segment anew."""
+        """Waits for writing to end. The next start rewrites the unfinished segment."""
         await self._worker.stop()
         self._cutter.close()
 
@@ -156,7 +142,7 @@ class Sealer:
             self._worker.put(self._work)
 
     def _work(self) -> None:
-        """Seals a piece, and has the next one follow after a rest."""
+        """Seals one batch and schedules the next after a pause that limits CPU use."""
         started_s = self._now_s()
         share = self._share(started_s)
         self._waiting_count = self._waiting_bytes = 0
@@ -174,7 +160,7 @@ class Sealer:
             self._worker.tell(self._loop.call_later, rest_s, self._worker.put, self._work)
 
     def _share(self, now_s: float) -> float:
-        """How much of a processor to take, by what has come in since the last piece."""
+        """Returns the share of one CPU to use, given the load since the last batch."""
         needed_s = self._waiting_bytes / SEALED_AT_ONCE_BYTES * self._took_s
         keeps_up = needed_s <= SEALING_SHARE * (now_s - self._started_s)
         return SEALING_SHARE if keeps_up else BUSY_SEALING_SHARE

@@ -1,11 +1,11 @@
-"""Checkpoints of state, written beside the work.
+"""Writes periodic state snapshots, which bound the replay time at startup.
 
-Theory of operation. With millions of accounts a checkpoint takes many seconds. So between two
-blocks only a snapshot is taken, some milliseconds, and a worker makes bytes of that and writes
-them. While it does, no other one begins. Nodes that started together write theirs in turn.
+With millions of accounts, writing a snapshot takes many seconds. So only an in-memory snapshot is
+taken between two blocks, which takes milliseconds, and a worker serializes and writes it. One
+snapshot is written at a time, and nodes that started together stagger theirs.
 
-A restart replays the log behind the checkpoint and writes none of the rows before it again. So the
-history index is written up to the snapshot, and all rows are synced, before the file is there.
+A restart replays the log after the snapshot and does not rewrite earlier rows. The history index is
+therefore written up to the snapshot, and all rows are synced, before the snapshot file appears.
 """
 
 from tallystick_core import Kernel, Snapshot
@@ -17,7 +17,10 @@ from tallystick_node.storage import Store
 
 
 class SnapshotWriter:
-    """Says when a checkpoint is due, and has it written. `applied` belongs to who applies."""
+    """Takes state snapshots and writes them to disk on a background thread.
+
+    Call `applied` only on the applying thread.
+    """
 
     def __init__(
         self,
@@ -27,15 +30,7 @@ class SnapshotWriter:
         checkpoint_every_bytes: int,
         machine: Environment,
     ) -> None:
-        """Make it.
-
-        Args:
-            kernel: whose state.
-            store: where it goes.
-            history: the index, which has to reach it.
-            checkpoint_every_bytes: log applied between two checkpoints, at least.
-            machine: for a worker.
-        """
+        """Writes snapshots at least `checkpoint_every_bytes` of applied log apart."""
         self._kernel = kernel
         self._store = store
         self._history = history
@@ -46,18 +41,14 @@ class SnapshotWriter:
         self._worker = machine.worker("saver")
 
     def applied(self, index: int, size_bytes: int) -> None:
-        """An entry was applied; begins a checkpoint if one is due."""
+        """Counts an applied entry and starts a snapshot if enough log has accumulated."""
         self._log_bytes += size_bytes
         due_bytes = max(self._every_bytes, CHECKPOINT_SIZE_FACTOR * self._state_bytes)
         if self._log_bytes >= due_bytes and not self._is_writing:
             self._begin(index)
 
     async def stop(self, index: int) -> None:
-        """Returns once there is a checkpoint from which a start is quick. Ends the history index.
-
-        Args:
-            index: of the last entry that was applied.
-        """
+        """Stops the history index, and writes a snapshot at `index` if it speeds up a restart."""
         self._begin(index)
         await self._history.stop()
         await self._worker.stop()
@@ -67,11 +58,11 @@ class SnapshotWriter:
         log_bytes, self._log_bytes = self._log_bytes, 0
         self._store.note_applied(index)
         snapshot = self._kernel.snapshot()
-        # Once the index on disk reaches it.
+        # Write the snapshot only after the on-disk index covers it.
         self._history.flush(lambda: self._worker.put(self._write, index, snapshot, log_bytes))
 
     def _write(self, index: int, snapshot: Snapshot, log_bytes: int) -> None:
-        if log_bytes > self._state_bytes:  # else replaying takes no longer than writing
+        if log_bytes > self._state_bytes:  # otherwise replay is no slower than writing
             state = snapshot.checkpoint(index)
             self._state_bytes = len(state)
             self._store.write_checkpoint(index, state)

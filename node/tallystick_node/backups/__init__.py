@@ -1,1 +1,1 @@
-"""Back-ups: a ledger's log outside of its nodes, and nodes that are made from it."""
+"""Creates, verifies and restores backups of the ledger's log."""

@@ -1,24 +1,23 @@
-"""A back-up's directory: the log in a few large files, and what of it is whole.
+"""The on-disk layout of a backup: a manifest and a series of log files.
 
-| in the directory | what |
+| file | contents |
 |---|---|
 | genesis.bin | the ledger's genesis |
-| log/NUMBER.log | blocks back to back (format.md section 8), from this sequence number on |
-| backup.json | the files' lengths and SHA-256, the log tree at their end, and who has signed that |
-| RESTORED | the ledger's restorations, if there were any (governance/restore.py) |
+| log/NUMBER.log | concatenated blocks (format.md section 8), from this sequence number |
+| backup.json | the manifest: file lengths and SHA-256, the log tree, and its signed checkpoint |
+| RESTORED | the ledger's restorations, if any (governance/restore.py) |
 
-Theory of operation
--------------------
-`backup.json` decides what is in a back-up, and is replaced as a whole. Only the last file grows; a
-full one never changes again. So a run that ends halfway, or a power cut, leaves some bytes behind
-the end that is known, and the next run writes over them.
+The manifest defines what the backup contains, and is replaced atomically. Only the last log file
+grows; full files are immutable. An interrupted run or a power failure leaves extra bytes after the
+recorded end, which the next run overwrites.
 
-Blocks are checked as they come: layout, numbers, times and signatures, as a node checks them. They
-count once `keep` has found that nodes have signed the very log tree that ends with them, and has
-read the file back from the disk.
+Incoming blocks are validated as a node would validate them: layout, sequence numbers, timestamps
+and signatures. They are committed once `keep` has verified that nodes signed the log tree that ends
+with them, and has read the file back from disk.
 
-Somebody who edits these files can also edit the hashes in `backup.json`, but not what nodes have
-signed. `audit` and `restore` compare the log with that, whatever the hashes say.
+An attacker who edits the files can also edit the hashes in the manifest, but cannot forge the
+signed checkpoint. `audit` and `restore` verify the log against that checkpoint, regardless of the
+hashes.
 """
 
 import hashlib
@@ -52,26 +51,26 @@ if TYPE_CHECKING:
 CONTENTS_FILE: Final = "backup.json"
 LOG_DIRECTORY: Final = "log"
 FORMAT: Final = 1
-# A run reads the last file once more, so it has a bound.
+# Limits the file size, because every run rereads the last file.
 PART_BYTES: Final = 256 * 1024 * 1024
-# How the names of files with private keys end.
+# Name suffixes of private key files.
 _OF_KEYS: Final = (".seed", ".key", "-key.pem")
 _CHUNK_BYTES: Final = 1024 * 1024
 _SEED_BYTES: Final = 32
 
 
 class BackupError(NodeError):
-    """A back-up, or what was to be added to it, is not what it has to be."""
+    """A backup is missing, corrupt or cannot be extended."""
 
 
 @dataclass(frozen=True, slots=True)
 class Part:
-    """One file of the log.
+    """The manifest entry for one log file of a backup.
 
     Attributes:
-        first_sequence: Sequence number of its first record; gives its name.
-        size_bytes: How many of its bytes count.
-        sha256: Over these, in hexadecimal.
+        first_sequence: The sequence number of the file's first record, which names the file.
+        size_bytes: The committed length of the file.
+        sha256: The hex SHA-256 of the committed bytes.
     """
 
     first_sequence: int
@@ -79,29 +78,28 @@ class Part:
     sha256: str
 
     def __post_init__(self) -> None:
-        """Raises FieldError for a value that no file has."""
         require_uint("first_sequence", self.first_sequence, MAX_U64, 1)
         require_uint("size_bytes", self.size_bytes, MAX_U64)
 
     @property
     def name(self) -> str:
-        """Its path in the back-up."""
+        """The file's path relative to the backup directory."""
         return f"{LOG_DIRECTORY}/{self.first_sequence:020}.log"
 
 
 @dataclass(frozen=True, slots=True)
 class Contents:
-    """What a back-up has for certain.
+    """The backup manifest, stored as `backup.json`.
 
     Attributes:
-        parts: Its files, in the order of the log.
-        tree: The log tree at their end.
-        next_sequence: The record after the last one.
-        next_timestamp_ns: Smallest timestamp that the next block may have.
-        rules_version: That of the last block.
-        checkpoint: What nodes have signed of this tree; empty for an empty back-up.
-        members: MEMBERS records that have changed who the nodes are, in hexadecimal.
-        signers: How many of these there were for the nodes that signed the checkpoint.
+        parts: The log files, in log order.
+        tree: The log tree after the last block.
+        next_sequence: The sequence number after the last record.
+        next_timestamp_ns: The earliest timestamp that the next block may have.
+        rules_version: The rules version of the last block.
+        checkpoint: The signed checkpoint for `tree`. Empty if the backup is empty.
+        members: The hex-encoded MEMBERS records that changed the membership.
+        signers: How many of `members` lead to the membership that signed the checkpoint.
     """
 
     parts: tuple[Part, ...] = ()
@@ -114,17 +112,16 @@ class Contents:
     signers: int = 0
 
     def __post_init__(self) -> None:
-        """Raises FieldError for a value that no log has."""
         require_uint("next_sequence", self.next_sequence, MAX_U64, 1)
         require_uint("next_timestamp_ns", self.next_timestamp_ns, MAX_U64)
         require_uint("rules_version", self.rules_version, rules.NEWEST, rules.FIRST)
         require_uint("signers", self.signers, len(self.members))
 
     def membership(self, genesis: Genesis, changes: int | None = None) -> Membership:
-        """Returns who the nodes are at the end, or were after so many changes.
+        """Returns the membership after the first `changes` changes (default: all).
 
         Raises:
-            LedgerError: The records make no sense.
+            LedgerError: The MEMBERS records are invalid.
         """
         membership = Membership.from_genesis(genesis)
         for record in self.members[:changes]:
@@ -132,7 +129,6 @@ class Contents:
         return membership
 
     def encode(self) -> bytes:
-        """Returns the content of `backup.json`."""
         peaks = [peak.hex() for peak in self.tree.peaks]
         content = {
             "format": FORMAT,
@@ -149,11 +145,7 @@ class Contents:
 
     @classmethod
     def decode(cls, data: bytes) -> Self:
-        """Reads what `encode` wrote.
-
-        Raises:
-            BackupError: It is damaged, or of a later release.
-        """
+        """Parses a manifest, raising BackupError if it is malformed or unsupported."""
         try:
             content: dict[str, Any] = json.loads(data)
             if content["format"] != FORMAT:
@@ -174,19 +166,19 @@ class Contents:
 
 
 class Backup:
-    """A back-up that is there.
+    """An existing backup directory.
 
     Attributes:
-        directory: Where.
-        genesis: Of its ledger.
-        contents: What it has.
+        directory: The backup's path.
+        genesis: The ledger's genesis.
+        contents: The manifest.
     """
 
     def __init__(self, directory: Path) -> None:
-        """Reads what the back-up says of itself; looks at no block.
+        """Loads the genesis and the manifest, without reading any block.
 
         Raises:
-            BackupError: There is none, or it is damaged.
+            BackupError: The backup is missing or corrupt.
         """
         self.directory = directory
         try:
@@ -199,11 +191,11 @@ class Backup:
 
     @classmethod
     def create(cls, directory: Path, genesis: Genesis) -> Self:
-        """Makes an empty back-up.
+        """Creates an empty backup in a new or empty directory.
 
         Raises:
-            BackupError: The directory holds anything at all.
-            OSError: It cannot be written.
+            BackupError: The directory is not empty.
+            OSError: The backup cannot be written.
         """
         if directory.exists() and any(directory.iterdir()):
             raise BackupError(f"{directory} is not empty, and holds no back-up")
@@ -214,15 +206,15 @@ class Backup:
         return cls(directory)
 
     def write_restorations(self, notes: Sequence[Note]) -> None:
-        """Writes the ledger's restorations, the last of which may lack signatures."""
+        """Stores the ledger's restorations. The last one may still lack signatures."""
         replace_file(self.directory / RESTORED_FILE, encode_all(notes).encode())
 
     @property
     def restorations(self) -> tuple[Note, ...]:
-        """Those of the ledger, the last of which may lack signatures.
+        """The ledger's restorations, oldest first. The last one may still lack signatures.
 
         Raises:
-            BackupError: The file is damaged.
+            BackupError: The restorations file is corrupt.
         """
         path = self.directory / RESTORED_FILE
         try:
@@ -233,13 +225,13 @@ class Backup:
         return notes
 
     def signed(self, genesis: Genesis | None = None) -> Endorsement | None:
-        """Who has signed the log that it has; None if it is empty.
+        """Verifies and returns the backup's signed checkpoint, or None if it has none.
 
         Args:
-            genesis: Of the ledger, from a source that is trusted; None for the back-up's own.
+            genesis: The genesis from a trusted source. Defaults to the backup's own copy.
 
         Raises:
-            BackupError: Nobody has, or not this log.
+            BackupError: The checkpoint is not validly signed, or is for a different log.
         """
         if not self.contents.checkpoint:
             return None
@@ -255,18 +247,18 @@ class Backup:
         return found
 
     def private_keys(self) -> list[Path]:
-        """Files with private keys. None are put there; somebody may have added a node's."""
+        """Returns files that look like private keys, which a user may have copied in."""
         found = (path for path in self.directory.rglob("*") if path.name.endswith(_OF_KEYS))
         return sorted(path.relative_to(self.directory) for path in found)
 
     def read_back(self, on_read: Callable[[int], None] = lambda _: None) -> None:
-        """Compares every file with its hash.
+        """Verifies every log file against its checksum.
 
         Args:
-            on_read: Called with the bytes that were read since the last call.
+            on_read: Called with the number of bytes read since the last call.
 
         Raises:
-            BackupError: One is missing or was changed.
+            BackupError: A file is missing or was modified.
         """
         for part in self.contents.parts:
             found = hash_of(self.directory / part.name, part.size_bytes, on_read)
@@ -275,7 +267,7 @@ class Backup:
 
     @contextmanager
     def log(self) -> Iterator["JoinedFiles"]:
-        """Opens the whole log as one file."""
+        """Opens the backup's log files as a single readable stream."""
         paths = [(self.directory / part.name, part.size_bytes) for part in self.contents.parts]
         joined = JoinedFiles(paths)
         try:
@@ -285,19 +277,15 @@ class Backup:
 
 
 def is_backup(directory: Path) -> bool:
-    """Whether there is a back-up in a directory."""
+    """Returns whether `directory` contains a backup manifest."""
     return (directory / CONTENTS_FILE).is_file()
 
 
 class JoinedFiles:
-    """Several files, read as one; one of them is open at a time."""
+    """A seekable view of several files concatenated, with one file open at a time."""
 
     def __init__(self, files: Iterable[tuple[Path, int]]) -> None:
-        """Opens nothing yet.
-
-        Args:
-            files: Each with the bytes of it that count.
-        """
+        """Accepts the path of each file and the number of bytes to use from it."""
         self._paths: list[Path] = []
         self._starts = [0]
         for path, size_bytes in files:
@@ -307,12 +295,11 @@ class JoinedFiles:
         self._open: tuple[int, IO[bytes]] | None = None
 
     def seek(self, at: int) -> int:
-        """Goes to a place, counted from the beginning of the first file."""
         self._at = at
         return at
 
     def read(self, size: int) -> bytes:
-        """Reads so many bytes; fewer only at the end of the last file."""
+        """Reads up to `size` bytes, crossing file boundaries as needed."""
         found = b""
         while len(found) < size and self._at < self._starts[-1]:
             number = bisect_right(self._starts, self._at) - 1
@@ -320,18 +307,17 @@ class JoinedFiles:
             file.seek(self._at - self._starts[number])
             part = file.read(min(size - len(found), self._starts[number + 1] - self._at))
             if not part:
-                break  # it is shorter than it was: the caller misses the rest
+                break  # the file was truncated, so the caller sees a short read
             found += part
             self._at += len(part)
         return found
 
     @property
     def position(self) -> int:
-        """The place that is read next."""
+        """The current byte offset in the concatenated files."""
         return self._at
 
     def close(self) -> None:
-        """Closes the file that is open."""
         if self._open is not None:
             self._open[1].close()
             self._open = None
@@ -346,10 +332,10 @@ class JoinedFiles:
 def hash_of(
     path: Path, size_bytes: int, on_read: Callable[[int], None] = lambda _: None
 ) -> "_Hash":
-    """Hashes the beginning of a file.
+    """Returns the SHA-256 hash object of a file's first `size_bytes` bytes.
 
     Raises:
-        BackupError: It cannot be read, or is shorter.
+        BackupError: The file cannot be read or is too short.
     """
     found, left = hashlib.sha256(), size_bytes
     try:

@@ -1,18 +1,17 @@
-"""A ledger that has ended on all of its nodes: then the back-up of their logs lacks nothing.
+"""Takes a final, complete backup from the directories of all stopped voters.
 
-Theory of operation
--------------------
-What was acknowledged is on a majority of the nodes. So it is in the most complete of all their
-logs, by the order in which Raft elects leaders. With the directories of *all* nodes at hand there
-is nothing to decide for the operators. The nodes sign instead of them, each with its own key, and
-do not start again.
+Every acknowledged entry is on a majority of the nodes, and therefore in the most up-to-date of all
+their logs, by Raft's election rule. With the directories of *all* nodes available, nothing can be
+lost and the operators have nothing to decide. Instead, each node signs the restoration with its own
+key and never starts again.
 
-Checking the back-up takes a while, and somebody may start the nodes again meanwhile. So
-`sign_for_all` looks once more whether their logs end where they did, keeps the nodes from starting,
-and only then signs. After a crash in between they stay down, and the same command may be repeated.
+Verifying the backup takes time, and the nodes might be restarted meanwhile. `sign_for_all`
+therefore checks again that their logs are unchanged and prevents them from starting before it
+releases the signatures. After a crash in between, the nodes stay down and the command can be
+repeated.
 
-A directory that was copied, or put back from somewhere, may be older than what its node has
-acknowledged. It proves nothing (consensus/stale_replica.py).
+A copied or restored directory may lack entries that its node acknowledged, so it is rejected
+(consensus/stale_replica.py).
 """
 
 from collections.abc import Iterator, Mapping
@@ -33,19 +32,18 @@ from tallystick_node.storage import Store
 
 
 def add_all(backup: Backup, directories: Mapping[int, Path], *, threads: int) -> dict[int, LogEnd]:
-    """Adds the most complete log of all nodes, and finds out that no node has more.
+    """Adds the most up-to-date log to the backup and returns each node's log end.
+
+    Also verifies that no node has committed anything else.
 
     Args:
-        backup: Of their ledger.
-        directories: Of all nodes, by Raft id. None of them runs.
-        threads: How many verify signatures.
-
-    Returns:
-        Where the log of each node ends.
+        backup: The backup to extend.
+        directories: The directories of all nodes, keyed by Raft id. The nodes must be stopped.
+        threads: Number of threads that verify signatures.
 
     Raises:
-        BackupError: A node is missing, or its directory may be an older copy.
-        AuditError: A log is wrong, or not that of the back-up.
+        BackupError: A node is missing, or its directory may be a stale copy.
+        AuditError: A log is invalid or does not match the backup.
         StartRefusedError: A store cannot be opened.
     """
     voters = Membership.from_genesis(backup.genesis).voters
@@ -65,24 +63,24 @@ def add_all(backup: Backup, directories: Mapping[int, Path], *, threads: int) ->
 
 
 def most_complete(stores: Mapping[int, Store]) -> int:
-    """Returns the Raft id of the node whose log has all that was acknowledged, if these are all."""
+    """Returns the id of the node whose log is most up-to-date by Raft's rule."""
     return max(stores, key=lambda raft_id: _log_end(stores[raft_id]))
 
 
 def sign_for_all(
     text: str, backup: Backup, directories: Mapping[int, Path], ends: Mapping[int, LogEnd]
 ) -> Note:
-    """Has these nodes never start again; signs with all their keys that nothing came after.
+    """Permanently retires all nodes and signs the restoration with each node's key.
 
     Args:
-        text: Of the restoration.
-        backup: Of their ledger.
-        directories: Of all nodes, by Raft id.
-        ends: What `add_all` returned.
+        text: The restoration statement, which asserts that the log ends with the backup.
+        backup: The ledger's backup.
+        directories: The directories of all nodes, keyed by Raft id.
+        ends: The log ends that `add_all` returned.
 
     Raises:
-        BackupError: A node has run since.
-        StartRefusedError: A store cannot be opened: a node runs, say.
+        BackupError: A node's log has changed since `add_all`.
+        StartRefusedError: A store cannot be opened, for example because its node is running.
     """
     with _stores(directories) as stores:
         for raft_id, store in stores.items():
@@ -100,7 +98,7 @@ def sign_for_all(
 
 @contextmanager
 def _stores(directories: Mapping[int, Path]) -> Iterator[dict[int, Store]]:
-    """Opens the stores of nodes, which cannot start before they are closed."""
+    """Opens and locks the stores of stopped nodes, refusing copied directories."""
     stores: dict[int, Store] = {}
     with ExitStack() as stack:
         for raft_id, directory in directories.items():
@@ -115,13 +113,13 @@ def _stores(directories: Mapping[int, Path]) -> Iterator[dict[int, Store]]:
 
 
 def _log_end(store: Store) -> LogEnd:
-    """Term and index of the last entry: Raft elects who has the greatest."""
+    """Returns the term and index of the last log entry."""
     runs = store.recovered.runs
     return (runs[-1][1] if runs else 0, store.last_index)
 
 
 def _require_all(backup: Backup, raft_id: int, store: Store) -> None:
-    """Requires that a back-up has all that a node knows to be committed."""
+    """Raises BackupError unless the backup has all of the node's committed blocks."""
     with backup.log() as joined:
         kept = iter(FileBlocks(joined))
         for block in NodeBlocks(store):

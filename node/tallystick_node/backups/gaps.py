@@ -1,4 +1,4 @@
-"""What a back-up lacks, by what nodes have signed for somebody since."""
+"""Finds signed receipts and checkpoints that lie beyond the end of a backup."""
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
@@ -12,15 +12,15 @@ from tallystick_ledger.proofs.receipts import SignedReceipt
 
 @dataclass(frozen=True, slots=True)
 class Signed:
-    """A log that nodes have signed.
+    """The tree head that a verified receipt or checkpoint attests to.
 
     Attributes:
-        name: Of the file that says so.
-        size: Its envelopes.
-        root: Of its tree, 32 bytes.
-        at_s: When nodes had that log, in seconds since 1970.
-        leaf_index: Place of the envelope that a receipt proves; -1 for a checkpoint.
-        sequence: Sequence number of the record that a receipt proves; 0 for a checkpoint.
+        name: The name of the receipt or checkpoint file.
+        size: Number of envelopes in the tree.
+        root: The tree's root hash (32 bytes).
+        at_s: When the nodes had this log, in Unix seconds.
+        leaf_index: The index of the envelope that a receipt proves, or -1 for a checkpoint.
+        sequence: The sequence number of the record that a receipt proves, or 0 for a checkpoint.
     """
 
     name: str
@@ -32,11 +32,11 @@ class Signed:
 
 
 def signed_in(name: str, read: SignedReceipt | Note, history: History) -> Signed:
-    """Returns what a receipt or a checkpoint says about the log.
+    """Verifies a receipt or checkpoint and returns the tree head that it attests to.
 
     Raises:
-        UnknownNodesError: Nodes have signed that may have joined since.
-        ProofError: Nodes of this ledger have not signed it.
+        UnknownNodesError: The signers are unknown and may have joined later.
+        ProofError: The file was not signed by this ledger's nodes.
     """
     note = read if isinstance(read, Note) else read.checkpoint
     endorsement = history.check(note) if isinstance(read, Note) else history.verify(read)
@@ -50,9 +50,10 @@ def signed_in(name: str, read: SignedReceipt | Note, history: History) -> Signed
 def without_given_up(
     shown: Iterable[Signed], restorations: Sequence[Restoration]
 ) -> tuple[list[Signed], list[tuple[Signed, Restoration]]]:
-    """Separates what a log must have from what operators have given up the end of.
+    """Splits tree heads into those still valid and those discarded by a restoration.
 
-    What is left of the latter has to be in the log, too: compare it with the restorations' trees.
+    The part of a discarded log that the restoration preserved must still be in the log. Verify that
+    against the restorations' trees.
     """
     kept, given_up = list[Signed](), list[tuple[Signed, Restoration]]()
     for each in shown:
@@ -65,5 +66,5 @@ def without_given_up(
 
 
 def missing(size: int, shown: Iterable[Signed]) -> list[Signed]:
-    """Returns those that a log of so many envelopes lacks something of, the longest last."""
+    """Returns the tree heads larger than `size`, smallest first."""
     return sorted((each for each in shown if each.size > size), key=lambda each: each.size)

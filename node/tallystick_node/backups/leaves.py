@@ -1,7 +1,7 @@
-"""The leaves that a block adds to the log tree, from what a node says became of it.
+"""Computes Merkle leaf hashes from a block and its results, without the kernel.
 
-A leaf holds the roots over an envelope's results and effects. So whoever has a block and a signed
-checkpoint can check both the block and these results, without applying the log.
+A leaf contains the Merkle roots of an envelope's results and effects. A signed checkpoint therefore
+authenticates both a block and its reported results, without replaying the log.
 """
 
 from collections.abc import Iterator
@@ -25,14 +25,14 @@ _MEMBERS: Final = Kind.MEMBERS.to_bytes(2, "little")
 
 
 def leaf_hashes(content: bytes, row: bytes) -> Iterator[bytes]:
-    """Yields the hash of each envelope's leaf, 32 bytes.
+    """Yields the Merkle leaf hash of each envelope in a block.
 
     Args:
         content: A block that `check_block` has accepted.
-        row: As `encode_applied` made it; empty for a plain block.
+        row: The output of `encode_applied`. Empty if all records succeeded without effects.
 
     Raises:
-        ValueError: The row is not about this block.
+        ValueError: `row` belongs to a different block.
     """
     block = AppliedBlock(content, row)
     if len(block.applied.effect_counts) != block.header.envelope_count:
@@ -52,7 +52,7 @@ def leaf_hashes(content: bytes, row: bytes) -> Iterator[bytes]:
 
 
 def new_member(content: bytes, row: bytes) -> bytes:
-    """Returns the MEMBERS record of a block that has changed who the nodes are; else nothing."""
+    """Returns the block's successful MEMBERS record, or b"" if there is none."""
     block = AppliedBlock(content, row)
     if block.header.record_count != 1 or any(block.results_of(block.header.first_sequence)):
         return b""
@@ -62,5 +62,5 @@ def new_member(content: bytes, row: bytes) -> bytes:
 
 @lru_cache(maxsize=1024)
 def _plain_root(record_count: int) -> bytes:
-    """The root over the results of so many plain successes."""
+    """Returns the Merkle root of `record_count` all-zero (successful) results."""
     return merkle.root_of(bytes(RESULT_BYTES * record_count), RESULT_BYTES)

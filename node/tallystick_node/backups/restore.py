@@ -1,23 +1,20 @@
-"""Nodes that are made from a back-up, and a node that adds its log to one.
+"""Rebuilds a node from a backup, and extends a backup from a node's log.
 
-Theory of operation
--------------------
-A ledger goes on from a back-up with new nodes only. Each of them gets the same log: the blocks in
-their order, all of the first term, and all committed. So it does not matter who makes which node,
-as long as all begin with the log that the restoration names
-(tallystick_ledger/governance/restore.py).
+A ledger is restored onto new nodes only. Each gets the same log: the backup's blocks in order, all
+in term 1 and all committed. It therefore does not matter who creates which node, as long as all
+start from the log that the restoration names (tallystick_ledger/governance/restore.py).
 
-The restoration also keeps older directories out, however many of them come back: they are of
-another lineage, and no new node talks to them.
+The restoration also fences off old node directories, however many of them return. They belong to an
+earlier restore epoch, and new nodes reject them.
 
-Somebody may make nodes from the same restoration a second time. What the first ones acknowledged
-since must not go. So each new node begins as a copy (consensus/stale_replica.py): it neither
-follows nor votes before *all* others have answered. These have then noted its incarnation, and
-refuse any later one. So one living node, even one that is switched off, keeps others from being
-made again.
+Restoring twice from the same restoration must not lose entries that the first set of nodes
+acknowledged. Each new node therefore starts as a possibly stale replica
+(consensus/stale_replica.py): it neither follows nor votes until *all* peers have responded. By
+then, they have recorded its incarnation and reject any later one. A single surviving node, even a
+stopped one, thus prevents the others from being recreated.
 
-INCARNATION gets its name last. A directory without it does not start, so nobody runs half a log;
-making the node again begins anew.
+INCARNATION is renamed into place last. A directory without it cannot start, so no node runs on a
+partial log, and a retry starts from scratch.
 """
 
 import secrets
@@ -53,18 +50,20 @@ from tallystick_node.storage.rows import HardState, LogEntry
 
 _TERM: Final = 1
 _UNFINISHED: Final = f"{INCARNATION_FILE}.unfinished"
-# Written and synced at a time.
+# The amount of log to write per fsync.
 _GROUP_BYTES: Final = 16 * 1024 * 1024
 
 
 def check_directory(directory: Path, backup: Backup, raft_id: int) -> None:
-    """Finds out whether a node can be made in a directory; changes nothing but the genesis there.
+    """Checks that `directory` has the node's keys for this ledger and no data.
+
+    Writes the genesis file if it is missing, and changes nothing else.
 
     Raises:
-        AlreadyInitialisedError: There is a node in it, or what may be left of one.
+        AlreadyInitialisedError: The directory contains a node or the remains of one.
         NotInitialisedError: Keys are missing.
-        WrongStoreError: The keys are not those of this node.
-        OSError: It cannot be written.
+        WrongStoreError: The keys belong to a different node.
+        OSError: The directory is not writable.
     """
     is_begun = (directory / _UNFINISHED).exists()
     if (directory / INCARNATION_FILE).exists() or (
@@ -86,27 +85,27 @@ def make_node(
     restorations: Sequence[Note],
     on_written: Callable[[int], None] = lambda _: None,
 ) -> None:
-    """Makes a node whose log is that of a back-up.
+    """Restores a node directory from a backup, with a new incarnation.
 
     Args:
-        directory: One that `check_directory` has let pass.
-        backup: Read back and audited.
-        raft_id: Of the node.
-        restorations: All of the ledger; the last one names the end of this back-up.
-        on_written: Called with the bytes that were written since the last call.
+        directory: A directory that `check_directory` has accepted.
+        backup: A backup that has been read back and audited.
+        raft_id: The node's Raft id.
+        restorations: All of the ledger's restorations. The last one names this backup's end.
+        on_written: Called with the number of bytes written since the last call.
 
     Raises:
-        OSError: Something cannot be written.
+        OSError: A file cannot be written.
     """
     incarnation = secrets.token_bytes(INCARNATION_BYTES)
     (directory / _UNFINISHED).write_bytes(incarnation.hex().encode() + b"\n")
     replace_file(directory / RESTORED_FILE, encode_all(restorations).encode())
     members = backup.directory / file_name(backup.genesis.ledger_id)
-    if members.exists():  # nodes that have gone cannot sign again who came after them
+    if members.exists():  # removed nodes cannot sign the membership changes again
         replace_file(directory / members.name, members.read_bytes())
     identity = NodeIdentity.with_incarnation(directory, raft_id, incarnation)
     if (directory / DATABASE_DIRECTORY).exists():
-        shutil.rmtree(directory / DATABASE_DIRECTORY)  # half of one: no node has run on it
+        shutil.rmtree(directory / DATABASE_DIRECTORY)  # incomplete, so no node has run on it
     with backup.log() as joined:
         make_store(directory, identity, FileBlocks(joined), on_written)
     (directory / _UNFINISHED).rename(directory / INCARNATION_FILE)
@@ -121,17 +120,12 @@ def make_store(
     *,
     database: type[Database] = Database,
 ) -> None:
-    """Makes the store of a new node, with a log that is all committed.
+    """Creates a store whose log contains `blocks` as committed entries of term 1.
 
-    Args:
-        directory: The node's.
-        identity: Of the node.
-        blocks: The log.
-        on_written: Called with the bytes that were written since the last call.
-        database: What keeps the rows.
+    `on_written` is called with the number of bytes written since the last call.
 
     Raises:
-        OSError: It cannot be written.
+        OSError: The store cannot be written.
     """
     path = directory / DATABASE_DIRECTORY
     Store.create(path, identity, database=database)
@@ -148,7 +142,7 @@ def make_store(
 
 
 def _groups(blocks: Iterable[bytes]) -> Iterator[list[LogEntry]]:
-    """Yields the log in pieces of some megabytes."""
+    """Yields the blocks as log entries, in batches of about `_GROUP_BYTES`."""
     group, size_bytes = list[LogEntry](), 0
     for index, block in enumerate(blocks, 1):
         group.append(LogEntry(index, _TERM, block))
@@ -169,22 +163,15 @@ def add_log_of(
     threads: int,
     on_block: Callable[[int], None] = lambda _: None,
 ) -> None:
-    """Adds what a stopped node has and a back-up lacks, all of it checked by the rules.
+    """Audits a stopped node's log and appends the blocks that the backup lacks.
 
-    That includes the end of its log that it does not know to be committed: the nodes that are lost
-    may have acknowledged that. Only this node signs it.
-
-    Args:
-        store: The node's.
-        identity: Likewise.
-        backup: Of its ledger.
-        writer: The back-up's only one.
-        threads: How many verify signatures.
-        on_block: Called with the number of each block that was right.
+    This includes the log's tail that the node does not know to be committed, because the lost nodes
+    may have acknowledged it. Only this node signs the resulting checkpoint. `on_block` is called
+    with the number of each valid block.
 
     Raises:
-        AuditError: The node's log is wrong, or not the one that the back-up has.
-        BackupError: The node has less than the back-up.
+        AuditError: The node's log is invalid or conflicts with the backup.
+        BackupError: The node's log is shorter than the backup.
     """
 
     def keep() -> None:
@@ -194,7 +181,7 @@ def add_log_of(
 
     def add(block: bytes, applied: Applied) -> None:
         if block_header(block).first_sequence < writer.next_sequence:
-            return  # the tree below says that it is the same
+            return  # already backed up; the audit below compares the tree roots
         writer.add(block, encode_applied(applied))
         if writer.is_full:
             keep()
@@ -212,5 +199,5 @@ def add_log_of(
 
 
 def _from_end(store: Store) -> Iterator[bytes]:
-    """Yields the payloads of a log, the last one first."""
+    """Yields the log's payloads, newest first."""
     return (store.payload(index) or b"" for index in range(store.last_index, 0, -1))

@@ -1,9 +1,9 @@
-"""Adds the end of a log to a back-up.
+"""Appends verified blocks to a backup.
 
-Theory of operation. A block is checked as it comes (files.py). `keep` makes it count, if nodes have
-signed the log at this very size. Who the nodes are may change on the way, by a MEMBERS record. That
-is for those to sign who were nodes before it, as in a members file: so such a block has to be kept
-before the next one comes. Whoever invents nodes needs signatures of the old ones for it.
+Each block is validated as it arrives (files.py). `keep` commits the blocks if nodes have signed the
+log at exactly that size. A MEMBERS record may change the membership along the way. As in a members
+file, the previous membership must sign the change, so such a block must be committed before the
+next one is added. Forging a membership therefore requires signatures from the previous one.
 """
 
 import fcntl
@@ -40,14 +40,14 @@ _SEED_BYTES: Final = 32
 
 @dataclass(slots=True)
 class _Tail:
-    """The file that is written.
+    """The backup's last log file, open for appending.
 
     Attributes:
-        first_sequence: Sequence number of its first record.
-        file: It, at its end.
-        hashed: Over what counts.
-        size_bytes: Of that.
-        is_known: Whether the back-up has the file already.
+        first_sequence: The sequence number of the file's first record.
+        file: The open file, positioned at its end.
+        hashed: The running hash of the file's valid bytes.
+        size_bytes: Number of valid bytes.
+        is_known: Whether the manifest already lists the file.
     """
 
     first_sequence: int
@@ -58,18 +58,21 @@ class _Tail:
 
 
 class Writer:
-    """Adds to a back-up. One process at a time has one."""
+    """Appends blocks to a backup and commits them with a signed checkpoint.
+
+    Only one process at a time can write to a backup.
+    """
 
     def __init__(self, backup: Backup, *, threads: int = 1, part_bytes: int = PART_BYTES) -> None:
-        """Takes the back-up for itself, and reads its last file back.
+        """Locks the backup directory and discards data left by an interrupted write.
 
         Args:
-            backup: Which.
-            threads: How many verify signatures.
-            part_bytes: A file of the log that has so many is full.
+            backup: The backup to extend.
+            threads: Number of threads that verify signatures.
+            part_bytes: The size at which a log file is full.
 
         Raises:
-            BackupError: Another process writes it, or its last file is damaged.
+            BackupError: Another process holds the lock, or the last log file is corrupt.
         """
         self._backup = backup
         self._threads = threads
@@ -90,32 +93,32 @@ class Writer:
 
     @property
     def next_sequence(self) -> int:
-        """The record that has to come next."""
+        """The sequence number at which the next block must start."""
         return self._new.next_sequence
 
     @property
     def tree_size(self) -> int:
-        """Envelopes so far, with those that `keep` has not seen yet."""
+        """The number of envelopes in the backup, including uncommitted blocks."""
         return self._new.tree.size
 
     @property
     def next_timestamp_ns(self) -> int:
-        """Smallest timestamp that the next block may have."""
+        """The earliest log time that the next block may have."""
         return self._new.next_timestamp_ns
 
     @property
     def tree(self) -> Frontier:
-        """The log tree so far, likewise."""
+        """The Merkle tree frontier over all blocks added so far."""
         return self._new.tree
 
     @property
     def membership(self) -> Membership:
-        """The nodes that have to sign what `keep` is given next."""
+        """The membership that must sign the checkpoint for the blocks added so far."""
         return self._new.membership(self._backup.genesis, self._new.signers)
 
     @property
     def is_full(self) -> bool:
-        """Whether `keep` has to be called before more is added."""
+        """Whether a checkpoint is due: the file is full or the membership has changed."""
         return self._is_long or self._new.signers < len(self._new.members)
 
     @property
@@ -123,16 +126,16 @@ class Writer:
         return self._tail is not None and self._tail.size_bytes >= self._part_bytes
 
     def add(self, block: bytes, row: bytes) -> None:
-        """Adds the next block.
+        """Validates a block and appends it. The block is not committed until `keep`.
 
         Args:
-            block: As it stands in the log.
-            row: What became of it, as `encode_applied` makes it.
+            block: The encoded block.
+            row: The block's results, as encoded by `encode_applied`.
 
         Raises:
-            BackupError: It is not the next block, or a signature in it is not good.
-            ValueError: The row is not about this block.
-            OSError: It cannot be written.
+            BackupError: The block is out of order or has an invalid signature.
+            ValueError: `row` belongs to a different block.
+            OSError: The block cannot be written.
         """
         genesis, before = self._backup.genesis, self._new
         check = check_block(
@@ -168,14 +171,14 @@ class Writer:
         )
 
     def keep(self, note: Note) -> None:
-        """Makes what was added part of the back-up.
+        """Commits the added blocks after verifying them against a signed checkpoint.
 
         Args:
-            note: What nodes have signed of the log at this very size.
+            note: A checkpoint that nodes signed at exactly the current tree size.
 
         Raises:
-            BackupError: They have signed another log, or the disk gives back other bytes.
-            OSError: It cannot be written.
+            BackupError: The checkpoint is for a different log, or reading the file back failed.
+            OSError: The backup cannot be written.
         """
         tree = self._new.tree
         try:
@@ -192,16 +195,16 @@ class Writer:
         self._new = replace(self._new, parts=parts, checkpoint=note.encode())
         replace_file(self._backup.directory / CONTENTS_FILE, self._new.encode())
         self._backup.contents = self._new
-        # From here on the new nodes sign.
+        # Later checkpoints are signed by the new membership.
         self._new = replace(self._new, signers=len(self._new.members))
         if self._is_long:
             self._end_part()
 
     def drop(self) -> None:
-        """Forgets what was added since the last `keep`; the next block continues that.
+        """Discards the blocks added since the last commit.
 
         Raises:
-            BackupError: The last file is damaged.
+            BackupError: The last log file is corrupt.
         """
         self._end_part()
         contents = self._backup.contents
@@ -219,12 +222,12 @@ class Writer:
         self._tail = _Tail(last.first_sequence, file, hashed, last.size_bytes, is_known=True)
 
     def close(self) -> None:
-        """Lets go of the back-up."""
+        """Closes the open log file and releases the lock, without committing."""
         self._end_part()
         os.close(self._lock)
 
     def _written(self, tail: _Tail, parts: tuple[Part, ...]) -> tuple[Part, ...]:
-        """The files of the log, once the disk has the last one and gives it back."""
+        """Syncs and verifies the open log file, and returns the updated file list."""
         tail.file.flush()
         os.fsync(tail.file.fileno())
         os.posix_fadvise(tail.file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
@@ -239,7 +242,7 @@ class Writer:
 
     def _begin_part(self) -> _Tail:
         name = Part(self._new.next_sequence, 0, "").name
-        # It has the whole ledger in clear text. `Path.open` takes no opener.
+        # Private, as it holds the whole ledger in plaintext. `Path.open` accepts no opener.
         file = open(self._backup.directory / name, "wb", opener=private)  # noqa: SIM115
         return _Tail(self._new.next_sequence, file, hashlib.sha256())
 

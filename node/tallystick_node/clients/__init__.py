@@ -1,1 +1,1 @@
-"""What clients call: the port, who asks, what they may see, and the services."""
+"""The client-facing side of a node: authentication, reads and gRPC services."""

@@ -1,14 +1,12 @@
-"""Who may call what: one line for every RPC of every service, and the rules behind the lines.
+"""Authorization rules: which keys may call each RPC and read each row.
 
-Theory of operation
--------------------
-Writes need no permission to be asked: an envelope's signature decides what it may do. Reads do. A
-caller proves with a read token (format.md section 12) which key it holds; the node looks that
-key up in the state it has applied, at the moment it reads, and gets a `Reader`: a principal and a
-scope. Everything here follows from those and from state rows.
+Anyone may submit a write: the envelope's signature determines what it may do. Reads require a read
+token (format.md section 12), which proves possession of a key. The node looks the key up in its
+applied state at the time of the read, and gets a `Reader`: a principal and a scope. Every decision
+here follows from those two and from state rows.
 
-Which rows are for whom is declared beside the rows (`tallystick_ledger.state_rows.readers`), and
-the kernel leaves out the others. Services read them through a `Sight`.
+Row visibility is declared next to the rows (`tallystick_ledger.state_rows.readers`), and the kernel
+filters by it. Services read rows through a `Sight`.
 
     scope of the key             accounts, holds, limits,    envelopes             state digest
                                  mandates, claims, disputes, history
@@ -17,26 +15,27 @@ the kernel leaves out the others. Services read them through a `Sight`.
     OPERATE, NODE                -                           its principal's       yes
     others                       -                           -                     yes
 
-OPERATE and AUDIT keys also list what operators signed and what AUDIT keys have read.
+OPERATE and AUDIT keys can also list operators' envelopes and the audit log. Any key can read
+published rate cards and names. Only its owner and auditors can read a draft card.
 
-Published rate cards and names are an offer to all: any key reads them. A draft is its owner's.
+SPEND and METER keys see balances because they need them to pay or bill within a request. OPERATE
+and NODE keys see only their own envelopes, as their principals own no accounts. An operator who
+needs to inspect data creates an AUDIT key, so the more powerful OPERATE key can stay in safe
+storage.
 
-SPEND and METER see balances, because whoever spends or bills within a request has to know what is
-there. OPERATE and NODE see what they signed themselves; their principals own no accounts. An
-operator who has to look makes an AUDIT key, so that the key which may register principals stays
-where it is kept.
+A denial must not leak state, so there are two kinds:
 
-Two kinds of No, and what tells them apart is whether the No tells anything:
+- A denial that depends only on the key and the request is explicit (`DeniedError`, with advice).
+- A denial that depends on state is silent: the response for another principal's object is byte for
+  byte that for a nonexistent one.
 
-- what is decided by the key and the request alone is said aloud (`DeniedError`, with what to do);
-- what depends on state is not: a foreign object answers byte for byte as one that does not exist.
+A lookup of an envelope by id names its principal, so its denial is explicit. It has to be: the
+responses for an absent id are NOT_YET and NEVER, and NEVER means that it is safe to pay again. A
+caller who may not see the envelope must never get that response.
 
-An envelope asked for by id names its principal, so that No is of the first kind. It must be: the
-other answers about an absent id are NOT_YET and NEVER, and NEVER means "pay again". Nobody who may
-not see the envelope may be told that.
-
-To add an RPC: a line in `RULES`, its handler through `authentication.Authenticator`, and
-the table of docs/operations/security.md by `make layouts`. Without a line its handler cannot be built.
+To add an RPC, add an entry to `RULES`, wrap its handler with `authentication.Authenticator`, and
+run `make layouts` to update docs/operations/security.md. A handler cannot be built without an
+entry.
 """
 
 from dataclasses import dataclass
@@ -58,20 +57,20 @@ _REFLECTION: Final = "/grpc.reflection.v1alpha.ServerReflection/"
 
 
 class Token(Enum):
-    """Whether a call needs a read token."""
+    """Whether an RPC requires a signed read token."""
 
-    NONE = auto()  # one that comes all the same is not looked at
-    ON_DEMAND = auto()  # for some requests
+    NONE = auto()  # a token, if sent, is ignored
+    ON_DEMAND = auto()  # required for some requests only
     REQUIRED = auto()
 
 
 @dataclass(frozen=True, slots=True)
 class Rule:
-    """What is said of one RPC.
+    """The access rule for one RPC.
 
     Attributes:
-        who: Who may call it, as docs/operations/security.md says it.
-        token: Whether a read token proves it.
+        who: The allowed callers, as shown in docs/operations/security.md.
+        token: Whether the call requires a read token.
     """
 
     who: str
@@ -127,7 +126,7 @@ RULES: Final[dict[str, Rule]] = {
     _HEALTH + "Watch": _ANYBODY,
     _REFLECTION + "ServerReflectionInfo": _ANYBODY,
 }
-"""By the full name of the RPC as in the call's path."""
+"""The access rule for every RPC, keyed by full method name."""
 
 _OF_ACCOUNTS: Final = frozenset({Scope.OWNER, Scope.SPEND, Scope.METER, Scope.READ, Scope.AUDIT})
 _OF_ENVELOPES: Final = _OF_ACCOUNTS | {Scope.NODE, Scope.OPERATE}
@@ -137,63 +136,53 @@ _NOBODY: Final = PrincipalId(bytes(16))
 
 @dataclass(frozen=True, slots=True)
 class Reader:
-    """Who asks, as the state has it.
-
-    Attributes:
-        principal: Whose key it is, 16 bytes.
-        scope: Of the key.
-    """
+    """An authenticated caller: the principal and scope of its key."""
 
     principal: PrincipalId
     scope: int
 
     @property
     def is_auditor(self) -> bool:
-        """Whether it may see everything."""
+        """Whether the key has the AUDIT scope, which may read everything."""
         return self.scope == Scope.AUDIT
 
 
 @dataclass(frozen=True, slots=True)
 class Sight:
-    """The rows of the state, as far as one reader may see them.
-
-    Attributes:
-        kernel: The state.
-        reader: Who asks.
-    """
+    """A view of the state, filtered to the rows that one reader may see."""
 
     kernel: Kernel
     reader: Reader
 
     def rows(self, table: Table, keys: bytes, *, in_part: bool = False) -> bytes:
-        """Returns a row for each key; all zero if there is none, or this reader may not see it.
+        """Returns the rows for `keys`, with missing or hidden rows zeroed.
 
         Args:
-            table: Whose rows.
-            keys: Back to back.
-            in_part: Whether to include rows of which this reader may see some fields only.
+            table: The table to read.
+            keys: The concatenated row keys.
+            in_part: Whether to include rows that the reader may see only some fields of.
 
         Raises:
-            DeniedError: Keys of this scope read no such rows.
-            ValueError: These are no keys of the table.
+            DeniedError: The key's scope does not allow reading this table.
+            ValueError: `keys` is not valid for this table.
         """
         return self.kernel.rows(table, keys, self._whose(table), in_part=in_part)
 
     def page(
         self, table: Table, of: int, owner: bytes, after: bytes, limit: int
     ) -> tuple[bytes, bytes]:
-        """Returns a page of a list, and the key after which the next page begins, if there is one.
+        """Returns a page of visible rows and the cursor for the next page.
 
         Args:
-            table: Whose rows.
-            of: Number of the table of the owner: the principal or unit that has the list.
-            owner: Its id.
-            after: Only rows after this key; empty for all.
-            limit: How many rows at most.
+            table: The table to read.
+            of: The table number of the list's owner, a principal or a unit.
+            owner: The owner's id.
+            after: The key to start after, or empty for the first page.
+            limit: Maximum number of rows.
 
         Raises:
-            DeniedError: Keys of this scope read no such rows, or it is another principal's list.
-            ValueError: There is no such list, or no such key in it.
+            DeniedError: The key's scope does not allow this, or another principal owns the list.
+            ValueError: There is no such list, or `after` is not in it.
         """
         whose = self._whose(table)
         if of == Table.PRINCIPAL:
@@ -201,17 +190,20 @@ class Sight:
         return self.kernel.page(table, of, owner, after, limit, whose, in_part=True)
 
     def has_account(self, account: bytes) -> bool:
-        """Whether the reader may see an account and its history.
+        """Returns whether the account exists and is visible to the reader.
 
-        A No has to be answered exactly as if there were no such account.
+        On False, respond exactly as if the account did not exist.
 
         Raises:
-            DeniedError: Keys of this scope read no accounts.
+            DeniedError: The key's scope does not allow reading accounts.
         """
         return any(self.rows(Table.ACCOUNT, account))
 
     def _whose(self, table: Table) -> PrincipalId | None:
-        """The kernel's `reader`: None sees everything, `_NOBODY` what every key may see."""
+        """Returns the principal to filter `table` by, or None for unrestricted access.
+
+        `_NOBODY` selects the rows that every key may see.
+        """
         readers = READERS.get(table)
         if readers is None:
             raise DeniedError(f"table {int(table)} of the state is not for reading")
@@ -225,15 +217,15 @@ class Sight:
 
 
 def reader_of(key: PublicKey, row: bytes | None, now_ns: int) -> Reader:
-    """Looks at a key's row, for a caller who has proved to hold the key.
+    """Returns the reader for a registered key that is active and not expired.
 
     Args:
-        key: 32 bytes.
-        row: Its row of state table 3, None where there is none.
+        key: The public key, which the caller has already proved to hold.
+        row: The key's row in state table 3, or None if there is none.
         now_ns: The later of log time and the node's clock.
 
     Raises:
-        UnauthenticatedError: The key is not registered, revoked, or its time is over.
+        UnauthenticatedError: The key is unregistered, revoked or expired.
     """
     if row is None:
         raise UnauthenticatedError(
@@ -248,11 +240,7 @@ def reader_of(key: PublicKey, row: bytes | None, now_ns: int) -> Reader:
 
 
 def require_account_reader(reader: Reader) -> None:
-    """Lets through who may see any accounts, holds or history at all.
-
-    Raises:
-        DeniedError: The key's scope reads none.
-    """
+    """Raises DeniedError unless the reader's scope allows reading accounts."""
     if reader.scope not in _OF_ACCOUNTS:
         raise DeniedError(
             f"a key of scope {_name(reader.scope)} reads no accounts: OWNER, SPEND, METER and READ "
@@ -261,15 +249,7 @@ def require_account_reader(reader: Reader) -> None:
 
 
 def require_principal_reader(reader: Reader, principal: bytes) -> None:
-    """Lets through who may see what belongs to a principal: its accounts, keys, claims and so on.
-
-    Args:
-        reader: Who asks.
-        principal: Whom the request names, 16 bytes.
-
-    Raises:
-        DeniedError: The key's scope reads none of that, or the principal is another's.
-    """
+    """Raises DeniedError unless the reader may read the data of `principal`."""
     require_account_reader(reader)
     if not may_read_limits(reader, principal):
         raise DeniedError(
@@ -279,14 +259,9 @@ def require_principal_reader(reader: Reader, principal: bytes) -> None:
 
 
 def require_envelope_reader(reader: Reader, principal: bytes | None) -> None:
-    """Lets through who may ask for envelopes, and for those of `principal`.
+    """Raises DeniedError unless the reader may read the envelopes of `principal`.
 
-    Args:
-        reader: Who asks.
-        principal: Whose envelope is asked for, where the request names it.
-
-    Raises:
-        DeniedError: The key's scope reads none, or the principal is another's.
+    If `principal` is None, only the key's scope is checked.
     """
     if reader.scope not in _OF_ENVELOPES:
         raise DeniedError(f"a key of scope {_name(reader.scope)} reads no envelopes")
@@ -298,11 +273,7 @@ def require_envelope_reader(reader: Reader, principal: bytes | None) -> None:
 
 
 def require_overseer(reader: Reader) -> None:
-    """Lets through who may see what auditors have read, and what operators did.
-
-    Raises:
-        DeniedError: The key's scope does not.
-    """
+    """Raises DeniedError unless the key has the OPERATE or AUDIT scope."""
     if reader.scope not in (Scope.OPERATE, Scope.AUDIT):
         raise DeniedError(
             f"a key of scope {_name(reader.scope)} does not see this: OPERATE and AUDIT keys do"
@@ -310,11 +281,7 @@ def require_overseer(reader: Reader) -> None:
 
 
 def require_auditor(reader: Reader) -> None:
-    """Lets through who may see the whole log.
-
-    Raises:
-        DeniedError: It is no AUDIT key.
-    """
+    """Raises DeniedError unless the key has the AUDIT scope."""
     if not reader.is_auditor:
         raise DeniedError(
             f"a key of scope {_name(reader.scope)} does not read the whole log: AUDIT keys do"
@@ -322,19 +289,17 @@ def require_auditor(reader: Reader) -> None:
 
 
 def may_read_envelope(reader: Reader, principal: bytes | None) -> bool:
-    """Whether a reader past `require_envelope_reader` may see this envelope.
+    """Returns whether the reader may see an envelope signed by `principal`.
 
-    Args:
-        reader: Who asks.
-        principal: That of the key that signed it; None where that key is not registered.
+    Call `require_envelope_reader` first. `principal` is None if the signing key is not registered.
     """
     return reader.is_auditor or principal == reader.principal
 
 
 def may_read_limits(reader: Reader, principal: bytes) -> bool:
-    """Whether a reader past `require_account_reader` may see what concerns a principal.
+    """Returns whether the reader may see the limits and other data of `principal`.
 
-    A No has to be answered exactly as if there were nothing.
+    Call `require_account_reader` first. On False, respond exactly as if there were no data.
     """
     return reader.is_auditor or principal == reader.principal
 

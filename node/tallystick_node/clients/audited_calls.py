@@ -1,9 +1,9 @@
-"""What a call with an AUDIT key was about, for the trail of reads.
+"""Builds audit log entries for calls made with AUDIT keys.
 
-A request is told in words by its fields, whatever they are, so RPCs that are added later need no
-line here. Whom it concerns is found by ids: those that the request names; the accounts behind holds
-and channels, those in a netting, and those that an envelope's records name or moved money on; and
-the owners of all these accounts. So a search for a principal finds reads of each of its accounts.
+Requests are described generically from their fields, so new RPCs need no code here. Each entry
+lists the ids that the call touched: ids in the request; the accounts of holds, channels and
+nettings; accounts that an envelope's records name or post to; and the owners of all those accounts.
+A search for a principal therefore finds reads of any of its accounts.
 """
 
 import time
@@ -35,41 +35,41 @@ from tallystick_node.limits import (
 from tallystick_node.storage.audit_log import AuditRead
 from tallystick_proto.v1 import ledger_pb2 as pb
 
-# How an answer is wanted, not what is asked for.
+# Fields that control paging or consistency, not which data is requested.
 _LEFT_OUT: Final = frozenset({"options", "page_token", "after", "behind"})
 _PUBLIC_KEY: Final = "key"
 _NOBODY: Final = bytes(ID_BYTES)
 _OWNER: Final = AccountRow.LAYOUT.slice_of("owner")
 _MEMBER: Final = MemberRow.LAYOUT.slice_of("account")
-_OF_TABLES: Final = ("table", "of")  # fields with the number of a state table
+_OF_TABLES: Final = ("table", "of")  # fields that hold a state table number
 _TOLD_IDS: Final = 8
-_SEARCHED_IDS: Final = 4 * MAX_CONCERNED_IDS  # with those that come again
+_SEARCHED_IDS: Final = 4 * MAX_CONCERNED_IDS  # includes duplicates
 _TABLE: Final = {pb.GetHoldsResponse: Table.HOLD, pb.GetChannelsResponse: Table.CHANNEL}
 
 
 @dataclass(frozen=True)
 class AuditedCalls:
-    """Notes the calls of AUDIT keys; one instance a node.
+    """Records each call made with an AUDIT key in the audit log.
 
     Attributes:
-        kernel: Where owners are looked up.
-        note: Takes what was read; raises UntracedError where that is impossible.
+        kernel: The state, used to look up account owners.
+        note: Writes an entry to the audit log. Raises UntracedError on failure.
     """
 
     kernel: Kernel
     note: Callable[[AuditRead], None]
 
     def saw(self, key: PublicKey, method: str, request: Message, answer: Message | None) -> None:
-        """Notes a call.
+        """Logs a call, with the ids it touched. `answer` is None if the call failed.
 
         Args:
-            key: An AUDIT key.
-            method: Full name of the RPC.
-            request: What was asked.
-            answer: The first message that is about to leave; None where the call is refused.
+            key: The caller's AUDIT key.
+            method: The RPC's full name.
+            request: The request message.
+            answer: The first response message, not yet sent, or None if the call failed.
 
         Raises:
-            UntracedError: It cannot be noted: the answer must not leave.
+            UntracedError: The call could not be logged, so the response must not be sent.
         """
         ids, has_more = self._concerned(request, answer)
         self.note(
@@ -85,7 +85,7 @@ class AuditedCalls:
         )
 
     def _concerned(self, request: Message, answer: Message | None) -> tuple[list[bytes], bool]:
-        """Ids, each once, and whether there were more than are kept."""
+        """Returns the ids that a call touched, and whether the list was truncated."""
         behind = list(self._behind(request, answer))
         named = dict.fromkeys((*_ids_in(request), *behind))
         named.pop(_NOBODY, None)
@@ -102,7 +102,7 @@ class AuditedCalls:
         return list(islice(found, MAX_CONCERNED_IDS)), has_more
 
     def _behind(self, request: Message, answer: Message | None) -> Iterator[bytes]:
-        """Accounts and principals that an answer shows and its request does not name."""
+        """Yields the accounts and principals that appear in a response."""
         if isinstance(answer, pb.GetHoldsResponse | pb.GetChannelsResponse | pb.GetRowsResponse):
             table = getattr(request, "table", None) or _TABLE[type(answer)]
             yield from each_id(self.kernel.concerned(table, answer.rows, _SEARCHED_IDS))
@@ -119,7 +119,7 @@ class AuditedCalls:
 
 
 def _is_long(answer: Message | None) -> bool:
-    """Whether an answer has an envelope of which only the beginning is searched."""
+    """Returns whether a response has more records or effects than are scanned for ids."""
     return isinstance(answer, pb.GetEnvelopeResponse) and (
         len(answer.envelope) > ENVELOPE_PREFIX_BYTES + MAX_SEARCHED_RECORDS * RECORD_BYTES
         or len(answer.effects) > MAX_SEARCHED_RECORDS * EFFECT_BYTES
@@ -127,17 +127,17 @@ def _is_long(answer: Message | None) -> bool:
 
 
 def _accounts_of(envelope: Envelope) -> Iterator[bytes]:
-    """Accounts that the records of an envelope name, by what their kinds declare."""
+    """Yields the accounts named by the first records of an envelope."""
     for head in islice(envelope.heads(), MAX_SEARCHED_RECORDS):
         try:
             record = decode(head.data)
-        except LedgerError:  # refused for that, so it concerns nobody
+        except LedgerError:  # rejected as malformed, so it touched no account
             continue
         yield from (getattr(record, name) for name in getattr(record, "ACCOUNTS", ()))
 
 
 def _ids_in(request: Message) -> Iterator[bytes]:
-    """Ids that a request names: its fields of whole ids."""
+    """Yields the ids in a request's fields, including nested messages."""
     for field, value in request.ListFields():
         if field.name in _LEFT_OUT:
             continue
@@ -148,12 +148,12 @@ def _ids_in(request: Message) -> Iterator[bytes]:
 
 
 def each_id(ids: bytes) -> Iterator[bytes]:
-    """Ids that stand back to back, one by one."""
+    """Splits concatenated 16-byte ids."""
     return (ids[start : start + ID_BYTES] for start in range(0, len(ids), ID_BYTES))
 
 
 def _words(request: Message) -> Iterator[str]:
-    """The fields of a request that say something: `account=e7bf… oldest_first`."""
+    """Yields a request's fields as `name=value` strings for the audit log."""
     for field, value in request.ListFields():
         if field.name in _LEFT_OUT:
             continue

@@ -1,23 +1,22 @@
-"""The way into every read: who asks is found out here, over the bytes that came.
+"""Authenticates read RPCs with signed, request-bound tokens.
 
-Theory of operation
--------------------
-A handler made here gets the request as raw bytes, since a read token is signed over them; nothing
-is ever encoded again to be checked. In this order:
+Handlers receive the request as raw bytes, because the token signs those bytes and nothing is
+re-encoded for verification. Each call goes through these steps:
 
-1. size; then, where the RPC's rule (`access.RULES`) asks for a token, its layout, expiry and
-   signature: bytes and clock only, so nobody who holds no key gets further;
-2. the request is decoded;
-3. the method runs. It waits until the state is recent enough, and only then asks its `Caller` for
-   the `Reader`: so a key that was revoked, or registered, before a linearizable read began is
-   known as such on every node.
+1. The size is checked. If the RPC's rule (`access.RULES`) requires a token, so are its format,
+   expiry and signature. This needs no state, and stops any caller without a key.
+2. The request is decoded.
+3. The method waits until the state is fresh enough, and only then gets the `Reader` from its
+   `Caller`. A key that was registered or revoked before a linearizable read began is therefore seen
+   as such on every node.
 
-What an AUDIT key asked for is noted before the answer leaves, or its first part (audited_calls.py).
-Where that is impossible the call ends with UNAVAILABLE, and the key may ask another node.
+A call with an AUDIT key is written to the audit log before the first response is sent
+(audited_calls.py). If that fails, the call ends with UNAVAILABLE and the client can try another
+node.
 
-What `access` raises becomes the call's status: UNAUTHENTICATED or PERMISSION_DENIED. A method that
-answers a stream asks for the reader again before each part: a token opens a call and may expire
-during it, but a key that is revoked meanwhile ends it.
+Errors from `access` become UNAUTHENTICATED or PERMISSION_DENIED. A streaming method looks up the
+reader again before each response. The token may expire during the call, but revoking the key ends
+it.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
@@ -53,14 +52,14 @@ _STATUS: Final[dict[type[Exception], grpc.StatusCode]] = {
 RequestT = TypeVar("RequestT", bound=Message)
 ResponseT = TypeVar("ResponseT", bound=Message)
 
-# Subscripted only in the type checker's eyes.
+# These types are generic only for the type checker.
 RawContext: TypeAlias = "aio.ServicerContext[bytes, Any]"
 Handler: TypeAlias = "grpc.RpcMethodHandler[Any, Any]"
 
 
 @dataclass(slots=True)
 class Caller:
-    """Who makes one call, as far as that is proved. Made by `Authenticator`."""
+    """The caller of one RPC, authenticated on demand."""
 
     authenticator: "Authenticator"
     method: str
@@ -70,10 +69,12 @@ class Caller:
     _reader: Reader | None = None
 
     def prove(self) -> PublicKey:
-        """The key that signed the call's token; looks at bytes and clock only.
+        """Verifies the call's read token, once, and returns the key that signed it.
+
+        Checks only the token's bytes and expiry, not the state.
 
         Raises:
-            UnauthenticatedError: There is no token, or it is not good for this call.
+            UnauthenticatedError: The token is missing or invalid for this call.
         """
         if self._key is None:
             tokens = [
@@ -88,16 +89,17 @@ class Caller:
         return self._key
 
     def reader(self) -> Reader:
-        """Who asks, by the state that is applied now.
+        """Returns the caller's principal and scope according to the current state.
 
         Raises:
-            UnauthenticatedError: As `prove`; or the key is not registered, revoked or expired.
+            UnauthenticatedError: The token is invalid, or the key is unregistered, revoked or
+                expired.
         """
         self._reader = self.authenticator.reader(self.prove())
         return self._reader
 
     def auditor(self) -> PublicKey | None:
-        """The key that asks, if it is proved to be an AUDIT key."""
+        """Returns the caller's key if it is an authenticated AUDIT key, otherwise None."""
         if self._key is None:
             return None
         with suppress(UnauthenticatedError):
@@ -108,14 +110,14 @@ class Caller:
 
 @dataclass(kw_only=True)
 class Authenticator:
-    """Makes handlers for reads; one instance a node.
+    """Verifies read tokens and wraps RPC handlers with authentication.
 
     Attributes:
-        ledger_id: Of this node's ledger.
-        kernel: Where keys are looked up.
-        log_time_ns: Log time as far as it is applied.
-        clock_ns: The node's clock.
-        witness: Notes what AUDIT keys read; None for nobody.
+        ledger_id: The id of this node's ledger.
+        kernel: The state, used to look up keys.
+        log_time_ns: Returns the applied log time.
+        clock_ns: Returns the node's wall-clock time.
+        witness: Logs calls made with AUDIT keys. None disables audit logging.
     """
 
     ledger_id: LedgerId
@@ -125,18 +127,17 @@ class Authenticator:
     witness: AuditedCalls | None = None
 
     def verify(self, token: bytes | str, method: str, request: bytes) -> PublicKey:
-        """Checks a token by its bytes and the clock.
+        """Verifies a read token for a request and returns the key that signed it.
+
+        Does not check whether the key is registered.
 
         Args:
-            token: As it came in the metadata.
-            method: Full name of the RPC.
-            request: Of the call, as it came.
-
-        Returns:
-            The key that signed it; whether it is registered is not looked at.
+            token: The token from the call's metadata.
+            method: The RPC's full name.
+            request: The raw request bytes.
 
         Raises:
-            UnauthenticatedError: It is not good for this call.
+            UnauthenticatedError: The token is invalid for this call.
         """
         try:
             parsed = ReadToken.parse(token if isinstance(token, bytes) else b"")
@@ -152,12 +153,8 @@ class Authenticator:
         return parsed.key
 
     def reader(self, key: PublicKey) -> Reader:
-        """Who holds a key, by the state that is applied now.
-
-        Raises:
-            UnauthenticatedError: The key is not registered, revoked, or its time is over.
-        """
-        # While a ledger is idle its time stands still; a key's does not.
+        """Looks up a key, raising UnauthenticatedError if unknown, revoked or expired."""
+        # Log time stands still while the ledger is idle, but keys must still expire.
         now_ns = max(self.log_time_ns(), self.clock_ns())
         return reader_of(key, self.kernel.row(Table.KEY, key), now_ns)
 
@@ -167,15 +164,10 @@ class Authenticator:
         request_type: type[RequestT],
         work: "Callable[[RequestT, Caller, RawContext], Awaitable[Message]]",
     ) -> Handler:
-        """A handler for an RPC with one answer.
-
-        Args:
-            method: Its full name; `access.RULES` must have it.
-            request_type: Of its request.
-            work: What it does.
+        """Wraps a unary RPC handler with authentication, decoding and audit logging.
 
         Raises:
-            KeyError: Nobody has said who may call it.
+            KeyError: `access.RULES` has no entry for `method`.
         """
         rule = RULES[method]
 
@@ -198,7 +190,7 @@ class Authenticator:
         request_type: type[RequestT],
         work: "Callable[[RequestT, Caller, RawContext], AsyncIterator[Message]]",
     ) -> Handler:
-        """A handler for an RPC that answers one request with a stream; as `unary`."""
+        """Wraps a server-streaming handler with authentication and audit logging."""
         rule = RULES[method]
 
         async def handle(raw: bytes, context: RawContext) -> AsyncIterator[Message]:
@@ -218,10 +210,10 @@ class Authenticator:
     def _witnessed(
         self, method: str, request: Message, caller: Caller
     ) -> Iterator[Callable[[Message], None]]:
-        """Has a call with an AUDIT key noted, once: when its first answer leaves, or it fails.
+        """Yields a callback that writes the call to the audit log, at most once.
 
-        Returns:
-            What to call before an answer leaves; raises UntracedError if it must not.
+        Call it before sending a response. It raises UntracedError if the response must not be sent.
+        A call that fails first is logged automatically.
         """
         is_noted = self.witness is None
 
@@ -237,7 +229,7 @@ class Authenticator:
         try:
             yield note
         except Exception:
-            with suppress(UntracedError):  # nothing was told
+            with suppress(UntracedError):  # no data was disclosed
                 note(None)
             raise
 
@@ -275,6 +267,6 @@ async def abort(
     message: str,
     metadata: tuple[tuple[str, str], ...] = (),
 ) -> NoReturn:
-    """Ends a call with a status."""
+    """Aborts the RPC with a status code. Typed as never returning."""
     await context.abort(code, message, metadata)
     raise RuntimeError("abort returned")

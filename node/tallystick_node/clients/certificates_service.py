@@ -1,4 +1,4 @@
-"""OfferCertificates: whoever has newer certificates for this node brings them.
+"""The OfferCertificates RPC, which delivers renewed TLS certificates to a node.
 
 See peers/certificate_updates.py.
 """
@@ -19,12 +19,12 @@ from tallystick_proto.v1 import ledger_pb2 as pb
 
 @dataclass(frozen=True, kw_only=True)
 class CertificatesService(ReadService):
-    """The RPC.
+    """Implements the OfferCertificates RPC.
 
     Attributes:
-        offers: Takes what is good.
-        proofs: Has a thread on which hosts take turns: whoever may connect can call this.
-        named: SHA-256 of the TLS authorities that operators have named.
+        offers: Validates and installs certificates.
+        proofs: Provides a thread with a fair queue per host, as the RPC is unauthenticated.
+        named: Returns the SHA-256 hashes of the CAs that operators have approved.
     """
 
     offers: CertificateUpdates
@@ -32,13 +32,12 @@ class CertificatesService(ReadService):
     named: Callable[[], Collection[bytes]]
 
     def methods(self) -> dict[str, Work]:
-        """Returns the methods by RPC name."""
         return {"OfferCertificates": self.offer_certificates}
 
     async def offer_certificates(
         self, request: pb.OfferCertificatesRequest, caller: Caller, context: RawContext
     ) -> pb.OfferCertificatesResponse:
-        """Says how many the node goes by."""
+        """Installs the valid offered certificates and returns how many are in use."""
         del caller
         offered = list(request.certificates)
         is_large = any(len(each) > MAX_CERTIFICATE_BYTES for each in offered)

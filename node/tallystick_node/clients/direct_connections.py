@@ -1,22 +1,21 @@
-"""Links of the SDK: small messages of envelopes over plain TLS, beside gRPC.
+"""Accepts envelopes from clients over direct TLS connections, bypassing gRPC.
 
-Theory of operation
--------------------
-gRPC takes both ends longer than a small payment itself. So a stream of messages tells the SDK of
-this port (`LINKS_KEY`), and whoever can reach it sends its small messages there. All else goes over
-gRPC, as all clients do that know no links.
+For a small payment, gRPC costs both ends more time than the payment itself. SubmitStream therefore
+advertises this port (`LINKS_KEY`), and an SDK that can reach it sends its small messages here. All
+other traffic, and all other clients, use gRPC.
 
-Both ends send messages as nodes do among themselves (peers/direct_connections.py): envelopes one
-way, and a `SubmitResponse` for each the other way, in their order. TLS shows the node's
-certificate; a client has none, and is known by its signatures only.
+The framing is the same as between nodes (peers/direct_connections.py): envelopes in one direction,
+and one `SubmitResponse` per message, in order, in the other. Only the node presents a TLS
+certificate. Clients are authenticated by their envelopes' signatures.
 
-What a client may do is bounded as on the client port (port.py):
+The limits mirror those of the gRPC port (port.py):
 
-1. a host has at most half of the links that are free, and its messages count against the
-   connection's share of the pipeline;
-2. while `STREAM_WINDOW` messages are unanswered, nothing is read;
-3. a link ends whose message does not arrive in time, that takes no answers, delivered too many bad
-   signatures, is silent for `STREAM_IDLE_S`, or is as old as a connection may be.
+1. A host gets at most half of the free connection slots, and messages count against the
+   connection's share of the pipeline.
+2. Reading pauses while `STREAM_WINDOW` messages await a response.
+3. A connection is closed if a message arrives too slowly, the client does not read its responses,
+   it has sent too many invalid signatures, it is idle for `STREAM_IDLE_S`, or it reaches the
+   maximum connection age.
 """
 
 import asyncio
@@ -57,16 +56,15 @@ _MS: Final = 1000
 
 
 class DirectConnections:
-    """The port. Belongs to the event loop.
+    """The server for clients' direct TLS connections. Use only on the event loop.
 
     Attributes:
-        port: Where it is; 0 while it is closed.
+        port: The listening port, or 0 while closed.
     """
 
     port = 0
 
     def __init__(self, identity: NodeIdentity, pipeline: Pipeline) -> None:
-        """Makes it; `open` opens it."""
         self._identity = identity
         self._pipeline = pipeline
         self._listener = Listener(self._take)
@@ -76,17 +74,17 @@ class DirectConnections:
         self._handshakes = ThreadPoolExecutor(max_workers=1, thread_name_prefix="client links")
 
     def open(self, address: str) -> None:
-        """Listens on host:port.
+        """Starts listening on `address` and sets `port`.
 
         Raises:
-            OSError: The address is taken or not this machine's.
+            OSError: The address is in use or is not local.
         """
         self._certificates = LinkCertificates(self._identity)
         self.port = self._listener.open(address)
         _log.info("port for links of clients open", address=address, port=self.port)
 
     async def close(self) -> None:
-        """Closes it, and all links; what was taken is answered, as on the client port."""
+        """Stops listening and closes connections after pending responses are sent."""
         self.port = 0
         self._listener.close()
         for client in tuple(self._clients):
@@ -101,7 +99,7 @@ class DirectConnections:
     def _take(self, connection: socket.socket, host: str) -> None:
         try:
             port = connection.getpeername()[1]
-        except OSError:  # it has gone
+        except OSError:  # the client has already disconnected
             connection.close()
             return
         name = f"ipv6:[{host}]:{port}" if ":" in host else f"ipv4:{host}:{port}"
@@ -120,7 +118,7 @@ class DirectConnections:
                 keep_alive(connection)
                 context = self._certificates.serving()
                 await secure(connection, client.link, context, handshakes=self._handshakes)
-        except OSError as error:  # ssl.SSLError and TimeoutError are some
+        except OSError as error:  # includes ssl.SSLError and TimeoutError
             _log.debug("a link of a client was not opened", why=str(error))
             connection.close()
             return
@@ -133,7 +131,7 @@ class DirectConnections:
 
 
 class _Client:
-    """The node's end of a link."""
+    """One client's direct TLS connection. Responses are sent in request order."""
 
     def __init__(self, pipeline: Pipeline, name: str) -> None:
         self.link = DirectConnection(self._take, MAX_LINK_MESSAGE_BYTES)
@@ -146,7 +144,7 @@ class _Client:
         self._taken = 0
 
     async def until_over(self) -> None:
-        """Returns once it has ended, or should."""
+        """Waits until the connection closes, stalls or has been idle for too long."""
         loop = asyncio.get_running_loop()
         opened_s = heard_s = loop.time()
         before: tuple[int, int] | None = None
@@ -164,12 +162,12 @@ class _Client:
                 return
 
     def retire(self) -> None:
-        """Takes nothing more, and ends once all that was taken is answered."""
+        """Stops accepting requests and closes once pending responses have been sent."""
         self._window = 0
         self._answer()
 
     def end(self) -> None:
-        """Ends it; what was not ordered yet need not be."""
+        """Closes the connection and marks its pending submissions as abandoned."""
         self.link.close()
         for each in self._unanswered:
             if isinstance(each, Submission):
@@ -178,13 +176,16 @@ class _Client:
         self._waiting.clear()
 
     def _take(self, message: bytes) -> None:
-        """A message has come; what was read with those of a full window waits."""
+        """Queues a received message for submission."""
         self._taken += 1
         self._waiting.append(message)
         self._go_on()
 
     def _go_on(self) -> None:
-        """Takes messages until the window is full, or one is refused: then others get a turn."""
+        """Submits queued messages while the window allows, and applies backpressure.
+
+        Also stops after a rejected message, to yield to other connections.
+        """
         while self._waiting and len(self._unanswered) < self._window and not self._is_refusing:
             if self._pipeline.is_barred(self._name):
                 self.end()
@@ -207,7 +208,7 @@ class _Client:
         self._answer()
 
     def _answer(self, _: object = None) -> None:
-        """Sends answers, and takes as many more messages."""
+        """Sends finished responses, then resumes reading or closes the connection."""
         self._send_answers()
         is_over = not (self._window or self._unanswered)
         if is_over or self.link.waiting_bytes > MAX_UNTAKEN_BYTES:
@@ -216,7 +217,7 @@ class _Client:
             self._go_on()
 
     def _send_early(self) -> None:
-        """Called by who applies, whom no client's connection may stop."""
+        """Sends finished responses from the apply path, without raising into it."""
         try:
             self._send_answers()
         except Exception:  # noqa: BLE001 - it is logged, and costs only this link
@@ -224,7 +225,7 @@ class _Client:
             self.end()
 
     def _send_answers(self) -> None:
-        """Sends all whose turn it is."""
+        """Sends responses in request order, up to the first unfinished one."""
         while self._unanswered:
             first = self._unanswered[0]
             if isinstance(first, Submission):

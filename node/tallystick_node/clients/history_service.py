@@ -1,11 +1,11 @@
-"""ListRecords and Watch: an account's history, in pages and as it grows.
+"""The ListRecords and Watch RPCs, which read an account's history.
 
-Both are for those who may read the account; to all others its history is empty, as that of an
-account that does not exist. Statuses are those of `ledger`; INVALID_ARGUMENT also for a page token
-that is none of the list asked for.
+Both require permission to read the account. Other callers see an empty history, as for a
+nonexistent account. Status codes are as in `ledger_service`; a page token from a different listing
+is INVALID_ARGUMENT.
 
-A watch searches what was applied since its last answer, at most every `WATCH_INTERVAL_S`, and asks
-each time whether the key may still read. It ends with its client, with an error, or with the node.
+A watch searches the newly applied records at most once per `WATCH_INTERVAL_S`, and rechecks the
+key's access each time. It runs until the client cancels, an error occurs or the node stops.
 """
 
 import asyncio
@@ -39,19 +39,18 @@ _INVALID: Final = grpc.StatusCode.INVALID_ARGUMENT
 
 @dataclass(frozen=True, kw_only=True)
 class HistoryService(ReadService):
-    """The RPCs of the history index."""
+    """Implements the ListRecords and Watch RPCs."""
 
     history: HistoryReads
     _watches: Places = field(default_factory=Places, init=False)
 
     def methods(self) -> dict[str, Work]:
-        """Returns the methods by RPC name."""
         return {"ListRecords": self.list_records, "Watch": self.watch}
 
     async def list_records(
         self, request: pb.ListRecordsRequest, caller: Caller, context: RawContext
     ) -> pb.ListRecordsResponse:
-        """A page of an account's history."""
+        """Returns one page of an account's records."""
         listing = await _listing(request, not request.oldest_first, context)
         limit = request.page_size or DEFAULT_PAGE_RECORDS
         if limit > MAX_PAGE_RECORDS:
@@ -82,7 +81,7 @@ class HistoryService(ReadService):
     async def watch(
         self, request: pb.WatchRequest, caller: Caller, context: RawContext
     ) -> AsyncIterator[pb.WatchResponse]:
-        """An account's history from a sequence number on, without end."""
+        """Streams an account's records from a sequence number on, as they are applied."""
         listing = await _listing(request, False, context)
         reader = caller.reader()
         access.require_account_reader(reader)
@@ -116,17 +115,17 @@ class HistoryService(ReadService):
             self._watches.give_back(reader.principal)
 
     async def _wait_beyond(self, end: int) -> None:
-        """Returns once a record is applied that was not before `end`, or after a while."""
+        """Waits up to `WATCH_PROGRESS_S` for the record `end` to be applied."""
         with suppress(ReadTimeoutError):
             await self.reads.wait_for_sequence(end, WATCH_PROGRESS_S)
 
     async def _page(
         self, caller: Caller, listing: Listing, within: tuple[int, int], limit: int
     ) -> Page:
-        """A page for a caller; an empty one of an account that he may not see.
+        """Returns a page of history, or an empty page if the account is not visible.
 
         Raises:
-            UnauthenticatedError, DeniedError: He may not see any.
+            UnauthenticatedError, DeniedError: The caller may not read any account.
         """
         reader = caller.reader()
         if not access.Sight(self.kernel, reader).has_account(listing.account):
@@ -137,7 +136,7 @@ class HistoryService(ReadService):
 async def _listing(
     request: pb.ListRecordsRequest | pb.WatchRequest, newest_first: bool, context: RawContext
 ) -> Listing:
-    """What a request asks for; ends the call of one that asks for nothing there can be."""
+    """Validates a request's account and filter and returns them as a `Listing`."""
     wanted = request.filter
     outcome = wanted.outcome
     refusal = None

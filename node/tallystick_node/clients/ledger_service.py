@@ -1,15 +1,14 @@
-"""The public service ``tallystick.v1.Ledger``.
+"""The Submit, SubmitStream, GetEnvelope and GetStatus RPCs of ``tallystick.v1.Ledger``.
 
-Submit and SubmitStream carry raw message bytes through hand-written, wire-compatible
-(de)serialisers; the reads use the generated messages, and go through `authenticator`, which finds
-out who asks, and `access`, which says what they see. Expected refusals travel inside responses as
-codes; gRPC status codes say only what concerns the call itself:
+Submit and SubmitStream pass raw bytes through hand-written, wire-compatible serializers. Reads use
+the generated messages, and go through `authenticator` and `access`. Expected rejections are result
+codes inside the response. gRPC status codes describe only the call itself:
 
-- INVALID_ARGUMENT: sizes that cannot be right, or bytes that are no such message;
-- UNAUTHENTICATED, PERMISSION_DENIED: no token or key that may read this;
-- FAILED_PRECONDITION: a linearizable read on a node that cannot lead it to a quorum;
-- UNAVAILABLE: no leader, or the state asked for was not reached in time: try again;
-- RESOURCE_EXHAUSTED, DEADLINE_EXCEEDED: see port.py, through which every call goes.
+- INVALID_ARGUMENT: a malformed message or an invalid field size.
+- UNAUTHENTICATED, PERMISSION_DENIED: the token or key does not allow this read.
+- FAILED_PRECONDITION: this node cannot confirm a linearizable read with a quorum.
+- UNAVAILABLE: there is no leader, or the requested state was not reached in time. Retry.
+- RESOURCE_EXHAUSTED, DEADLINE_EXCEEDED: see port.py, which wraps every call.
 """
 
 import asyncio
@@ -38,25 +37,25 @@ from tallystick_proto.transport import wire
 from tallystick_proto.transport.wire import LINKS_KEY, WireError
 from tallystick_proto.v1 import ledger_pb2 as pb
 
-# Where a header names its signer, and a key's row its principal (format.md 5 and 10).
+# The position of the signer's key in an envelope header (format.md 5 and 10).
 _SIGNER: Final = HEADER.slice_of("signer")
 
-# Subscripted only in the type checker's eyes.
+# This type is generic only for the type checker.
 SubmitContext: TypeAlias = "aio.ServicerContext[bytes, wire.SubmitResponse]"
 
 
 @dataclass(frozen=True, kw_only=True)
 class LedgerService(ReadService):
-    """Takes envelopes, finds them again, and tells the node's status.
+    """Implements the RPCs for submitting and looking up envelopes and node status.
 
     Attributes:
-        pipeline: Takes what is submitted.
-        links: A quicker way to it, of which streams tell the SDK.
-        status: The fields of GetStatus but the digest.
-        max_lifetime_ns: Of envelopes.
-        digests: Make the status with the digest.
-        lookups: Threads that look for envelopes.
-        nodes: Make the table of nodes, with all addresses.
+        pipeline: The write path for submitted envelopes.
+        links: The direct TLS server, which SubmitStream advertises to the SDK.
+        status: Returns the GetStatus response without the state digest.
+        max_lifetime_ns: The maximum lifetime of an envelope.
+        digests: Computes the status with the state digest.
+        lookups: The thread pool for envelope lookups.
+        nodes: Returns the node table, with all addresses.
     """
 
     pipeline: Pipeline
@@ -68,21 +67,19 @@ class LedgerService(ReadService):
     nodes: Callable[[], bytes]
 
     def methods(self) -> dict[str, Work]:
-        """Returns the methods by RPC name."""
         return {"GetEnvelope": self.get_envelope, "GetStatus": self.get_status}
 
     # -- writes ----------------------------------------------------------------------------------
 
     async def submit(self, message: bytes, context: SubmitContext) -> wire.SubmitResponse:
-        """Unary Submit."""
+        """Submits one envelope and returns its outcome."""
         return await self.pipeline.submit(message, context.peer())
 
     async def submit_stream(self, messages: AsyncIterator[bytes], context: SubmitContext) -> None:
-        """Streaming Submit: answers in the order of the requests, at most a window in flight.
+        """Submits a stream of envelopes and writes the responses in request order.
 
-        Reading stops while the window is full, so HTTP/2 flow control holds the client back. What
-        was read is answered before the call ends, also where it is refused: a status cannot
-        overtake an answer that is under way.
+        Reading pauses while the window is full, so HTTP/2 flow control applies backpressure. Every
+        accepted request gets its response before the call ends, even with an error status.
         """
         del messages
         if self.links.port:
@@ -120,7 +117,7 @@ class LedgerService(ReadService):
 
     @staticmethod
     async def _next_message(context: SubmitContext) -> bytes | None:
-        """The next message; None at the end, and after a long silence."""
+        """Returns the next request, or None if the stream has ended or gone idle."""
         try:
             async with asyncio.timeout(STREAM_IDLE_S):
                 message: object = await context.read()
@@ -137,7 +134,7 @@ class LedgerService(ReadService):
 
     @staticmethod
     async def _until(writer: asyncio.Task[None], step: Coroutine[Any, Any, None]) -> None:
-        """Awaits a step of the reader, unless the writer ends first: then its error is raised."""
+        """Awaits `step`, but cancels it if the `writer` task finishes first."""
         task = asyncio.ensure_future(step)
         await asyncio.wait((task, writer), return_when=asyncio.FIRST_COMPLETED)
         if writer.done() and not task.done():
@@ -151,7 +148,7 @@ class LedgerService(ReadService):
     async def get_envelope(
         self, request: pb.GetEnvelopeRequest, caller: Caller, context: RawContext
     ) -> pb.GetEnvelopeResponse:
-        """An envelope by number or id, or what can be said of its absence."""
+        """Returns an envelope by id or sequence number, or whether it may still execute."""
         by = request.WhichOneof("by")
         if by is None:
             await abort(context, grpc.StatusCode.INVALID_ARGUMENT, "say which envelope")
@@ -165,7 +162,7 @@ class LedgerService(ReadService):
         reader = caller.reader()
         access.require_envelope_reader(reader, key.principal or None)
         before = self.reads.next_sequence
-        # Taken before the look-up: what it decides about absence is then on the safe side.
+        # Read before the lookup, so that a NEVER response is conservative.
         log_time_ns = self.reads.log_time_ns
         found = await self.lookups.run(
             reader.principal, lambda: self._find(request, reader.principal)
@@ -187,7 +184,10 @@ class LedgerService(ReadService):
         return pb.GetEnvelopeResponse(presence=presence, next_sequence=before)
 
     def _find(self, request: pb.GetEnvelopeRequest, asker: bytes) -> FoundEnvelope | None:
-        """Looks for an envelope: reads, hashes and cuts up a block of up to 1 MiB."""
+        """Finds the requested envelope, trying the caller's own principal first.
+
+        Reads, hashes and parses a block of up to 1 MiB.
+        """
         if request.WhichOneof("by") == "sequence":
             return self.reads.find(request.sequence)
         key = request.key
@@ -197,14 +197,17 @@ class LedgerService(ReadService):
         return found
 
     def _principal_of(self, found: FoundEnvelope) -> bytes | None:
-        """Whose key signed it; a key belongs to one principal for ever."""
+        """Returns the principal whose key signed the envelope, or None if unknown.
+
+        A key never changes its principal, so the current state is valid for old envelopes.
+        """
         row = self.kernel.row(Table.KEY, found.envelope[_SIGNER])
         return None if row is None else KeyRow.decode(row).principal
 
     async def get_status(
         self, request: pb.GetStatusRequest, caller: Caller, context: RawContext
     ) -> pb.GetStatusResponse:
-        """What this node knows of itself and its group."""
+        """Returns the node's status, with the state digest if requested."""
         if request.with_state_digest:
             caller.prove()
         if request.linearizable:
@@ -220,7 +223,7 @@ class LedgerService(ReadService):
     # -- wiring ----------------------------------------------------------------------------------
 
     def handlers(self) -> dict[str, Handler]:
-        """As those of every service, and the two RPCs for writes."""
+        """Returns the read handlers plus those for Submit and SubmitStream."""
         return super().handlers() | {
             "Submit": grpc.unary_unary_rpc_method_handler(
                 self.submit,

@@ -1,9 +1,9 @@
-"""GetBlocks: the log itself, in pages, for back-ups that are made elsewhere.
+"""The GetBlocks RPC, which serves the raw log to auditors and backups.
 
-Theory of operation. Only AUDIT keys read the log: it has everything in clear text. Those who ask
-take turns on the threads for old envelopes, with a page of about a megabyte a turn, so a back-up
-slows nobody down for longer than that. A node answers by what it has applied, without asking the
-others: whoever makes a back-up compares it with a checkpoint that they have signed.
+Only AUDIT keys may read the log, because it contains everything in plaintext. Requests share the
+envelope lookup threads through a fair queue, about one megabyte per turn, so a backup delays other
+callers by at most one page. The node serves its applied state without contacting peers. The client
+verifies the blocks against a signed checkpoint.
 """
 
 from dataclasses import dataclass
@@ -25,19 +25,18 @@ _log = structlog.get_logger(__name__)
 
 @dataclass(frozen=True, kw_only=True)
 class LogService(ReadService):
-    """The RPC for back-ups."""
+    """Implements the GetBlocks RPC."""
 
     store: Store
     lookups: SharedThreads
 
     def methods(self) -> dict[str, Work]:
-        """Returns the methods by RPC name."""
         return {"GetBlocks": self.get_blocks}
 
     async def get_blocks(
         self, request: pb.GetBlocksRequest, caller: Caller, context: RawContext
     ) -> pb.GetBlocksResponse:
-        """Blocks from one on, as far as this node has applied them."""
+        """Returns a page of applied blocks and their results. Requires an AUDIT key."""
         reader = caller.reader()
         access.require_auditor(reader)
         first, end = request.first_sequence, self.reads.next_sequence
@@ -48,7 +47,7 @@ class LogService(ReadService):
         try:
             return await self.lookups.run(reader.principal, lambda: self._page(first, end))
         except DamagedLogError as error:
-            # As for a peer that asks: the end of this node could be that of the ledger.
+            # Do not crash, as with a peer's request: the quorum may depend on this node.
             _log.exception("the log is damaged; run `tallystick node repair`", index=error.index)
             await abort(context, grpc.StatusCode.DATA_LOSS, "this part of the log is damaged here")
 
@@ -63,7 +62,7 @@ class LogService(ReadService):
             for entry in entries:
                 index = entry.index + 1
                 if not entry.payload:
-                    continue  # Raft's own
+                    continue  # a Raft-internal entry
                 applied = self.store.applied_rows(entry.index) or b""
                 answer.blocks.add(block=entry.payload, applied=applied)
                 size_bytes += len(entry.payload) + len(applied)

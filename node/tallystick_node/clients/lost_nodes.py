@@ -1,10 +1,11 @@
-"""Nodes that the operators call lost for good, so that newer rules need not wait for them.
+"""Tracks nodes that operators have declared lost, so a rules upgrade can proceed.
 
-A leader changes its ledger over only when every other node has said lately that it knows the new
-rules. A node whose disk is gone never will. So a quorum of the operators in office can name it, for
-one version. A node that answers is not lost, whatever they say: it is waited for.
+A leader upgrades the rules only after every peer has recently reported that it supports the new
+version. A node that has lost its disk never will, so a quorum of active operators can declare it
+lost, for one version. A node that still responds is waited for regardless.
 
-This is kept in memory. Whoever changes the ledger over says it to the leader again.
+Declarations are kept in memory only. The client that performs the upgrade sends them to the leader
+again.
 """
 
 from collections.abc import Collection, Sequence
@@ -26,12 +27,12 @@ _APPROVAL_BYTES: Final = KEY_BYTES + SIGNATURE_BYTES
 
 @dataclass
 class LostNodes:
-    """What one node has heard of lost ones.
+    """The nodes that operators have declared lost, for each rules version.
 
     Attributes:
-        ledger_id: Of the ledger.
-        membership: The nodes.
-        raft_id: This node.
+        ledger_id: The ledger's id.
+        membership: The current membership.
+        raft_id: This node's Raft id.
     """
 
     ledger_id: LedgerId
@@ -40,7 +41,7 @@ class LostNodes:
     _named: dict[int, frozenset[int]] = field(default_factory=dict)
 
     def of(self, version: int) -> frozenset[int]:
-        """The nodes that a change to this version need not wait for."""
+        """Returns the nodes that an upgrade to rules `version` need not wait for."""
         return self._named.get(version, frozenset())
 
     def name(
@@ -50,16 +51,16 @@ class LostNodes:
         raft_ids: Collection[int],
         approvals: Sequence[bytes],
     ) -> str:
-        """Takes the operators' word; may run on any thread.
+        """Declares nodes lost if a quorum of operators approves. Safe on any thread.
 
         Args:
-            kernel: Knows the operators.
-            version: Of the rules.
+            kernel: The state, used to look up operators.
+            version: The rules version to upgrade to.
             raft_ids: The lost nodes.
-            approvals: Key and signature of each operator, 96 bytes.
+            approvals: Each operator's public key and signature (96 bytes).
 
         Returns:
-            Why it does not count; nothing if it does.
+            The reason for rejecting the declaration, or "" if it was accepted.
         """
         lost = frozenset(raft_ids)
         if not lost or not lost <= self.membership.others(self.raft_id).keys():
@@ -77,13 +78,13 @@ class LostNodes:
             signature_holds(key, message, signature) for key, signature in found.items()
         ):
             return "an approval is not by an operator in office, or not over these nodes"
-        # Whoever sends an older word again takes nothing back.
+        # A union, so that replaying an older declaration revokes nothing.
         self._named[version] = self.of(version) | lost
         return ""
 
 
 def _operator(kernel: Kernel, key: bytes) -> PrincipalId | None:
-    """The operator whose key it is, if it can sign."""
+    """Returns the principal of an active operator key, or None for any other key."""
     found = kernel.row(Table.KEY, key)
     row = None if found is None else KeyRow.decode(found)
     can_sign = row is not None and row.scope is Scope.OPERATE and row.status is KeyStatus.ACTIVE

@@ -1,8 +1,8 @@
-"""ListCards, ListPrices, GetNames, ListNames: what is offered, and what it is called.
+"""The RPCs that list rate cards, prices and registered names.
 
-Published cards and names are for everybody who holds a key of the ledger; a draft is for its owner
-and for auditors, and answers to all others as a card that does not exist. Statuses are those of
-`ledger`; INVALID_ARGUMENT also for a page token that cannot be one.
+Any registered key can read published cards and names. A draft is visible only to its owner and to
+auditors; other callers see it as nonexistent. Status codes are as in `ledger_service`; a malformed
+page token is INVALID_ARGUMENT.
 """
 
 from dataclasses import dataclass
@@ -27,7 +27,7 @@ from tallystick_proto.v1 import ledger_pb2 as pb
 
 _CARD_BYTES: Final = CardRow.LAYOUT.size
 _BEFORE_ALL: Final = bytes(ID_BYTES)
-_ALL_CARDS: Final = MAX_READ_IDS  # more than are read on the event loop
+_ALL_CARDS: Final = MAX_READ_IDS  # large enough to move the read off the event loop
 _MAX_TEXT_BYTES: Final = 256
 _MAX_KIND: Final = 0xFFFF
 _INVALID: Final = grpc.StatusCode.INVALID_ARGUMENT
@@ -35,12 +35,11 @@ _INVALID: Final = grpc.StatusCode.INVALID_ARGUMENT
 
 @dataclass(frozen=True, kw_only=True)
 class MarketService(ReadService):
-    """The RPCs of cards and names."""
+    """Implements the ListCards, ListPrices, GetNames and ListNames RPCs."""
 
     store: Store
 
     def methods(self) -> dict[str, Work]:
-        """Returns the methods by RPC name."""
         return {
             "ListCards": self.list_cards,
             "ListPrices": self.list_prices,
@@ -51,7 +50,7 @@ class MarketService(ReadService):
     async def list_cards(
         self, request: pb.ListCardsRequest, caller: Caller, context: RawContext
     ) -> pb.ListCardsResponse:
-        """A page of the cards that the caller may see."""
+        """Returns a page of rate cards, optionally filtered by owner and model."""
         for each in (request.owner, request.model, request.page_token):
             await _check_optional_id(each, context)
         limit = await _page_size(request.page_size, context)
@@ -73,7 +72,7 @@ class MarketService(ReadService):
     async def list_prices(
         self, request: pb.ListPricesRequest, caller: Caller, context: RawContext
     ) -> pb.ListPricesResponse:
-        """Lines of a card; none of one that the caller may not see."""
+        """Returns a page of a rate card's price lines, or none if the card is not visible."""
         await check_ids(request.card, 1, context)
         await _check_optional_id(request.model, context)
         limit = request.page_size or MAX_READ_LINES
@@ -92,7 +91,7 @@ class MarketService(ReadService):
     async def get_names(
         self, request: pb.GetNamesRequest, caller: Caller, context: RawContext
     ) -> pb.GetNamesResponse:
-        """Names by their ids."""
+        """Returns the registered names with the given ids."""
         await check_ids(request.ids, MAX_READ_NAMES, context)
         await wait_for_state(self.reads, request.options, context)
         party = caller.reader().principal
@@ -103,7 +102,7 @@ class MarketService(ReadService):
     async def list_names(
         self, request: pb.ListNamesRequest, caller: Caller, context: RawContext
     ) -> pb.ListNamesResponse:
-        """A page of the names of a kind."""
+        """Returns a page of registered names of one kind that start with a prefix."""
         prefix, after = request.prefix.encode(), request.page_token
         if request.kind > _MAX_KIND or len(prefix) > _MAX_TEXT_BYTES:
             await abort(context, _INVALID, "there is no such kind, or no such long text")

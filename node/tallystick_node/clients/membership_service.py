@@ -1,7 +1,7 @@
-"""GetMembers: who the nodes of the ledger were and are, for whoever judges signatures or connects.
+"""The GetMembers RPC, which serves signed proofs of membership changes.
 
-Whoever may connect may read it. The steps prove themselves; addresses are hints, and whoever
-answers there has to show the certificate of that node.
+The RPC is unauthenticated. The proofs are self-verifying. Addresses are only hints: the server at
+an address must still present that node's certificate.
 """
 
 from dataclasses import dataclass
@@ -15,22 +15,17 @@ from tallystick_proto.v1 import ledger_pb2 as pb
 
 @dataclass(frozen=True, kw_only=True)
 class MembershipService(ReadService):
-    """The RPC of the members file.
-
-    Attributes:
-        steps: Has the proofs.
-    """
+    """Implements the GetMembers RPC."""
 
     steps: MembershipProofs
 
     def methods(self) -> dict[str, Work]:
-        """Returns the methods by RPC name."""
         return {"GetMembers": self.get_members}
 
     async def get_members(
         self, request: pb.GetMembersRequest, caller: Caller, context: RawContext
     ) -> pb.GetMembersResponse:
-        """A page of the steps, and where the nodes are."""
+        """Returns a page of membership proofs, with node addresses and certificates."""
         del caller
         host = host_of(context.peer())
         page = await self.steps.proofs.run(host, lambda: self.steps.page(request.behind))

@@ -1,8 +1,8 @@
-"""ListReads, ListOperatorActs, GetOrders, NameLost: what operators and auditors look at and say.
+"""RPCs for operators and auditors: audit log, operator actions and proposals.
 
-For operators and auditors. Each node lists reads from its own trail, without asking the others: it
-has to answer also when it is the last one left. What operators did is in the ledger, and the same
-on all nodes. Statuses are those of `ledger`.
+Each node serves its own audit log without contacting peers, so that it works even on the last
+surviving node. Operator actions are in the ledger and are the same on all nodes. Status codes are
+as in `ledger_service`.
 """
 
 from dataclasses import dataclass
@@ -37,7 +37,7 @@ _NOBODY: Final = bytes(ID_BYTES)
 
 @dataclass(frozen=True, kw_only=True)
 class OperatorService(ReadService):
-    """The RPCs for those who look after the ledger."""
+    """Implements the ListReads, ListOperatorActs, GetOrders and NameLost RPCs."""
 
     trail: AuditLog
     store: Store
@@ -46,7 +46,6 @@ class OperatorService(ReadService):
     lost_nodes: LostNodes
 
     def methods(self) -> dict[str, Work]:
-        """Returns the methods by RPC name."""
         return {
             "ListReads": self.list_reads,
             "ListOperatorActs": self.list_operator_acts,
@@ -57,7 +56,7 @@ class OperatorService(ReadService):
     async def list_reads(
         self, request: pb.ListReadsRequest, caller: Caller, context: RawContext
     ) -> pb.ListReadsResponse:
-        """A page of this node's trail."""
+        """Returns a page of this node's audit log."""
         if len(request.about) not in (0, ID_BYTES) or len(request.key) not in (0, KEY_BYTES):
             await abort(context, _INVALID, "an id has 16 bytes, a public key has 32")
         if request.page_size > MAX_PAGE_READS:
@@ -94,7 +93,7 @@ class OperatorService(ReadService):
     async def list_operator_acts(
         self, request: pb.ListOperatorActsRequest, caller: Caller, context: RawContext
     ) -> pb.ListOperatorActsResponse:
-        """A page of the envelopes that operators have signed."""
+        """Returns a page of the envelopes that operators have signed."""
         if request.page_size > MAX_PAGE_ACTS:
             await abort(context, _INVALID, f"at most {MAX_PAGE_ACTS} envelopes a page")
         await wait_for_state(self.reads, request.options, context)
@@ -104,7 +103,7 @@ class OperatorService(ReadService):
         return await self.lookups.run(reader.principal, lambda: self._acts(request, end))
 
     def _acts(self, request: pb.ListOperatorActsRequest, end: int) -> pb.ListOperatorActsResponse:
-        """Reads a page from the log; it ends early where envelopes are large."""
+        """Reads one page of operators' envelopes, ending early at the page's byte limit."""
         low, high, limit = 1, end, request.page_size or MAX_PAGE_ACTS
         if request.behind and request.oldest_first:
             low = request.behind + 1
@@ -128,14 +127,14 @@ class OperatorService(ReadService):
     async def get_orders(
         self, request: pb.GetOrdersRequest, caller: Caller, context: RawContext
     ) -> pb.GetOrdersResponse:
-        """What waits for more operators."""
+        """Returns the pending operator proposals and the operator quorum."""
         await wait_for_state(self.reads, request.options, context)
         reader = caller.reader()
         access.require_overseer(reader)
         return await self.lookups.run(reader.principal, self._orders)
 
     def _orders(self) -> pb.GetOrdersResponse:
-        """Takes the records that wait from the log: the state has only their hashes."""
+        """Reads the pending proposals' records from the log, as the state has only hashes."""
         answer = pb.GetOrdersResponse(
             next_sequence=self.reads.next_sequence,
             operator_quorum=self.kernel.status().operator_quorum,
@@ -152,7 +151,7 @@ class OperatorService(ReadService):
     async def name_lost(
         self, request: pb.NameLostRequest, caller: Caller, context: RawContext
     ) -> pb.NameLostResponse:
-        """Hears which nodes newer rules need not wait for."""
+        """Declares nodes lost, so that a rules upgrade does not wait for them."""
         del caller
         version, raft_ids = request.rules_version, sorted(set(request.raft_ids))
         if len(request.approvals) > MAX_OPERATORS:

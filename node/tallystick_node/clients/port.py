@@ -1,25 +1,24 @@
-"""The way into the client port: how many calls, how slow, from whom; and the port itself.
+"""The client-facing gRPC server, with per-connection limits and timeouts.
 
-Theory of operation
--------------------
-gRPC takes a call once its headers have come, waits for the request without end, and hands it over
-when it is whole. A client that opens calls and sends nothing, or a byte a second, would hold them
-for ever; so would one that takes no answers. `CallLimits` wraps the handlers of every service on
-the port (ours, health, whatever is added), without knowing them:
+gRPC accepts a call once its headers arrive, and then waits indefinitely for the request. A client
+that sends nothing, sends very slowly or never reads responses could hold calls open forever.
+`CallLimits` therefore wraps every handler on the port, including health and any service added
+later:
 
-1. a call counts against its connection's share of `MAX_OPEN_CALLS` (fair_queue.py). Above it a
-   Submit is answered OVERLOADED: nothing of it was ordered, and a client that is told so in the
-   answer need not ask. Since that takes its message, `MAX_TURNED_AWAY` do so at a time; all others
-   get the status RESOURCE_EXHAUSTED unread, with a delay in `grpc-retry-pushback-ms`;
-2. calls of a barred connection wait `BARRED_DELAY_S` and get PERMISSION_DENIED: refusing at once
-   would let it ask as fast as it can;
-3. a single request has `REQUEST_TIMEOUT_S` to arrive: it is read here, not by gRPC, for which on
-   the wire a single message and a stream of one are the same; then it is decoded, and bytes that
-   are no such message are INVALID_ARGUMENT;
-4. each answer of a stream has `ANSWER_WRITE_TIMEOUT_S` to be taken; a call that was slower ends
-   there, and none outlives its connection, which lives for `MAX_CONNECTION_AGE_MS`.
+1. A call counts against its connection's share of `MAX_OPEN_CALLS` (fair_queue.py). Above the
+   share, Submit responds with OVERLOADED, which tells the client that nothing was proposed, so no
+   lookup is needed. That requires reading the request, so at most `MAX_TURNED_AWAY` calls get this
+   response at once. All others fail unread with RESOURCE_EXHAUSTED and a delay in
+   `grpc-retry-pushback-ms`.
+2. Calls on a blocked connection wait `BARRED_DELAY_S` and fail with PERMISSION_DENIED. Failing
+   immediately would allow retries at full speed.
+3. A unary request must arrive within `REQUEST_TIMEOUT_S`. To enforce this, it is read here as a
+   stream of one message, which is identical on the wire. A malformed request is INVALID_ARGUMENT.
+4. The client must read each streamed response within `ANSWER_WRITE_TIMEOUT_S`, or the call ends
+   after that response. No call outlives its connection, which lasts at most
+   `MAX_CONNECTION_AGE_MS`.
 
-Streams of requests are read by their own handlers, which know how long silence is all right.
+Client-streaming handlers read their own requests and apply their own idle timeouts.
 """
 
 import asyncio
@@ -52,17 +51,16 @@ from tallystick_proto.transport.wire import SUBMIT_METHOD, SubmitResponse, WireE
 Handler: TypeAlias = "grpc.RpcMethodHandler[Any, Any]"
 Context: TypeAlias = "aio.ServicerContext[Any, Any]"
 Work = Callable[..., Any]
-"""What is done with a request, or a stream of them: returns an awaitable or an async generator."""
+"""An RPC handler, which returns an awaitable or an async generator."""
 
 PUSHBACK_KEY: Final = "grpc-retry-pushback-ms"
 _CONNECTIONS_OPTION: Final = "grpc.max_allowed_incoming_connections"
 
 
 def client_server(connections: ConnectionTable) -> aio.Server:
-    """The server of the client port, without services yet.
+    """Creates the client-facing gRPC server, with call and connection limits.
 
-    Args:
-        connections: Shared with the pipeline, which finds out whose signatures are bad.
+    `connections` is shared with the pipeline, which reports invalid signatures to it.
     """
     options = dict(CLIENT_SERVER_OPTIONS) | {_CONNECTIONS_OPTION: client_connections()}
     return aio.server(
@@ -73,7 +71,7 @@ def client_server(connections: ConnectionTable) -> aio.Server:
 
 
 class CallLimits(aio.ServerInterceptor):
-    """Wraps the handler of every call."""
+    """An interceptor that enforces per-connection call limits and I/O timeouts."""
 
     def __init__(self, connections: ConnectionTable) -> None:
         self._connections = connections
@@ -85,9 +83,9 @@ class CallLimits(aio.ServerInterceptor):
         continuation: "Callable[[grpc.HandlerCallDetails], Awaitable[Handler | None]]",
         handler_call_details: grpc.HandlerCallDetails,
     ) -> "Handler | None":
-        """Called by gRPC for every call; a method that is not there stays UNIMPLEMENTED.
+        """Returns the method's handler wrapped with limits, or None if it has no rule.
 
-        So does one of which nobody has said who may call it.
+        gRPC reports None as UNIMPLEMENTED, as for an unknown method.
         """
         method = handler_call_details.method
         wrapped = self._wrapped_handlers.get(method)
@@ -141,11 +139,9 @@ class CallLimits(aio.ServerInterceptor):
     async def _turn_away(
         self, context: Context, decode: Callable[[bytes], bytes] | None
     ) -> SubmitResponse:
-        """Refuses a call above its connection's share.
+        """Rejects a call over the limit, with OVERLOADED for Submit or else a gRPC error.
 
-        Args:
-            context: Of the call.
-            decode: Makes the message of its request, where it is a Submit.
+        `decode` is the request decoder for a Submit call, and None for all other calls.
         """
         if decode is None or self._turned_away >= MAX_TURNED_AWAY:
             await abort(
@@ -172,7 +168,7 @@ class CallLimits(aio.ServerInterceptor):
 
 
 async def _read(context: Context) -> bytes:
-    """The one request of a call."""
+    """Reads the call's single request, aborting if it is missing or too slow."""
     try:
         async with asyncio.timeout(REQUEST_TIMEOUT_S):
             request: object = await context.read()
@@ -186,12 +182,12 @@ async def _read(context: Context) -> bytes:
 
 
 async def write(context: Context, response: object) -> None:
-    """Writes one answer of a stream; ends the call of a client that took it too late.
+    """Writes a response, then aborts the call if the client was too slow to read it.
 
-    gRPC sends no status behind an answer that is still under way, and a write that is given up
-    leaves a call that nothing ends. So the call waits, in its connection's share and with nothing
-    more read from it, until the client takes the answer or is gone; `MAX_CONNECTION_AGE_MS` sees to
-    that.
+    The write itself has no timeout: gRPC cannot send a status while a response is in flight, and
+    cancelling the write would leak the call. The call waits, counted against its connection's
+    share, until the client reads the response or disconnects. `MAX_CONNECTION_AGE_MS` bounds the
+    wait.
     """
     started_s = time.monotonic()
     await context.write(response)

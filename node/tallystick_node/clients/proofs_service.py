@@ -1,9 +1,9 @@
-"""GetCheckpoint and GetReceipt: what a node proves, for whoever keeps or checks it elsewhere.
+"""The GetCheckpoint and GetReceipt RPCs, which serve signed Merkle proofs.
 
-A checkpoint tells anybody how many envelopes there were in which second, and a hash. A receipt is
-for those who may read the account's history; to all others there is none, as of a record that does
-not exist. Statuses are those of `ledger`; UNAVAILABLE also for a size that the log does not have
-here yet.
+Checkpoints are public and reveal only an envelope count, a time and a hash. A receipt requires
+permission to read the account's history; other callers get the same response as for a nonexistent
+record. Status codes are as in `ledger_service`; a tree size that this node has not reached yet is
+UNAVAILABLE.
 """
 
 from collections.abc import Awaitable
@@ -32,7 +32,7 @@ _Proof = TypeVar("_Proof")
 
 @dataclass(frozen=True, kw_only=True)
 class ProofService(ReadService):
-    """The RPCs of proofs."""
+    """Implements the GetCheckpoint and GetReceipt RPCs."""
 
     history: HistoryReads
     proofs: Proofs
@@ -40,13 +40,12 @@ class ProofService(ReadService):
     restorations: bytes
 
     def methods(self) -> dict[str, Work]:
-        """Returns the methods by RPC name."""
         return {"GetCheckpoint": self.get_checkpoint, "GetReceipt": self.get_receipt}
 
     async def get_checkpoint(
         self, request: pb.GetCheckpointRequest, caller: Caller, context: RawContext
     ) -> pb.GetCheckpointResponse:
-        """The log tree at a size, signed, and how it extends an earlier one."""
+        """Returns a signed checkpoint, with a consistency proof if requested."""
         del caller
         host = host_of(context.peer())
         if request.size and request.old_size > request.size:
@@ -58,7 +57,7 @@ class ProofService(ReadService):
             if request.old_size <= size:
                 proof = self.proofs.consistency(request.old_size, size, host)
                 consistency = await _proved(proof, context)
-            elif not self.restorations:  # else the log may have been longer once
+            elif not self.restorations:  # after a restoration, the log may once have been longer
                 await abort(context, grpc.StatusCode.UNAVAILABLE, f"the log has {size} envelopes")
         note = await self.steps.for_everybody(note)
         return pb.GetCheckpointResponse(
@@ -68,7 +67,7 @@ class ProofService(ReadService):
     async def get_receipt(
         self, request: pb.GetReceiptRequest, caller: Caller, context: RawContext
     ) -> pb.GetReceiptResponse:
-        """What proves a record of an account's history."""
+        """Returns a signed receipt for a record, or nothing if the caller cannot see it."""
         account, sequence = request.account, request.sequence
         if len(account) != ID_BYTES:
             await abort(context, _INVALID, "an account's id has 16 bytes")
@@ -92,7 +91,7 @@ class ProofService(ReadService):
 
 
 async def _proved(work: Awaitable[_Proof], context: RawContext) -> _Proof:
-    """Returns what is proved; ends the call if it cannot be."""
+    """Awaits a proof and maps its errors to gRPC status codes."""
     try:
         return await work
     except NotReachedError as error:

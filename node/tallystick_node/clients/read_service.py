@@ -1,4 +1,4 @@
-"""What the services for reads share: their base, checking ids, waiting for a state."""
+"""The base class and helpers for the services that handle read RPCs."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -30,12 +30,12 @@ _RPCS: Final = pb.DESCRIPTOR.services_by_name["Ledger"].methods_by_name
 
 @dataclass(frozen=True)
 class ReadService:
-    """Serves the RPCs of ledger.proto that `methods` lists. A node has one of each subclass.
+    """Base class for a group of authenticated read RPCs.
 
     Attributes:
-        reads: Waits for state and finds envelopes.
-        authenticator: Finds out who asks.
-        kernel: The state.
+        reads: Waits for the state to be fresh enough, and looks up envelopes.
+        authenticator: Authenticates callers.
+        kernel: The state machine.
     """
 
     reads: Reads
@@ -43,11 +43,11 @@ class ReadService:
     kernel: Kernel
 
     def methods(self) -> dict[str, Work]:
-        """Returns the method that serves each of this service's read RPCs, by RPC name."""
+        """Returns the service's handler functions, keyed by RPC name."""
         raise NotImplementedError
 
     def handlers(self) -> dict[str, Handler]:
-        """Returns an authenticating gRPC handler for each of `methods`."""
+        """Returns the service's gRPC method handlers, wrapped with authentication."""
         found = {}
         for name, work in self.methods().items():
             rpc, authenticator = _RPCS[name], self.authenticator
@@ -56,7 +56,7 @@ class ReadService:
         return found
 
     def handler(self) -> grpc.GenericRpcHandler:
-        """The RPCs for ``Server.add_generic_rpc_handlers``."""
+        """Returns the generic handler to register with the gRPC server."""
         return grpc.method_handlers_generic_handler(wire.SERVICE, self.handlers())
 
     async def read(
@@ -67,9 +67,9 @@ class ReadService:
         row_count: int,
         read: Callable[[Sight], Answer],
     ) -> tuple[Answer, int]:
-        """Reads once the state is recent enough. Also returns its next sequence number.
+        """Runs `read` on a consistent state; returns its result and next sequence number.
 
-        The key is looked up in the state that is read: it may be revoked while a read waits.
+        The caller's key is looked up in that same state, because it may be revoked during the wait.
         """
         await wait_for_state(self.reads, options, context)
         return await self.reads.of_one_state(
@@ -80,7 +80,7 @@ class ReadService:
 
 
 async def wait_for_state(reads: Reads, options: pb.ReadOptions, context: RawContext) -> None:
-    """Returns once the state is what a read's options ask for; ends the call if it cannot be."""
+    """Waits until the state is as fresh as `options` requires, or aborts the call."""
     try:
         await reads.wait_for_state(
             stale=options.stale,
@@ -96,7 +96,7 @@ async def wait_for_state(reads: Reads, options: pb.ReadOptions, context: RawCont
 
 
 async def check_ids(ids: bytes, limit: int, context: RawContext) -> None:
-    """Ends the call unless these are ids back to back: at least one, at most `limit`."""
+    """Aborts with INVALID_ARGUMENT unless `ids` holds 1 to `limit` whole ids."""
     if len(ids) % ID_BYTES or not ids:
         await abort(context, grpc.StatusCode.INVALID_ARGUMENT, "ids are 16 bytes each")
     if len(ids) > limit * ID_BYTES:
@@ -104,7 +104,7 @@ async def check_ids(ids: bytes, limit: int, context: RawContext) -> None:
 
 
 def envelope_message(found: FoundEnvelope, next_sequence: int) -> pb.GetEnvelopeResponse:
-    """An envelope that was found, for whoever may read it."""
+    """Builds the GetEnvelope response for an envelope that was found."""
     return pb.GetEnvelopeResponse(
         presence=pb.GetEnvelopeResponse.FOUND,
         envelope=found.envelope,

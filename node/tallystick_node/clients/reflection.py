@@ -1,8 +1,7 @@
-"""gRPC reflection: tools such as grpcurl ask the port itself what it offers.
+"""gRPC server reflection, with limits on request size and idle time.
 
-What the service tells is in the published .proto files, so anybody may ask. grpc's own servicer
-takes requests of any size for as long as the client likes; here a name is short, and a stream
-that says nothing ends.
+Reflection lets tools such as grpcurl discover the API. It reveals only the published .proto files,
+so it is unauthenticated. grpc's own servicer has no size or time limits, so this module adds them.
 """
 
 import asyncio
@@ -23,19 +22,19 @@ from tallystick_node.limits import REQUEST_TIMEOUT_S
 from tallystick_proto.transport import wire
 
 MAX_REQUEST_BYTES: Final = 4_096
-"""A request names a file or a symbol; the answer repeats it."""
+"""The size limit for a reflection request, which the response echoes."""
 _HEALTH: Final[str] = health_pb2.DESCRIPTOR.services_by_name["Health"].full_name
 _NAMES: Final = (wire.SERVICE, _HEALTH, reflection.SERVICE_NAME)
 
 
 def offer_reflection(server: aio.Server) -> None:
-    """Adds the service to the client port's server."""
+    """Registers the reflection service on `server`."""
     servicer = reflection.aio.ReflectionServicer(_NAMES)
 
     async def info(requests: object, context: RawContext) -> AsyncIterator[bytes]:
-        del requests  # read through the context, which can be given up
+        del requests  # read through the context instead, which allows a timeout
         answers = servicer.ServerReflectionInfo(_requests(context), context)
-        # An async generator, whatever its type says.
+        # An async generator, despite its type annotation.
         async for answer in cast("AsyncIterable[ServerReflectionResponse]", answers):
             yield answer.SerializeToString()
 
@@ -50,10 +49,10 @@ def offer_reflection(server: aio.Server) -> None:
 
 
 async def _requests(context: RawContext) -> AsyncIterator[ServerReflectionRequest]:
-    """What the client asks, until it ends the stream or is silent for too long.
+    """Yields reflection requests, aborting if one is too large or too slow.
 
     Raises:
-        DecodeError: Bytes that are no request.
+        DecodeError: A request is malformed.
     """
     while True:
         try:

@@ -1,8 +1,8 @@
-"""GetRows, and the older RPCs that read the rows of one table each.
+"""GetRows, and the older RPCs that each read the rows of one state table.
 
-They all take the same steps, in `ReadService.read`: wait until the state is as recent as asked for,
-find out who asks, and read what that key may see, from one state. A method only names the rows and
-the message for them. Statuses are those of `ledger_service`.
+All go through `ReadService.read`, which waits for the requested freshness, authenticates the caller
+and reads the visible rows from one consistent state. Each method only selects the rows and builds
+the response. Status codes are as in `ledger_service`.
 """
 
 from collections.abc import Callable
@@ -39,9 +39,9 @@ from tallystick_proto.v1 import ledger_pb2 as pb
 
 _INVALID: Final = grpc.StatusCode.INVALID_ARGUMENT
 
-# What the kernel tells of a netting, in its order.
+# The parts of the kernel's netting result, in order.
 _NETTING: Final = ("unit", "windows", "members", "closed", "open", "pairs", "figures")
-# Older RPCs for the rows of one table: by their ids, and those that concern a principal.
+# Older single-table RPCs: lookups by id, and listings by principal.
 _BY_IDS: Final = {
     "GetAccounts": Table.ACCOUNT,
     "GetChannels": Table.CHANNEL,
@@ -60,12 +60,12 @@ OfPrincipal: TypeAlias = (
 
 
 class RowService(ReadService):
-    """The RPCs that read state rows."""
+    """Implements the RPCs that read state rows."""
 
     async def get_rows(
         self, request: pb.GetRowsRequest, caller: Caller, context: RawContext
     ) -> pb.GetRowsResponse:
-        """Rows of any table."""
+        """Returns rows of any table, by key or as a page of one owner's rows."""
         row = ROW_TYPES.get(Table(request.table)) if request.table in set(Table) else None
         size = 0 if row is None else row.key_size()
         if row is None or not size:
@@ -91,7 +91,7 @@ class RowService(ReadService):
     async def get_holds(
         self, request: pb.GetHoldsRequest, caller: Caller, context: RawContext
     ) -> pb.GetHoldsResponse:
-        """Rows of holds, with their terms if asked for."""
+        """Returns holds by id, with their terms if requested."""
         await check_ids(request.ids, MAX_READ_IDS, context)
 
         def read(sight: Sight) -> tuple[bytes, bytes]:
@@ -105,7 +105,7 @@ class RowService(ReadService):
     async def get_keys(
         self, request: pb.GetKeysRequest, caller: Caller, context: RawContext
     ) -> pb.GetKeysResponse:
-        """All keys that a principal ever had, oldest first: a genesis bounds how many."""
+        """Returns all keys that a principal ever had, oldest first. The genesis caps them."""
         if len(request.principal) != ID_BYTES:
             await abort(context, _INVALID, "say whose: 16 bytes")
 
@@ -119,7 +119,7 @@ class RowService(ReadService):
     async def get_limits(
         self, request: pb.GetLimitsRequest, caller: Caller, context: RawContext
     ) -> pb.GetLimitsResponse:
-        """What bounds a principal and who recovers it, if the caller may see that, and zones."""
+        """Returns a principal's limits and key recovery settings, and time zones."""
         if len(request.principal) not in (0, ID_BYTES):
             await abort(context, _INVALID, "a principal has 16 bytes")
         if len(request.zones) % ID_BYTES or len(request.zones) > MAX_READ_ZONES * ID_BYTES:
@@ -147,7 +147,7 @@ class RowService(ReadService):
     async def get_netting(
         self, request: pb.GetNettingRequest, caller: Caller, context: RawContext
     ) -> pb.GetNettingResponse:
-        """What the caller may see of a deferred unit; the kernel leaves the rest out."""
+        """Returns the netting state of a deferred unit that the caller may see."""
         if (len(request.unit), len(request.account) or ID_BYTES) != (ID_BYTES, ID_BYTES):
             await abort(context, _INVALID, "ids have 16 bytes")
 
@@ -163,7 +163,6 @@ class RowService(ReadService):
         return pb.GetNettingResponse(**found, next_sequence=before)
 
     def methods(self) -> dict[str, Work]:
-        """Returns the methods by RPC name. RPCs that read one table share two methods."""
         found: dict[str, Work] = {
             "GetRows": self.get_rows,
             "GetHolds": self.get_holds,
@@ -184,7 +183,7 @@ class RowService(ReadService):
         caller: Caller,
         context: RawContext,
     ) -> Message:
-        """Rows of one table by their ids."""
+        """Handles an RPC that returns rows of `table` by id."""
         await check_ids(request.ids, MAX_READ_IDS, context)
         count = len(request.ids) // ID_BYTES
         rows, before = await self.read(
@@ -200,7 +199,7 @@ class RowService(ReadService):
         caller: Caller,
         context: RawContext,
     ) -> Message:
-        """A page of the rows of one table that concern a principal."""
+        """Handles an RPC that returns a page of one principal's rows of `table`."""
         most = MAX_READ_GRANTS if table is Table.GRANT else MAX_READ_ROWS
         after = request.after
         if isinstance(after, int):
@@ -221,7 +220,10 @@ class RowService(ReadService):
         return response(rows=rows, next_sequence=before)
 
     def _with_accounts(self, grants: bytes) -> bytes:
-        """Puts behind each grant its account, which has its id: for both sides, as the grant."""
+        """Returns each grant row followed by its account row.
+
+        The account has the grant's id. Like the grant, it is shown to both parties.
+        """
         rows = GrantRow.split(grants)
         ids = b"".join(row[:ID_BYTES] for row in rows)
         accounts = AccountRow.split(self.kernel.rows(Table.ACCOUNT, ids))
@@ -229,7 +231,10 @@ class RowService(ReadService):
 
 
 def all_of(sight: Sight, table: Table, principal: bytes) -> bytes:
-    """Rows that concern a principal, where the ledger bounds how many there can be."""
+    """Returns all of a principal's rows in `table`, across all pages.
+
+    Use only for tables in which the ledger bounds the rows per principal.
+    """
     rows, behind = sight.page(table, Table.PRINCIPAL, principal, b"", MAX_READ_ROWS)
     while behind:
         more, behind = sight.page(table, Table.PRINCIPAL, principal, behind, MAX_READ_ROWS)

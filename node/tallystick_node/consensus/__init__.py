@@ -1,1 +1,1 @@
-"""Raft with its log on disk: which blocks are ordered, and who leads."""
+"""Raft consensus: a sans-I/O state machine and the replica that drives it."""

@@ -1,7 +1,7 @@
-"""What the consensus shell asks for: values that the replica carries out, in the order given.
+"""The actions that the sans-I/O consensus layer returns for the replica to run.
 
-Those that every block needs are not frozen, which takes three times as long to make. Nobody changes
-them.
+The replica runs them in the order given. Actions on the per-block path are not frozen, because
+frozen dataclasses take three times as long to create. Treat them as immutable.
 """
 
 from collections.abc import Callable, Sequence
@@ -14,7 +14,7 @@ from tallystick_node.storage.rows import HardState, LogEntry
 
 
 class Role(StrEnum):
-    """What a node is in its term."""
+    """A node's Raft role."""
 
     LEADER = "leader"
     FOLLOWER = "follower"
@@ -24,7 +24,7 @@ class Role(StrEnum):
 
 @dataclass(slots=True)
 class CommittedEntry:
-    """An entry that a majority has on disk. `payload` is empty for Raft's own entries."""
+    """A committed log entry. The payload is a block, or empty for a no-op entry."""
 
     index: int
     term: int
@@ -35,15 +35,15 @@ OnCommitted = Callable[[Sequence[CommittedEntry]], None]
 
 
 class OnLeading(Protocol):
-    """Hears whether this node leads."""
+    """A callback for leadership changes."""
 
     def __call__(self, *, leading: bool) -> None:
-        """`leading`: whether `Replica.propose` works."""
+        """Reports whether this node is a leader on which `Replica.propose` works."""
 
 
 @dataclass(slots=True)
 class Send:
-    """Send a frame to a peer, on its bulk or its control stream."""
+    """Action: send a frame to a peer, on the bulk or the control stream."""
 
     to: int
     bulk: bool
@@ -52,9 +52,9 @@ class Send:
 
 @dataclass(slots=True)
 class Persist:
-    """Write entries (replacing what they conflict with) and hard state, and sync.
+    """Action: write and sync entries (replacing conflicting ones) and the hard state.
 
-    Answer `persisted(number)` then; nothing that depends on it leaves before.
+    Call `persisted(number)` afterwards. No message that depends on the write is sent before then.
     """
 
     number: int
@@ -64,16 +64,16 @@ class Persist:
 
 @dataclass(slots=True)
 class Commit:
-    """Apply these, in order; answer `applied` for the last."""
+    """Action: apply these committed entries in order, then call `applied` for the last."""
 
     entries: tuple[CommittedEntry, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class Fetch:
-    """Read entries [low, high) from disk: at most `max_bytes`, at least one. Answer `fetched`.
+    """Action: read entries [low, high) from disk for `peer`, then call `fetched`.
 
-    `peer` waits for them, and maybe others.
+    Read at most `max_bytes`, but at least one entry. Other peers may be waiting for them too.
     """
 
     low: int
@@ -84,12 +84,12 @@ class Fetch:
 
 @dataclass(slots=True)
 class BlockJob:
-    """One block to check from its bytes alone.
+    """A block to validate from its bytes alone, without the state.
 
     Attributes:
-        index: where it would stand in the log.
-        block: its bytes.
-        before: the tip that it must continue.
+        index: The log index that the block would have.
+        block: The encoded block.
+        before: The chain tip that the block must extend.
     """
 
     index: int
@@ -99,7 +99,7 @@ class BlockJob:
 
 @dataclass(frozen=True, slots=True)
 class Check:
-    """Check blocks off the loop, in order of the tickets; answer `checked(ticket, …)`."""
+    """Action: validate blocks off the event loop, in ticket order, then call `checked`."""
 
     ticket: int
     jobs: tuple[BlockJob, ...]
@@ -107,12 +107,12 @@ class Check:
 
 @dataclass(frozen=True, slots=True)
 class BadBlock:
-    """The first block of a Check that failed.
+    """The first block of a `Check` that failed validation.
 
     Attributes:
-        job: which.
-        code: a result code below 64.
-        detail: for people.
+        job: The block and its position.
+        code: A result code below 64.
+        detail: A human-readable reason.
     """
 
     job: BlockJob
@@ -122,7 +122,7 @@ class BadBlock:
 
 @dataclass(frozen=True, slots=True)
 class ReadReady:
-    """State applied up to `index` answers the read asked for with `context`."""
+    """Action: complete a ReadIndex request once `index` has been applied."""
 
     index: int
     context: bytes
@@ -130,7 +130,7 @@ class ReadReady:
 
 @dataclass(frozen=True, slots=True)
 class Changed:
-    """Role, term or leader changed."""
+    """Notification that the role, term or leader has changed."""
 
     role: Role
     term: int
@@ -139,13 +139,13 @@ class Changed:
 
 @dataclass(frozen=True, slots=True)
 class MayPropose:
-    """This node leads and has applied its own term's first entry."""
+    """Notification that this leader has applied its term's first entry and may propose."""
 
     term: int
 
 
 class AlarmKind(StrEnum):
-    """What a person has to look at."""
+    """The conditions that raise an alarm for operators."""
 
     BAD_BLOCK = "bad_block"
     BLOCK_FROM_THE_FUTURE = "block_from_the_future"
@@ -160,14 +160,14 @@ class AlarmKind(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Alarm:
-    """Count and log it; `evidence` goes into a file.
+    """Action: report a condition that needs an operator's attention.
 
     Attributes:
-        kind: what happened.
-        peer: Raft id of the node concerned.
-        term: its term.
-        detail: for people.
-        evidence: the block that failed, with its code and index.
+        kind: The type of condition.
+        peer: The Raft id of the node concerned.
+        term: That node's term.
+        detail: A human-readable description.
+        evidence: The invalid block, if any, which is saved to a file.
     """
 
     kind: AlarmKind
@@ -179,7 +179,7 @@ class Alarm:
 
 @dataclass(frozen=True, slots=True)
 class Refused:
-    """A frame that no honest peer sends: count it; its stream is closed."""
+    """Action: count a frame that no correct peer would send, and close its stream."""
 
     peer: int
     reason: str

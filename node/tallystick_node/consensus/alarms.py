@@ -1,4 +1,4 @@
-"""What a person has to look at: counted, logged, and with evidence in a file."""
+"""Reports consensus alarms as metrics, log lines and evidence files."""
 
 import time
 from collections.abc import Callable
@@ -15,7 +15,10 @@ _log = structlog.get_logger(__name__)
 
 
 class Alarms:
-    """Those of one node. Belongs to the event loop."""
+    """Counts alarms and rejected frames, and logs them at a limited rate.
+
+    Use only on the event loop.
+    """
 
     def __init__(
         self,
@@ -25,14 +28,7 @@ class Alarms:
         clock_ns: Callable[[], int],
         off_loop: Callable[[Callable[[], None]], object],
     ) -> None:
-        """Make it.
-
-        Args:
-            directory: the node's, for evidence.
-            metrics: where they are counted.
-            clock_ns: the node's clock.
-            off_loop: runs work that writes files.
-        """
+        """Saves evidence under the node's `directory`, running file writes via `off_loop`."""
         self._directory = directory
         self._metrics = metrics
         self._clock_ns = clock_ns
@@ -41,7 +37,7 @@ class Alarms:
         self._logged_s: dict[tuple[str, int], float] = {}
 
     def alarm(self, alarm: Alarm) -> None:
-        """Something happened that should not."""
+        """Counts and logs an alarm, and saves its evidence, if any."""
         self._metrics.alarms.labels(alarm.kind.value).inc()
         self._say(alarm.kind.value, alarm.peer, alarm.detail)
         bad, now_ns = alarm.evidence, self._clock_ns()
@@ -49,11 +45,11 @@ class Alarms:
             self._off_loop(lambda: self._keep(alarm, bad, now_ns))
 
     def refused(self, frame: Refused) -> None:
-        """A peer sent what no honest one sends."""
+        """Counts a rejected frame and logs it at a limited rate."""
         self._metrics.refused_frames.labels(frame.reason).inc()
         now_s, about = time.monotonic(), (frame.reason, frame.peer)
         said_s = self._refused_s.get(about)
-        if said_s is None or now_s - said_s >= LASTING_ALARM_S:  # its sender tries again and again
+        if said_s is None or now_s - said_s >= LASTING_ALARM_S:  # the sender keeps retrying
             self._refused_s[about] = now_s
             self._say("refused frame", frame.peer, f"{frame.reason}: {frame.detail}")
 

@@ -1,9 +1,10 @@
-"""Followers' byte checks of the leader's blocks, by a worker.
+"""Validates blocks from the leader before a follower appends them.
 
-What a block's bytes prove (shape, ledger id, grid, roots, signatures, possessions, id times, that
-it continues the block before) is checked before the Raft core sees it, so this node acknowledges
-nothing that it did not verify itself. The core releases the GIL. Small blocks are checked on the
-event loop: a hop to a thread and back costs more than a few signatures.
+All stateless checks (format, ledger id, grid, Merkle roots, signatures, proofs of possession, id
+timestamps and continuity with the previous block) run before the Raft core sees a block. A follower
+therefore never acknowledges a block that it has not verified itself. The checks release the GIL.
+Small blocks are checked on the event loop, because a thread handoff costs more than a few
+signatures.
 """
 
 import time
@@ -24,11 +25,13 @@ OnChecked = Callable[[int, BadBlock | None], None]
 
 
 class BlockChecker:
-    """Checks blocks. `put`, `passes` and `stop` belong to the event loop.
+    """Validates blocks on a worker thread, or inline if they are small.
+
+    Call `put`, `passes` and `stop` on the event loop.
 
     Attributes:
-        signatures_verified: Signatures in the blocks that were checked.
-        stop: Finishes what is queued.
+        signatures_verified: Number of signatures in the blocks checked so far.
+        stop: Finishes the queued checks and stops the worker.
     """
 
     def __init__(
@@ -40,14 +43,14 @@ class BlockChecker:
         on_checked: OnChecked,
         machine: Environment,
     ) -> None:
-        """Make it.
+        """Creates the checker and its worker.
 
         Args:
-            identity: names the ledger.
-            threads: that one batch verification may use inside the core.
-            metrics: for the phase `block_check`.
-            on_checked: called on the event loop with each ticket and the first bad block, if any.
-            machine: for a worker and chance.
+            identity: Identifies the ledger.
+            threads: Maximum threads per batch signature verification.
+            metrics: Records the latency of the `block_check` phase.
+            on_checked: Called on the event loop with each ticket and its first bad block, if any.
+            machine: Provides the worker and randomness.
         """
         self._ledger_id = identity.ledger_id
         self._genesis = identity.genesis
@@ -60,19 +63,19 @@ class BlockChecker:
         self.stop = self._worker.stop
 
     def put(self, check: Check) -> None:
-        """Checks blocks; answers later."""
+        """Queues a validation request. The result is passed to `on_checked`."""
         size = sum(len(job.block) for job in check.jobs)
         self._worker.put(self._answer, check, is_small=size <= SMALL_VERIFY_BYTES)
 
     def passes(self, job: BlockJob) -> bool:
-        """Whether a block is good; checks it on the event loop."""
+        """Validates one block synchronously and returns whether it is valid."""
         return self._check((job,)) is None
 
     def _answer(self, check: Check) -> None:
         self._worker.tell(self._on_checked, check.ticket, self._check(check.jobs))
 
     def _check(self, jobs: tuple[BlockJob, ...]) -> BadBlock | None:
-        """The first bad block, None if all are good."""
+        """Returns the first invalid block, or None if all are valid."""
         started_s = time.perf_counter()
         for job in jobs:
             found = check_block(
@@ -84,7 +87,7 @@ class BlockChecker:
                 rules_version=job.before.rules_version,
                 operators=self._genesis.operators,
                 operator_quorum=self._genesis.operator_quorum,
-                # Nobody may know it beforehand: it keeps bad signatures from cancelling out.
+                # Must be unpredictable, or invalid signatures could cancel out in a batch.
                 seed=self._random(SEED_BYTES),
                 threads=self._threads,
             )

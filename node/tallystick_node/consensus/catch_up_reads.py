@@ -1,7 +1,7 @@
-"""Reads old log for nodes that lag behind.
+"""Reads log entries from disk for followers that are catching up.
 
-A node that does not vote yet gets it at a bounded rate: nobody waits for it, and reading and
-sending take time from payments. A voter gets it as fast as it can, since the ledger may need it.
+Learners are rate-limited: no commit waits for them, and reading and sending take time away from
+payments. Voters are served at full speed, since the quorum may need them.
 """
 
 import asyncio
@@ -14,7 +14,7 @@ from tallystick_node.throttle import Throttle
 
 
 class CatchUpReader:
-    """Belongs to the event loop."""
+    """Reads old entries on a worker, throttled for learners. Use only on the event loop."""
 
     def __init__(
         self,
@@ -23,21 +23,14 @@ class CatchUpReader:
         pace: Throttle,
         give: Callable[[int, list[LogEntry]], None],
     ) -> None:
-        """Make it.
-
-        Args:
-            store: has the log.
-            reader: reads it.
-            pace: how fast newcomers get it.
-            give: takes entries, and where they begin.
-        """
+        """Reads from `store` on `reader`, and calls `give` with the first index and entries."""
         self._store = store
         self._reader = reader
         self._pace = pace
         self._give = give
 
     def fetch(self, wanted: Fetch, *, is_for_newcomer: bool) -> None:
-        """Read some entries, and give them when it is time."""
+        """Queues a read of the requested entries, which are then passed to `give`."""
         self._reader.put(self._read, wanted, is_for_newcomer)
 
     def _read(self, wanted: Fetch, is_for_newcomer: bool) -> None:

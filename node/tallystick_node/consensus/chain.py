@@ -1,13 +1,13 @@
-"""How blocks continue each other, and where the log's end stands.
+"""Tracks the sequence number and log time that each next block must continue.
 
-Each block names its first sequence number and its timestamp, and takes one of each per record; the
-next block starts behind both (format.md section 8). `ChainTip` is that place. `Chain` knows it
-for every entry that may still be replaced: from the applied one to the last. Raft's own entries are
-empty and leave the tip where it is. `Chain` also knows which of these blocks may change who belongs
-to the ledger (membership.py).
+A block states its first sequence number and timestamp, and each record consumes one sequence number
+and one nanosecond. The next block starts after both (format.md section 8); `ChainTip` is that
+position. `Chain` tracks it for every entry that Raft may still overwrite, from the last applied
+entry to the end of the log. Raft's internal entries are empty and do not move the tip. `Chain` also
+tracks which of these blocks may change the membership (membership.py).
 
-Invariants: the chain covers the indexes [floor, last] without a gap, floor ≤ applied ≤ last; what
-is below the floor is applied and can never be replaced.
+Invariants: the chain covers the indexes [floor, last] without gaps, and floor ≤ applied ≤ last.
+Entries below the floor are applied and can never be overwritten.
 """
 
 import struct
@@ -17,19 +17,19 @@ from typing import Final, NamedTuple
 
 from tallystick_node.consensus.membership import is_members_record
 
-# magic, version, rules version, timestamp, first sequence, envelopes, records: the layout's start.
+# Header prefix: magic, version, rules version, timestamp, first sequence, envelopes, records.
 _HEADER: Final = struct.Struct("<4sHHQQII")
 BLOCK_HEADER_BYTES: Final = 64
 
 
 @dataclass(slots=True, unsafe_hash=True)
 class ChainTip:
-    """What the next block must continue from.
+    """The constraints on the next block: sequence number, time and rules version.
 
     Attributes:
-        next_sequence: sequence number of its first record.
-        min_next_timestamp_ns: smallest timestamp it may have.
-        rules_version: that of the block before; the next one may change over to a newer one.
+        next_sequence: The required sequence number of the next block's first record.
+        min_next_timestamp_ns: The earliest timestamp that the next block may have.
+        rules_version: The previous block's rules version. The next block may upgrade it.
     """
 
     next_sequence: int
@@ -38,7 +38,7 @@ class ChainTip:
 
 
 class BlockPlace(NamedTuple):
-    """Where a block says it stands."""
+    """A block's position in the ledger, as given by its header."""
 
     first_sequence: int
     timestamp_ns: int
@@ -47,7 +47,7 @@ class BlockPlace(NamedTuple):
 
     @property
     def tip(self) -> ChainTip:
-        """The tip behind it."""
+        """The chain tip after this block."""
         return ChainTip(
             self.first_sequence + self.record_count,
             self.timestamp_ns + self.record_count,
@@ -55,7 +55,7 @@ class BlockPlace(NamedTuple):
         )
 
     def continues(self, tip: ChainTip) -> bool:
-        """Whether it may stand behind `tip`."""
+        """Returns whether this block's sequence number and time can follow `tip`."""
         return (
             self.first_sequence == tip.next_sequence
             and self.timestamp_ns >= tip.min_next_timestamp_ns
@@ -63,7 +63,7 @@ class BlockPlace(NamedTuple):
 
 
 def block_place(payload: bytes) -> BlockPlace | None:
-    """Read a block's header; None if there is no room for one. Checks nothing else."""
+    """Parses a block header without validating it. Returns None if it is too short."""
     if len(payload) < BLOCK_HEADER_BYTES:
         return None
     _, _, rules, timestamp_ns, first_sequence, _, record_count = _HEADER.unpack_from(payload)
@@ -71,25 +71,19 @@ def block_place(payload: bytes) -> BlockPlace | None:
 
 
 def changes_members(payload: bytes) -> bool:
-    """Whether a block may change who belongs to the ledger; the kernel decides whether it does."""
+    """Returns whether a block proposes a membership change, which the kernel may reject."""
     place = block_place(payload)
     return place is not None and place.record_count == 1 and is_members_record(payload)
 
 
 def newest_rules(payloads: Iterable[bytes]) -> int | None:
-    """Returns the version of the rules in the first of these payloads that is a block."""
-    places = (block_place(payload) for payload in payloads)  # Raft's own entries are empty
+    """Returns the rules version of the first block in `payloads`, or None."""
+    places = (block_place(payload) for payload in payloads)  # Raft's internal entries are empty
     return next((place.rules_version for place in places if place), None)
 
 
-class Link(NamedTuple):  # one is made for each entry, and a tuple costs the least
-    """An entry of the log as far as the chain is concerned.
-
-    Attributes:
-        term: of the entry.
-        tip: behind the entry.
-        size_bytes: of its payload.
-    """
+class Link(NamedTuple):  # created for every entry, and a tuple is cheapest
+    """A log entry's term and size, and the chain tip after it."""
 
     term: int
     tip: ChainTip
@@ -97,14 +91,13 @@ class Link(NamedTuple):  # one is made for each entry, and a tuple costs the lea
 
 
 class Chain:
-    """The links of the log from the applied entry to the last one.
+    """The chain tip after each log entry, from the last applied entry onward.
 
     Attributes:
-        floor: lowest index whose link is known.
-        last: last index of the log.
-        tip: behind the last entry.
-        next_change: the first entry above the floor that may change the members; 0 if there is
-            none.
+        floor: The lowest index that is tracked.
+        last: The last log index.
+        tip: The chain tip after the last entry.
+        next_change: The index of the first possible membership change above the floor, or 0.
     """
 
     def __init__(self, applied_index: int, applied_term: int, applied_tip: ChainTip) -> None:
@@ -115,17 +108,17 @@ class Chain:
         self.next_change = 0
 
     def link(self, index: int) -> Link | None:
-        """The link at `index`; None below the floor and above the last."""
+        """Returns the data tracked for `index`, or None if it is out of range."""
         return self._links.get(index)
 
     def extend(self, entries: Iterable[tuple[int, int, bytes]]) -> int:
-        """Append (index, term, payload), dropping what they replace.
+        """Appends (index, term, payload) entries, truncating any that they replace.
 
         Returns:
-            Payload bytes of the links that were dropped.
+            The total payload size of the truncated entries, in bytes.
 
         Raises:
-            ValueError: an entry does not follow the log, or would replace an applied one.
+            ValueError: An entry would leave a gap or overwrite an applied entry.
         """
         dropped_bytes = 0
         for index, term, payload in entries:
@@ -144,7 +137,7 @@ class Chain:
         return dropped_bytes
 
     def raise_floor(self, index: int) -> None:
-        """Forget what is below `index`, which is applied."""
+        """Discards the data for entries below `index`, which must be applied."""
         for below in range(self.floor, min(index, self.last)):
             del self._links[below]
         self.floor = max(self.floor, min(index, self.last))

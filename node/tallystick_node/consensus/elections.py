@@ -1,6 +1,6 @@
-"""Who stands for election, what is said and heard then, and who is asked to lead next.
+"""Election rules on top of Raft: when a node may campaign or vote.
 
-Whoever does not want an election leaves frames out: the core does not know it, and tries again.
+A node avoids an election by dropping frames. The Raft core treats that as message loss and retries.
 """
 
 from dataclasses import dataclass
@@ -13,12 +13,12 @@ from tallystick_node.consensus.pending_writes import Writes
 from tallystick_node.consensus.stale_replica import LogEnd, StaleReplicaGuard
 
 MESSAGE_TYPE_OFFSET: Final = 4
-# What only a leader sends; ignored from one that is not trusted.
+# Messages that only a leader sends. They are ignored from a distrusted leader.
 LEADER_WORDS: Final = frozenset(
     {RaftMessageType.APPEND, RaftMessageType.HEARTBEAT, RaftMessageType.TIMEOUT_NOW}
 )
 LEADER_WORD_BYTES: Final = frozenset(int(kind) for kind in LEADER_WORDS)
-# What an election begins with. It binds nobody, so it can be left unsaid.
+# A pre-vote request changes no persistent state, so it is safe to drop.
 PRE_VOTE: Final = frozenset({int(RaftMessageType.REQUEST_PRE_VOTE)})
 _VOTE: Final = frozenset({int(RaftMessageType.REQUEST_VOTE)})
 _NOTHING: Final = frozenset[int]()
@@ -26,13 +26,13 @@ _NOTHING: Final = frozenset[int]()
 
 @dataclass(frozen=True, slots=True)
 class Timeouts:
-    """How long things may take.
+    """Limits on clock skew and on how long to wait for a leader or a peer.
 
     Attributes:
-        max_clock_ahead_ns: a block further ahead of this node's clock is dropped.
-        stalled_ticks: a leader that commits nothing for that long falls silent.
-        silent_ticks: for that long it neither leads nor stands for election.
-        reluctant_ticks: for that long without a leader a reluctant node leaves it to the others.
+        max_clock_ahead_ns: A block dated further ahead of this node's clock is dropped.
+        stalled_ticks: A leader that commits nothing for this long goes silent.
+        silent_ticks: How long a stalled leader then neither leads nor campaigns.
+        reluctant_ticks: How long a reluctant node, with no leader, lets others campaign first.
     """
 
     max_clock_ahead_ns: int
@@ -42,25 +42,20 @@ class Timeouts:
 
 
 class Candidature:
-    """Whether a node may stand while those who vote change: guards 1 and 4 of membership.py."""
+    """Restricts campaigns during membership changes: guards 1 and 4 of membership.py."""
 
     def __init__(self, core: RaftCore, chain: Chain, writes: Writes) -> None:
-        """Make it, for the node that these belong to."""
         self._core = core
         self._chain = chain
         self._writes = writes
         self._heeded = 0
 
     def is_allowed(self) -> bool:
-        """Guard 1: not while a committed change waits to be applied."""
+        """Guard 1: returns False while a committed membership change is not yet applied."""
         return not 0 < self._chain.next_change <= self._writes.commit_index
 
     def heed(self, role: RaftRole) -> None:
-        """Looks whether such a change has just become known.
-
-        Args:
-            role: of this node.
-        """
+        """Stops campaigning when a membership change is committed."""
         change = self._chain.next_change
         if self._heeded < change <= self._writes.commit_index:
             self._heeded = change
@@ -69,20 +64,18 @@ class Candidature:
                 self.end()
 
     def end(self) -> None:
-        """Guard 4: a candidate counts no more votes by the old configuration."""
+        """Guard 4: steps down, so a candidate counts no votes under the old configuration."""
         self._core.step_down()
 
 
 def successor_of(status: RaftStatus, avoid: int = 0) -> int:
-    """The active voter with the longest log but for the leader itself; 0 for none.
+    """Returns the most up-to-date active voter to transfer leadership to, or 0.
 
-    Args:
-        status: of the leader; anybody else has no successor.
-        avoid: who must not get the lead.
+    `status` must be the leader's, or the result is 0. The node `avoid` is never chosen.
     """
     if status.role != RaftRole.LEADER:
         return 0
-    # In a circle, so that nodes which had rather not lead do not pass it back and forth.
+    # Break ties round-robin, so two reluctant nodes do not pass leadership back and forth.
     ranked = [
         (peer.matched, peer.id > status.id, -peer.id)
         for peer in status.peers
@@ -92,15 +85,12 @@ def successor_of(status: RaftStatus, avoid: int = 0) -> int:
 
 
 def may_hear(doubt: StaleReplicaGuard, frame: FrameInfo, log_end: LogEnd) -> bool:
-    """Whether the core of a node in doubt may see a frame.
+    """Returns whether a possibly stale replica may safely process a Raft message.
 
-    Args:
-        doubt: of this node.
-        frame: from anybody.
-        log_end: of this node.
+    `log_end` is the term and index of this node's last entry.
     """
     asked = (frame.log_term, frame.index)
-    if frame.msg_type == RaftMessageType.REQUEST_PRE_VOTE:  # it binds nobody
+    if frame.msg_type == RaftMessageType.REQUEST_PRE_VOTE:  # a pre-vote is not binding
         return doubt.has_caught_up(asked)
     if frame.msg_type == RaftMessageType.REQUEST_VOTE:
         return doubt.allows(frame.term, asked)
@@ -110,12 +100,9 @@ def may_hear(doubt: StaleReplicaGuard, frame: FrameInfo, log_end: LogEnd) -> boo
 
 
 def unsaid_in_doubt(doubt: StaleReplicaGuard, term: int, log_end: LogEnd) -> frozenset[int]:
-    """Types of frames that a node in doubt does not send.
+    """Returns the vote request types that a possibly stale replica must not send.
 
-    Args:
-        doubt: of this node.
-        term: its own.
-        log_end: likewise.
+    `term` and `log_end` are this node's current term and last log position.
     """
     if not doubt.has_caught_up(log_end):
         return PRE_VOTE | _VOTE

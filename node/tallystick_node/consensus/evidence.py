@@ -1,7 +1,7 @@
-"""Evidence against a leader: the block that failed its check, and what was wrong with it.
+"""Saves invalid blocks received from a leader as evidence for operators.
 
-Two files per case in `evidence/` of the node's directory: the block's bytes as they came, and a
-JSON description. Anyone can run the check of format.md section 8 on them again.
+Each incident produces two files in the node's `evidence/` directory: the block exactly as received,
+and a JSON description. Anyone can use them to repeat the checks of format.md section 8.
 """
 
 import json
@@ -15,19 +15,13 @@ EVIDENCE_DIRECTORY: Final = "evidence"
 
 
 def write_evidence(directory: Path, alarm: Alarm, bad: BadBlock, now_ns: int) -> Path | None:
-    """Write down what a leader sent.
-
-    Args:
-        directory: the node's.
-        alarm: names the leader and its term.
-        bad: the block and what is wrong with it.
-        now_ns: this node's clock.
+    """Saves an invalid block from a leader, along with a JSON description.
 
     Returns:
-        The JSON file; None if there is evidence enough.
+        The path of the description, or None if `MAX_EVIDENCE_FILES` has been reached.
 
     Raises:
-        OSError: it cannot be written.
+        OSError: The files cannot be written.
     """
     folder = directory / EVIDENCE_DIRECTORY
     folder.mkdir(mode=0o700, exist_ok=True)

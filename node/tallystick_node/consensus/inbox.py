@@ -1,30 +1,32 @@
-"""Appends of peers, checked before they reach the Raft core.
+"""Holds AppendEntries messages until their blocks have been validated.
 
-Theory of operation
--------------------
-Raft would append whatever the leader of the term sends. So an append that carries entries waits
-here until its new blocks have passed the byte checks, in a queue per peer, in order of arrival;
-only then is it stepped. While one append is being checked the next can already be: where it would
-continue is known from the headers of those before it.
+Raft would append whatever the term's leader sends. An append that carries entries therefore waits
+in a per-peer FIFO queue until its new blocks pass the stateless checks, and only then is stepped
+into the Raft core. Checks are pipelined: the headers of earlier appends give the tip that the next
+one must extend.
 
-What is *new* is decided twice. On arrival, to know what to check: entries that are in the log with
-the same index and term are not looked at again. And right before the step, because the log may have
-changed meanwhile: every entry that the core is going to append must have been checked in this very
-frame, against the tip that the log really has there. If not, the frame is checked again.
+Which entries are *new* is decided twice. On arrival, it determines what to check: entries already
+in the log with the same index and term are skipped. Just before the step, it is decided again,
+because the log may have changed. Every entry that the core will append must have been checked in
+this same frame, against the tip that the log actually has at that position. Otherwise the frame is
+checked again.
 
-An append whose predecessor is unknown is decided when its turn comes: if the log still does not
-have the predecessor, the core can only reject it, and that answer is what the leader needs.
+An append whose previous entry is unknown is decided when it reaches the head of the queue. If the
+log still lacks that entry, the core can only reject the append, and the leader needs that
+rejection.
 
-A block that fails ends the trust in its sender for that term: what is queued is dropped, and what
-comes later (heartbeats too, so that another leader gets elected) is ignored.
+An invalid block makes its sender distrusted for that term. Its queued appends are dropped and its
+later messages are ignored, including heartbeats, so that another leader is elected.
 
-A block that is dated too far ahead is dropped with its append, whatever the sender says of it: that
-a majority has committed it is a claim, too. It is not too far if it stands as closely behind its
-predecessor as it can: then log time is ahead already, and the block does not move it.
+A block dated too far in the future is dropped with its append, even if the sender claims that it is
+committed, since that claim is unverified too. A block with the earliest timestamp that its
+predecessor allows is never too far ahead: log time is already ahead, and the block does not advance
+it.
 
-The *usual* append needs no queue: it brings one block of the present leader for the very end of the
-log, and nothing waits before it. Its block is checked at once, so the log cannot change between
-check and step. Whatever is different, or fails, goes the long way as if nobody had looked at it.
+The fast path skips the queue for an append with one block, from the current leader, at the end of
+the log, with nothing queued before it. The block is checked inline, so the log cannot change
+between check and step. Anything else, including a failed check, takes the general path from the
+start.
 """
 
 from collections import defaultdict, deque
@@ -38,35 +40,35 @@ from tallystick_node.consensus.actions import BlockJob, Check
 from tallystick_node.consensus.chain import BlockPlace, Chain, ChainTip, block_place
 
 Entry = tuple[int, int, int, bytes]
-"""(index, term, entry type, payload) as `FrameInfo.entries` gives them."""
+"""A log entry as (index, term, entry type, payload), as in `FrameInfo.entries`."""
 Passes = Callable[[BlockJob], bool]
-"""Checks a block on the spot; True if it is good."""
+"""Validates one block synchronously and returns whether it is valid."""
 
 _NO_TICKET: Final = 0
 
 
 class TermLookup(Protocol):
-    """The part of the core that knows terms below the chain's floor."""
+    """The Raft core's lookup of entry terms, used below the chain's floor."""
 
     def term_at(self, index: int) -> int:
-        """Term of a log entry, 0 for index 0 and for an entry whose term was forgotten."""
+        """Returns the term of the entry at `index`, or 0 for index 0 or a compacted entry."""
 
 
 @dataclass(slots=True)
 class Append:
-    """An append that waits.
+    """A queued AppendEntries message and the progress of its validation.
 
     Attributes:
-        frame: as parsed.
-        size_bytes: of the whole frame.
-        entries: its entries.
-        places: of its entries; None for Raft's own.
-        arrived_ns: this node's clock when it came.
-        latest_ns: a later block is too far ahead.
-        first_checked: position of the first entry that was sent to be checked.
-        base: the tip that this one was checked against.
-        ticket: of the check under way, 0 when none is.
-        ready: nothing (more) is to be checked.
+        frame: The parsed frame.
+        size_bytes: The size of the whole frame.
+        entries: The frame's entries.
+        places: Each entry's block position, or None for a Raft-internal entry.
+        arrived_ns: The local time of arrival.
+        latest_ns: The latest acceptable block timestamp.
+        first_checked: The position of the first entry sent for validation.
+        base: The chain tip that this first entry was validated against.
+        ticket: The id of the validation in progress, or 0.
+        ready: Whether nothing remains to be validated.
     """
 
     frame: FrameInfo
@@ -83,11 +85,11 @@ class Append:
 
 @dataclass(frozen=True, slots=True)
 class FutureBlock:
-    """A block that is dated too far ahead; its append was dropped.
+    """A block dated too far ahead of the local clock. Its append was dropped.
 
     Attributes:
-        term, index: of its entry.
-        ahead_ns: how far it was ahead of this node's clock.
+        term, index: The term and index of the block's entry.
+        ahead_ns: How far the block was ahead of this node's clock.
     """
 
     term: int
@@ -103,7 +105,7 @@ class _Queue:
 
 
 class Inbox:
-    """The queues of all peers."""
+    """Per-peer queues of AppendEntries messages that await block validation."""
 
     def __init__(self, chain: Chain, terms: TermLookup) -> None:
         self._chain = chain
@@ -112,22 +114,22 @@ class Inbox:
         self._last_ticket = _NO_TICKET
         self._tickets: dict[int, tuple[int, Append]] = {}
 
-    # -- what is waiting --------------------------------------------------------------------------
+    # -- queue state ------------------------------------------------------------------------------
 
     def size_bytes(self, peer: int) -> int:
-        """Bytes of the frames of a peer that wait here."""
+        """Returns the total size of the messages queued from `peer`."""
         return self._queues[peer].size_bytes
 
     def is_waiting(self, peer: int) -> bool:
-        """Whether appends of this peer are queued."""
+        """Returns whether any message from `peer` is queued."""
         return bool(self._queues[peer].appends)
 
     def is_distrusted(self, peer: int, term: int) -> bool:
-        """Whether what this peer sends as leader of `term` is ignored."""
+        """Returns whether `peer` is distrusted as the leader of `term`."""
         return term == self._queues[peer].distrusted_term
 
     def distrust(self, peer: int, term: int) -> None:
-        """Ignore this peer's words as leader of `term`, and drop its queue."""
+        """Marks `peer` as distrusted in `term` and drops its queued messages."""
         queue = self._queues[peer]
         queue.distrusted_term = max(term, queue.distrusted_term)
         for append in queue.appends:
@@ -135,19 +137,22 @@ class Inbox:
         queue.appends.clear()
         queue.size_bytes = 0
 
-    # -- the way through --------------------------------------------------------------------------
+    # -- processing -------------------------------------------------------------------------------
 
     def usual(
         self, leader: int, term: int, data: bytes, latest_ns: int, passes: Passes
     ) -> FrameInfo | None:
-        """The frame, if it is a usual append whose block is good: step it at once. Keeps nothing.
+        """Fast path: validates a single-block append inline and returns its frame.
+
+        Step a returned frame immediately. None means that the general path applies; nothing is
+        kept.
 
         Args:
-            leader: of this node, and who sent the frame.
-            term: of this node.
-            data: the frame; anything.
-            latest_ns: a later block is unusual.
-            passes: checks a block.
+            leader: The current leader, which sent the frame.
+            term: This node's term.
+            data: The unvalidated frame.
+            latest_ns: The latest block timestamp that the fast path accepts.
+            passes: Validates a block.
         """
         queue, chain = self._queues[leader], self._chain
         if queue.appends or queue.distrusted_term == term:
@@ -167,7 +172,7 @@ class Inbox:
         return frame if follows and passes(BlockJob(index, block, chain.tip)) else None
 
     def add(self, peer: int, append: Append) -> Check | FutureBlock | None:
-        """Queue an append; returns what is to be checked now, if anything is."""
+        """Queues a message and returns the validation that it needs, if any."""
         base = self._base(append) or self._promised_base(peer, append)
         found = self._prepare(peer, append, base)
         if not isinstance(found, FutureBlock):
@@ -177,7 +182,7 @@ class Inbox:
         return found
 
     def checked(self, ticket: int) -> None:
-        """The blocks of a check are good."""
+        """Marks the message with this ticket as successfully validated."""
         known = self._tickets.pop(ticket, None)
         if known is not None:
             append = known[1]
@@ -185,14 +190,14 @@ class Inbox:
             append.ready = True
 
     def origin(self, ticket: int) -> tuple[int, int] | None:
-        """(peer, term) of the append that a check belongs to; None if it was dropped."""
+        """Returns the peer and term of a ticket's message, or None if it was dropped."""
         known = self._tickets.get(ticket)
         return (known[0], known[1].frame.term) if known else None
 
     def next(self, peer: int) -> Append | Check | FutureBlock | None:
-        """The next append of this peer that may be stepped, or what has to be checked first.
+        """Returns the peer's next message that is ready for Raft, or a check it needs.
 
-        Call again after the step, until it returns None.
+        Call again after each step, until it returns None.
         """
         queue = self._queues[peer]
         if not queue.appends:
@@ -212,7 +217,7 @@ class Inbox:
     # -- decisions --------------------------------------------------------------------------------
 
     def _may_step(self, append: Append) -> bool:
-        """Whether all that the core would append from this frame was checked as it would stand."""
+        """Returns whether every entry that Raft would append has been validated."""
         position = self._first_new(append)
         if position is None:
             return True
@@ -222,19 +227,19 @@ class Inbox:
         return before is not None and before.tip == self._tip_before(append, position)
 
     def _first_new(self, append: Append) -> int | None:
-        """Position of the first entry that the core would append; None if it would append none."""
+        """Returns the position of the first entry that Raft would append, or None."""
         frame = append.frame
         if frame.index < self._chain.floor or not self._in_log(frame.index, frame.log_term):
-            return None  # the core answers with its commit index, or rejects
+            return None  # the core responds with its commit index, or rejects the append
         for position, (index, term, _, _) in enumerate(append.entries):
             if not self._in_log(index, term):
                 return position
         return None
 
     def _base(self, append: Append) -> tuple[int, ChainTip] | None:
-        """Where to begin checking: (position, the log's tip before it).
+        """Returns the position of the first new entry and the log's chain tip before it.
 
-        None if the log does not have the predecessor, or if nothing is new.
+        Returns None if the log lacks the previous entry or no entry is new.
         """
         position = self._first_new(append)
         if position is None:
@@ -243,7 +248,7 @@ class Inbox:
         return (position, link.tip) if link else None
 
     def _promised_base(self, peer: int, append: Append) -> tuple[int, ChainTip] | None:
-        """The same against what waits before it in the queue."""
+        """Like `_base`, but for a message that follows one that is still queued."""
         frame = append.frame
         if self._in_log(frame.index, frame.log_term):
             return None
@@ -253,7 +258,7 @@ class Inbox:
     def _prepare(
         self, peer: int, append: Append, base: tuple[int, ChainTip] | None
     ) -> Check | FutureBlock | None:
-        """Begin the check of what is new; None when there is nothing to check (now)."""
+        """Checks the new blocks' timestamps and creates their validation request."""
         if base is None:
             return None
         position, tip = base
@@ -276,14 +281,14 @@ class Inbox:
         return Check(append.ticket, tuple(jobs))
 
     def _tip_before(self, append: Append, position: int) -> ChainTip | None:
-        """The tip that the entry at `position` was checked against."""
+        """Returns the chain tip that the entry at `position` was validated against."""
         tip = append.base
         for place in append.places[append.first_checked : position]:
             tip = place.tip if place else tip
         return tip
 
     def _promised(self, peer: int, index: int, term: int) -> ChainTip | None:
-        """The tip behind an entry that waits in this peer's queue; None if none such waits."""
+        """Returns the chain tip after a queued entry, or None if it is not queued."""
         for append in reversed(self._queues[peer].appends):
             position = index - append.frame.index - 1
             if append.first_checked <= position < len(append.entries):
@@ -300,7 +305,10 @@ class Inbox:
 
 
 def parse_append(frame: FrameInfo, size_bytes: int, arrived_ns: int, latest_ns: int) -> Append:
-    """An append ready to be queued; its payloads become `bytes` objects here, once."""
+    """Parses the block headers of an AppendEntries frame into an `Append`.
+
+    Payloads are copied into `bytes` objects here, exactly once.
+    """
     entries = frame.entries
     places = [block_place(entry[3]) for entry in entries]
     return Append(frame, size_bytes, entries, places, arrived_ns, latest_ns)

@@ -1,28 +1,25 @@
-"""Whether this node should lead, by its clock and its disk.
+"""Decides whether a node is fit to lead, from its clock, disk and log.
 
-Theory of operation
--------------------
-Once a second a node asks the others for their vitals (peers/health_probes.py) and judges itself:
+Once per second, a node probes its peers (peers/health_probes.py) and evaluates itself:
 
-    what                                             alarm           then
-    its clock is off, by the others' clocks          wrong_clock     it rather does not lead
-    ... and its log has a block that they refuse     wrong_clock     it does not lead
-    its disk is slow, and the others' are not        slow_disk       it rather does not lead
+    condition                                        alarm           consequence
+    its clock differs from its peers' clocks         wrong_clock     it is reluctant to lead
+    ... and its log has a block that they reject     wrong_clock     it does not lead
+    its disk is slow, and its peers' disks are not   slow_disk       it is reluctant to lead
     its clock is over a year past the last block     clock_leap      it does not lead
-    as leader: log time is ahead of the clocks       log_time_ahead  nothing: payments go on
+    as leader: log time is ahead of the clocks       log_time_ahead  none: payments continue
     its directory was copied                         older_copy      it votes later (stale_replica)
-    as leader: a peer has less than it acknowledged  older_copy      the next leader feeds that peer
-    no node that it knows answers                    alone           it dials them again and again
+    as leader: a peer lost acknowledged entries      older_copy      the next leader resends them
+    no known peer responds                           alone           it keeps reconnecting
 
-Who rather does not lead hands leadership over, and leaves elections to the others for some seconds.
-Only a node that has the whole log can take over. With a block that the others refuse none ever has,
-so that leader falls silent instead.
-It still votes and follows. `lead_with_any_clock` lifts what is said of clocks.
+A reluctant node transfers leadership and lets others campaign first for a few seconds. A transfer
+needs a target with the leader's whole log. If the peers reject one of its blocks, no such target
+exists, so the leader goes silent instead. It still votes and follows. `lead_with_any_clock`
+disables the clock checks.
 
-All of this asks the members of today (`change_members`). A node that is gone from the ledger hears
-here when nobody can need its vote any more (`may_leave`).
-
-Each alarm names the node that it is about, and is repeated while it holds.
+All checks use the current membership (`change_members`). A removed node also learns here when its
+vote can no longer be needed (`may_leave`). Each alarm names the node concerned and repeats while
+the condition lasts.
 """
 
 import asyncio
@@ -61,62 +58,62 @@ _MAX_PRINTED_NS: Final = 253_402_300_799 * _NS_PER_S  # the end of year 9999
 
 
 class Candidate(Protocol):
-    """The part of the consensus shell that is judged."""
+    """The parts of the consensus layer that `LeaderEligibility` reads and controls."""
 
     @property
     def role(self) -> Role:
-        """Own role."""
+        """The node's current Raft role."""
 
     @property
     def leader_id(self) -> int:
-        """The known leader, 0 for none."""
+        """The Raft id of the current leader, or 0 if unknown."""
 
     @property
     def term(self) -> int:
-        """Own term."""
+        """The current Raft term."""
 
     @property
     def tip(self) -> ChainTip:
-        """Behind the last entry of the log."""
+        """The chain tip after the last log entry."""
 
     @property
     def uncommitted_entries(self) -> int:
-        """Entries behind the commit index."""
+        """The number of log entries that are not yet committed."""
 
     @property
     def applied_index(self) -> int:
-        """Last entry that was applied."""
+        """The index of the last applied entry."""
 
     @property
     def durable_commit_index(self) -> int:
-        """Last entry of which it would know after a restart that it is committed."""
+        """The commit index that the node would still know after a restart."""
 
     @property
     def log_end(self) -> LogEnd:
-        """Term and index of the last entry of the log."""
+        """The term and index of the last log entry."""
 
     @property
     def applied_end(self) -> LogEnd:
-        """Term and index of the last entry that was applied."""
+        """The term and index of the last applied entry."""
 
     def acknowledged_by(self, peer: int) -> int:
-        """As leader, how far a peer has said that it has the log."""
+        """Returns the match index of `peer`, or 0 if this node is not the leader."""
 
     def set_doubt(self, doubt: StaleReplicaGuard | None) -> None:
-        """What this node has to know before it votes."""
+        """Installs the stale replica guard, or removes it if None."""
 
     def hand_over(self, avoid: int = 0) -> int:
-        """Hands leadership to another node; returns which, 0 for none."""
+        """Starts a leadership transfer and returns the target's Raft id, or 0 if none."""
 
     def set_reluctant(self, reluctant: bool) -> None:
-        """Whether it leaves elections to the others for a while."""
+        """Sets whether this node lets other nodes campaign first."""
 
     def fall_silent(self) -> None:
-        """It neither leads nor stands for election for a while."""
+        """Steps down and sits out elections. Another call extends the pause."""
 
 
 class LeaderEligibility:
-    """Judges one node. Belongs to the event loop."""
+    """Probes peers periodically, raises alarms and gives up leadership if unfit."""
 
     def __init__(
         self,
@@ -136,23 +133,23 @@ class LeaderEligibility:
         proved_until: Callable[[int], int] = lambda index: index,
         companions: frozenset[int] = frozenset(),
     ) -> None:
-        """Make it; `run` asks the others.
+        """Creates the monitor, and installs a stale replica guard if one is needed.
 
         Args:
-            raft_id: this node.
-            candidate: its consensus.
-            clocks: what is known of the others.
-            clock_ns: its clock.
-            monotonic_s: a clock that nobody sets.
-            sync_ns: what a sync of its log takes.
-            act: does something with the candidate, and carries out what follows.
-            alarm: tells a person.
-            lead_with_any_clock: whether the operator vouches for its clock.
-            directory: the node's; None for one that was never copied.
-            peers: the other nodes.
-            lost: those of them that never come back as they were.
-            proved_until: up to where it can be proved who the nodes are, at most this log index.
-            companions: those that have let this node start anew, if it ever did.
+            raft_id: This node's Raft id.
+            candidate: This node's consensus layer.
+            clocks: The peers' latest probe responses.
+            clock_ns: The wall clock.
+            monotonic_s: A monotonic clock.
+            sync_ns: Returns the typical duration of a log fsync.
+            act: Runs a call on `candidate` and then the resulting actions.
+            alarm: Reports an alarm to operators.
+            lead_with_any_clock: Whether to skip the clock checks.
+            directory: The node's directory, or None to assume that it was never copied.
+            peers: The Raft ids of the other nodes.
+            lost: The peers whose data is permanently lost.
+            proved_until: Caps a log index at the point up to which the membership can be proved.
+            companions: The peers that accepted this node's recovery, if there was one.
         """
         self._raft_id = raft_id
         self._candidate = candidate
@@ -183,10 +180,10 @@ class LeaderEligibility:
             self._doubt = StaleReplicaGuard(self._companions or set(peers) - self._lost)
             candidate.set_doubt(self._doubt)
 
-    # -- what others ask ---------------------------------------------------------------------------
+    # -- queries -----------------------------------------------------------------------------------
 
     def vitals(self) -> HealthProbe:
-        """What this node tells the others."""
+        """Returns this node's response to a health probe."""
         log_time_ns = self._candidate.tip.min_next_timestamp_ns
         return HealthProbe(
             self._clock_ns(),
@@ -201,42 +198,43 @@ class LeaderEligibility:
         )
 
     def taken_until_ns(self) -> int:
-        """How late a block may be by the word of the others."""
+        """Returns the latest block timestamp that most other nodes would accept."""
         return self._clocks.taken_until_ns(self.now())
 
     def may_date_blocks(self) -> bool:
-        """Whether blocks can have this node's time: not if the others would drop them."""
+        """Returns whether this node's clock is fit to timestamp blocks (not too far ahead)."""
         log_time_ns = self._candidate.tip.min_next_timestamp_ns
         return self._any_clock or self._clocks.off_ns(self.now(), log_time_ns) <= 0
 
     def all_know_rules(self, version: int, lost: Collection[int]) -> bool:
-        """Whether all nodes but the lost ones could follow a version of the rules."""
+        """Returns whether all peers, except silent `lost` ones, support rules `version`."""
         return self._clocks.all_know_rules(version, self._peers, lost, self.now())
 
     def may_leave(self) -> bool:
-        """Whether this node is gone from the ledger, and nobody can need its vote any more.
+        """Returns whether this node was removed and its vote can no longer be needed.
 
-        If it was away when it was removed, most of the others have to say so.
+        If it was unreachable at the time, a majority of the other voters must confirm the removal.
         """
         if self._farewell is not None and self._farewell.is_over:
             return True
         return 2 * len(self._removed_by & self._other_voters) > len(self._other_voters)
 
     def removed_by(self, peer: int) -> None:
-        """A peer says that this node is gone, and would know that after a restart, too."""
+        """Records that `peer` has durably committed this node's removal."""
         self._removed_by.add(peer)
 
     def disowned_by(self, peer: int, refusal: str) -> None:
-        """A peer refuses this node, because it is gone, say."""
+        """Handles a peer's rejection of this node as removed or unknown."""
         if refusal == Refusal.GONE:
             self.removed_by(peer)
         elif refusal == Refusal.UNKNOWN_PEER:
             self._unknown_by(peer)
 
     def _unknown_by(self, peer: int) -> None:
-        """A peer does not know this node's certificate: one of both has missed that it changed.
+        """Handles a peer that does not recognize this node's certificate.
 
-        If it is the peer, only another leader can tell it.
+        One of the two has missed a key change. If it is the peer, only a different leader can
+        replicate that change to it, so a leader transfers leadership.
         """
         self._unknown_to.add(peer)
         now_s = self._monotonic_s()
@@ -246,46 +244,46 @@ class LeaderEligibility:
 
     @property
     def is_unknown(self) -> bool:
-        """Whether most of the others do not know this node's certificate any more."""
+        """Whether a majority of the other voters do not recognize this node's certificate."""
         return 2 * len(self._unknown_to & self._other_voters) > len(self._other_voters)
 
     @property
     def is_refused(self) -> bool:
-        """Whether one of the others does not know this node's certificate."""
+        """Whether at least one peer does not recognize this node's certificate."""
         return bool(self._unknown_to)
 
     def answers(self, peer: int) -> bool:
-        """Whether a peer has answered lately."""
+        """Returns whether `peer` has recently responded to a health probe."""
         return self.now().monotonic_ns - self._clocks.heard_ns(peer) <= VITALS_VALID_NS
 
     def keeps_up(self, peer: int) -> bool:
-        """As leader: whether a peer has had the log of a second ago for some seconds.
+        """Returns whether `peer` has stayed within a second of this leader's log for a while.
 
-        Only then a learner should get a vote. Before, each commit might have to wait for it.
+        Promote a learner only then. Otherwise every commit might have to wait for it.
         """
         return self._rounds_kept_up.get(peer, 0) >= ROUNDS_TO_KEEP_UP
 
     def is_original(self) -> bool:
-        """Whether this node has forgotten nothing, as far as it knows."""
+        """Returns whether this node is known not to be a stale replica."""
         return self._doubt is None
 
     def heard_ns(self, peer: int) -> int:
-        """When a peer last answered, by the monotonic clock; 0 for never."""
+        """Returns the monotonic time of the last probe response from `peer`, or 0."""
         return self._clocks.heard_ns(peer)
 
     def log_position(self) -> tuple[int, int]:
-        """Own term, and the last index of the log."""
+        """Returns the current term and the last log index."""
         return self._candidate.term, self._candidate.log_end[1]
 
     def starts_anew(self, peer: int) -> None:
-        """A peer has lost its directory, and what it acknowledged with it.
+        """Transfers leadership after `peer` has lost its directory and acknowledged entries.
 
-        A leader would never send that again. The next one does.
+        A leader never resends entries below a peer's match index, but the next leader does.
         """
         self._act(lambda: self._hand_over(avoid=peer))
 
     def gives_way_to_id(self, id_time_ns: int) -> bool:
-        """Hands over if an id is from the future for this node's clock, but not for the others'."""
+        """Transfers leadership if an id is in the future only by this node's clock."""
         if not self._clocks.would_take_id(id_time_ns, self.now(), MAX_ID_AHEAD_NS):
             return False
         ahead_s = (id_time_ns - self._clock_ns()) / _NS_PER_S
@@ -298,23 +296,24 @@ class LeaderEligibility:
         return True
 
     def change_members(self, membership: Membership) -> None:
-        """Others belong to the ledger from the next applied entry on."""
+        """Updates the peers and voters to monitor after a membership change."""
         self._peers = membership.others(self._raft_id)
         self._other_voters = membership.voters - {self._raft_id}
         self._clocks.change_voters(membership.voters, membership.majority)
         if self._doubt is not None:
-            if self._companions:  # its log is about earlier nodes
+            if self._companions:  # its log still reflects an earlier membership
                 self._doubt.change_others(self._companions - membership.gone.keys())
             else:
                 self._doubt.change_others(self._peers.keys() - self._lost)
         if self._raft_id in membership.gone and self._farewell is None:
-            removed_index = self._candidate.applied_index + 1  # after a restart a later one will do
+            # after a restart, a later index is also safe
+            removed_index = self._candidate.applied_index + 1
             self._farewell = RemovalNotice(removed_index, membership.voters, membership.majority)
 
-    # -- judging -----------------------------------------------------------------------------------
+    # -- evaluation --------------------------------------------------------------------------------
 
     async def run(self, ask: Callable[[int], Awaitable[bytes | None]]) -> None:
-        """Asks the other nodes and judges, for as long as the node runs."""
+        """Probes all peers and re-evaluates eligibility periodically, until cancelled."""
         while True:
             silent = () if self._doubt is None else self._doubt.silent
             await asyncio.gather(*(self._ask(peer, ask) for peer in {*self._peers, *silent}))
@@ -345,16 +344,13 @@ class LeaderEligibility:
             if self._farewell is not None:
                 self._farewell.heard(peer, vitals.durable_commit_index)
             self._clocks.heard(peer, vitals, asked_ns, self.now().monotonic_ns)
-            is_comparable = term == self._candidate.term  # a new leader may have it drop a part
+            is_comparable = term == self._candidate.term  # a new leader may truncate the peer's log
             self.compare_logs(peer, vitals, acknowledged if is_comparable else 0)
 
     def compare_logs(self, peer: int, vitals: HealthProbe, acknowledged: int) -> None:
-        """Finds out which node has forgotten a part of its log, if one has.
+        """Detects a stale replica, this node or `peer`, from the peer's log position.
 
-        Args:
-            peer: who answered.
-            vitals: what it said.
-            acknowledged: how far it had the log by its own word, before it was asked.
+        `acknowledged` is the peer's match index from before the probe was sent.
         """
         if self._doubt is not None:
             self._doubt.heard(peer, vitals.term, (vitals.last_term, vitals.last_index))
@@ -365,12 +361,12 @@ class LeaderEligibility:
                 "what was synced"
             )
             if self._complain(AlarmKind.OLDER_COPY, detail, peer):
-                # This leader would never send what it takes for acknowledged; the next one does.
-                # Now and then only: the peer may lie.
+                # This leader never resends acknowledged entries, but the next one will.
+                # Rate-limited, because the peer may be lying.
                 self._act(lambda: self._hand_over(avoid=peer))
 
     def _judge_memory(self) -> None:
-        """Says that this node may be an older copy, until it has all that the others have."""
+        """Raises an alarm while this node may be stale, and lifts the guard once safe."""
         doubt, log_end = self._doubt, self._candidate.log_end
         if doubt is None or self._directory is None:
             return
@@ -391,7 +387,7 @@ class LeaderEligibility:
             self._candidate.set_doubt(None)
 
     def _judge_company(self) -> None:
-        """Says what may be wrong if nobody answers."""
+        """Raises an alarm if no peer has responded for a long time."""
         heard_ns = max([self._began_ns, *map(self._clocks.heard_ns, self._peers)])
         is_alone = self.now().monotonic_ns - heard_ns > ALONE_NS and not self._candidate.leader_id
         if self._peers and is_alone:
@@ -403,7 +399,7 @@ class LeaderEligibility:
             self._complain(AlarmKind.ALONE, detail)
 
     def judge(self) -> None:
-        """Draws the conclusions of what is known now."""
+        """Evaluates this node's log, clock and disk, and steps down if it is unfit."""
         self._judge_memory()
         self._judge_company()
         own, now = self.vitals(), self.now()
@@ -432,7 +428,7 @@ class LeaderEligibility:
             self._complain(AlarmKind.LOG_TIME_AHEAD, _log_time_is_ahead(own))
 
     def _waits_in_vain(self, own: HealthProbe, now: Moment) -> bool:
-        """Whether the log ends with a block that the others take for one from the future."""
+        """Returns whether uncommitted blocks are dated too far ahead for peers to accept."""
         is_waiting = self._candidate.uncommitted_entries > 0
         return is_waiting and self._clocks.refuse(own.log_time_ns, now)
 
@@ -440,16 +436,13 @@ class LeaderEligibility:
         self._candidate.hand_over(avoid)
 
     def now(self) -> Moment:
-        """This node's clocks."""
+        """Returns the current wall-clock and monotonic times."""
         return Moment(self._clock_ns(), int(self._monotonic_s() * _NS_PER_S))
 
     def _complain(self, kind: AlarmKind, detail: str, about: int = 0) -> bool:
-        """Raises an alarm about something that lasts, now and then; tells whether it did.
+        """Raises an alarm unless it was raised recently, and returns whether it did.
 
-        Args:
-            kind: what lasts.
-            detail: for people.
-            about: the node that it is about; 0 for this one.
+        `about` is the Raft id of the node concerned, or 0 for this node.
         """
         now_s, about = self._monotonic_s(), about or self._raft_id
         said_s = self._said_s.get((kind, about))
@@ -486,6 +479,6 @@ def _log_time_is_ahead(own: HealthProbe) -> str:
 
 
 def _written(time_ns: int) -> str:
-    """A time for people; one beyond all calendars as far as they go."""
+    """Formats a timestamp as RFC 3339 in UTC, clamped to the year 9999."""
     moment = datetime.fromtimestamp(min(time_ns, _MAX_PRINTED_NS) // _NS_PER_S, UTC)
     return moment.strftime("%Y-%m-%dT%H:%M:%SZ")

@@ -1,38 +1,36 @@
-"""Why nodes may join and leave while a ledger runs, and who belongs to it now.
+"""Single-server membership changes, and why they are safe.
 
-Theory of operation
--------------------
-The configuration, that is who votes and who only follows, is a MEMBERS record in a block of its
-own. It counts on a node once that node has applied the block. So nodes go by different
-configurations for a while. Two that follow each other differ by one node, and each majority of one
-has a node in common with each majority of the other: between these, Raft works as always.
-Majorities of configurations further apart may have none in common. Then two nodes could lead, and
-commit different blocks. Five guards prevent that:
+A configuration (the voters and learners) is a MEMBERS record in a block of its own. It takes effect
+on a node when that node *applies* the block, so nodes use different configurations for a while.
+Consecutive configurations differ by one node, so any majority of one overlaps any majority of the
+other, and Raft works as usual. Configurations further apart may have disjoint majorities, which
+could elect two leaders that commit different blocks. Five guards prevent this:
 
-1. A node does not stand for election while it has a committed MEMBERS block that it has not
-   applied.
-2. A leader proposes MEMBERS only if it has applied all such blocks before it.
-3. The core gets the new configuration first, and hears only then that the block is applied.
-4. A candidate that learns from a vote of a committed MEMBERS block ends its candidature. Its log
-   would protect the others anyway; but nobody should have to count votes by two configurations.
-5. The newest commit index is written in the same batch as the next entries.
+1. A node does not campaign while it has a committed but unapplied MEMBERS block.
+2. A leader proposes MEMBERS only after it has applied all earlier MEMBERS blocks.
+3. The Raft core receives the new configuration before it is told that the block is applied.
+4. A candidate that learns from a vote response that a MEMBERS block is committed steps down. The
+   log comparison would keep this safe anyway, but no election should count votes under two
+   configurations.
+5. The latest commit index is written in the same batch as the next entries.
 
-Why that is enough: call the configurations by number. Whoever first had MEMBERS n + 1 in its log
-had applied n (2, 3). It sent its commit index along with the block, and each node has written both
-at once (5). So a node whose log has MEMBERS n + 1 knows, also after a restart, that n is committed,
-and stands for election by n or a later one (1, 4). A candidate that goes by n therefore lacks
-MEMBERS n + 2. Once that is committed, a majority of n + 1 has it, and shares a node with the
-majority of n that the candidate needs. This node refuses the candidate, because its own log is
-longer. Likewise for a leader that is slow and still goes by n: a majority of n + 1 has acknowledged
-a later term by then.
+Why this suffices: number the configurations. The leader that proposed MEMBERS n + 1 had applied n
+(guards 2 and 3). It sent its commit index with the block, and every node persisted both atomically
+(5). So a node whose log contains MEMBERS n + 1 knows, even after a restart, that n is committed,
+and campaigns under n or later (1, 4). A candidate that uses n therefore lacks MEMBERS n + 2. Once n
++ 2 is committed, a majority of n + 1 has it, and that majority overlaps the majority of n that the
+candidate needs. The shared node denies its vote, because its own log is more up-to-date. Likewise,
+a slow leader that still uses n cannot commit: by then a majority of n + 1 has acknowledged a later
+term.
 
-Two rules more keep a ledger from standing still:
+Two more rules preserve liveness:
 
-* Nobody refuses to vote, or to be led, because its own configuration lacks the other node: that may
-  be what it has missed.
-* A node that is gone goes on voting until a majority of those who stay has the commit index of its
-  removal on disk (`RemovalNotice`). Before that, one of them may start with the old configuration,
-  and need its vote. They also need its signature, to prove to others who the nodes are.
+* A node never refuses a vote or a leader because the sender is not in its own configuration. The
+  change that added the sender may be exactly what it has missed.
+* A removed node keeps voting until a majority of the remaining voters has persisted a commit index
+  that covers the removal (`RemovalNotice`). Until then, one of them could restart with the old
+  configuration and need its vote. They also need its signature for the proof of the membership
+  change.
 """
 
 from collections.abc import Collection
@@ -41,37 +39,31 @@ from typing import Final
 from tallystick_ledger.records import Kind
 
 _MEMBERS: Final = Kind.MEMBERS.to_bytes(2, "little")
-# Behind the headers of the block and of its first envelope.
+# The first record's kind, after the block header and the first envelope's header.
 _FIRST_KIND: Final = slice(320, 322)
 
 
 def is_members_record(block: bytes) -> bool:
-    """Whether a block's first record is MEMBERS, also one that the rules will refuse."""
+    """Returns whether a block's first record is MEMBERS, whether valid or not."""
     return block[_FIRST_KIND] == _MEMBERS
 
 
 class RemovalNotice:
-    """When a node that was removed may be switched off."""
+    """Tracks whether a majority of voters has durably committed this node's removal."""
 
     def __init__(self, removed_index: int, voters: Collection[int], majority: int) -> None:
-        """Make it.
-
-        Args:
-            removed_index: entry that removed the node.
-            voters: who stays.
-            majority: of these.
-        """
+        """Waits for a `majority` of the new `voters` to commit `removed_index`."""
         self._removed_index = removed_index
         self._voters = voters
         self._majority = majority
         self._knowing: set[int] = set()
 
     def heard(self, peer: int, durable_commit_index: int) -> None:
-        """A peer says up to where it knows what is committed, for good (`HealthProbe`)."""
+        """Records the durable commit index from a peer's `HealthProbe`."""
         if peer in self._voters and durable_commit_index >= self._removed_index:
             self._knowing.add(peer)
 
     @property
     def is_over(self) -> bool:
-        """Whether nobody can need this node's vote any more."""
+        """Whether a majority has durably committed the removal, so the node can stop."""
         return len(self._knowing) >= self._majority

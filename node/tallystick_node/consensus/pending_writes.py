@@ -1,9 +1,9 @@
-"""What the core wants to have on disk, and the messages that wait for it.
+"""Holds back Raft messages until the writes that they depend on are durable.
 
-Messages that promise durability leave once everything before them is durable. A new commit index
-alone is worth no write: it goes along with the next entries. It never stays behind them, because a
-node that joins or leaves relies on that (membership.py, guard 5). Only a commit that changes who
-votes is written at once: then the node that is gone can be switched off soon.
+A message that promises durability is sent only once all earlier writes are durable. A new commit
+index alone does not trigger a write; it is written with the next entries. It is never written later
+than those entries, because membership changes rely on that (membership.py, guard 5). Only the
+commit of a membership change is written immediately, so that a removed node can shut down soon.
 """
 
 from collections import deque
@@ -20,13 +20,13 @@ Messages = list[tuple[int, bool, bytes]]
 
 @dataclass(slots=True)
 class Write:
-    """A Ready that is not known to be durable.
+    """A Raft `Ready` that is not yet known to be durable.
 
     Attributes:
-        number: of the Ready.
-        needs_write: whether there is anything to write for it.
-        commit_index: what is known to be committed once it is durable; only if it is written.
-        messages: what may leave then.
+        number: The `Ready`'s number.
+        needs_write: Whether it has anything to write.
+        commit_index: The commit index that its write, if any, makes durable.
+        messages: The messages to send once it is durable.
     """
 
     number: int
@@ -36,25 +36,22 @@ class Write:
 
 
 class Writes:
-    """Those of one node.
+    """The queue of Raft `Ready` batches that are waiting to be persisted.
 
     Attributes:
-        commit_index: newest that is known.
-        durable_commit_index: what a restart now would find.
+        commit_index: The latest known commit index.
+        durable_commit_index: The commit index that a restart would find on disk.
     """
 
     def __init__(self, commit_index: int) -> None:
-        """Make it, for a node that has found this commit index on its disk."""
         self.commit_index = self.durable_commit_index = commit_index
         self._state: HardState | None = None
         self._waiting: deque[Write] = deque()
 
     def add(self, ready: Ready, change: int) -> Persist | None:
-        """Take the next Ready; returns what is to be written now, if anything is.
+        """Queues a `Ready` and returns the write that it needs, or None.
 
-        Args:
-            ready: of the core.
-            change: the first entry not applied that may change who votes; 0 if there is none.
+        `change` is the index of the first unapplied membership change, or 0 if there is none.
         """
         hard_state = ready.hard_state
         if hard_state is not None:
@@ -71,7 +68,7 @@ class Writes:
         return Persist(number, tuple(starmap(LogEntry, entries)), state)
 
     def finish(self, number: int) -> list[Write]:
-        """Everything up to a Ready is durable; returns all that may be reported now."""
+        """Removes and returns the batches that are durable once write `number` is."""
         waiting = self._waiting
         done: list[Write] = []
         while waiting and (waiting[0].number <= number or not waiting[0].needs_write):

@@ -1,14 +1,14 @@
-"""Raft's outputs onto the disk, by a worker: one sync for whatever has gathered.
+"""Writes and syncs the Raft log and hard state, with group commit.
 
-Each group is written as one batch and then synced once; while a sync runs, the next group gathers.
-The GIL is free during the sync. What was written is reported to the event loop only after the sync
-that covers it, so nothing can be acknowledged earlier. A failure ends the process.
+Each group is written as one batch and synced once. The next group accumulates during the sync,
+which releases the GIL. A write is reported to the event loop only after the sync that covers it, so
+nothing is acknowledged before it is durable. A failure terminates the process.
 
-A small write is done on the event loop, which stands still meanwhile. So that happens only while
-syncs are short, RocksDB writes no tables, and the worker has nothing to do.
+Small writes run on the event loop and block it. This happens only while syncs are fast, RocksDB is
+not flushing and the worker is idle.
 
-The sync mark is synced itself a second after it moved: damage to what was synced shows for certain
-only where the mark reaches (storage/sync_mark.py).
+The sync mark is itself synced one second after it advances. Corruption of synced data is reliably
+detected only up to the mark (storage/sync_mark.py).
 """
 
 import asyncio
@@ -35,7 +35,10 @@ from tallystick_node.storage import Store
 
 
 class Persister:
-    """Writes the log. `put` and `stop` belong to the event loop."""
+    """Persists log entries and hard state on a worker thread, in order.
+
+    Call `put` and `stop` on the event loop. This is the only writer of the store's log.
+    """
 
     def __init__(
         self,
@@ -44,20 +47,13 @@ class Persister:
         on_durable: Callable[[int], None],
         machine: Environment,
     ) -> None:
-        """Make it.
-
-        Args:
-            store: whose log side is written here and nowhere else.
-            metrics: for the phases `persist` and `sync`.
-            on_durable: called on the event loop with the number of the last `Persist` of a group.
-            machine: for a worker and a clock.
-        """
+        """Calls `on_durable` on the event loop with the last `Persist` number of each group."""
         self._store = store
         self._metrics = metrics
         self._on_durable = on_durable
         self._now_s = machine.monotonic_s
         self._waiting: deque[tuple[Persist, int]] = deque()  # each with its size
-        self._put_bytes = self._taken_bytes = 0  # the loop adds to one, who writes to the other
+        self._put_bytes = self._taken_bytes = 0  # the loop updates the first, the writer the second
         self._uncached_bytes = 0
         self._marks_soon = False
         self._syncs_s: deque[float] = deque([0.0], maxlen=SYNCS_REMEMBERED)
@@ -67,17 +63,17 @@ class Persister:
 
     @property
     def sync_ns(self) -> int:
-        """What a sync takes; 0 if there was none of late."""
+        """The median duration of recent fsyncs, or 0 if there were none recently."""
         is_old = self._now_s() - self._synced_s > SYNCS_VALID_S
         return 0 if is_old else int(median(self._syncs_s.copy()) * 1e9)
 
     def put(self, work: Persist, *, has_sent: bool = False) -> None:
-        """Queue a write; Raft bounds how much can be under way.
+        """Queues a write. Raft's flow control bounds the queue.
 
         Args:
-            work: what to write.
-            has_sent: whether messages were handed to the links just before; these leave first.
-                Nor is anything reported during this call: who proposes a block notes it afterwards.
+            work: The entries and hard state to write.
+            has_sent: Whether messages were just queued for peers. If so, they are sent first, and
+                no callback runs during this call, so a proposer can register its block afterwards.
         """
         size = sum([len(entry.payload) for entry in work.entries])
         self._waiting.append((work, size))
@@ -93,13 +89,13 @@ class Persister:
         self._worker.put(self._write_group, is_small=self._is_small())
 
     def _is_small(self) -> bool:
-        """Whether writing takes less than the way to the worker and back: the loop stands still.
+        """Returns whether writing on the event loop is cheaper than a thread handoff.
 
-        All that waits counts, since it is written together: much may have waited for room.
+        All pending writes count, as they form one group. Many may have waited for disk space.
         """
         if self._put_bytes - self._taken_bytes > SMALL_WORK_BYTES:
             return False
-        syncs_s = self._syncs_s.copy()  # the worker may add to them
+        syncs_s = self._syncs_s.copy()  # copied, as the worker may append
         return (
             median(syncs_s) <= SHORT_SYNC_S
             and max(syncs_s) < LONG_SYNC_S
@@ -107,13 +103,13 @@ class Persister:
         )
 
     async def stop(self) -> None:
-        """Write what is queued, if there is room."""
+        """Finishes the queued writes, if the disk has room, and stops the worker."""
         await self._worker.stop()
 
     # -- the worker --------------------------------------------------------------------------------
 
     def _write_group(self) -> None:
-        """Writes whatever has gathered, up to a bound; nothing if that was done before."""
+        """Writes the pending entries as one group, with a single fsync."""
         group: list[tuple[Persist, int]] = []
         size = 0
         while self._waiting and size < MAX_GROUP_BYTES:
@@ -121,7 +117,7 @@ class Persister:
             size += group[-1][1]
         if not group:
             return
-        # What has no payload, such as a vote, needs next to nothing and never waits for room.
+        # Writes without a payload, such as votes, are tiny and never wait for disk space.
         if size and not self._store.room.has_room(size):
             self._waiting.extendleft(reversed(group))
             self._worker.tell(

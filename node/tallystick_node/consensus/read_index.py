@@ -1,13 +1,12 @@
-"""Linearizable read indexes, batched.
+"""Batches ReadIndex requests for linearizable reads.
 
-Theory of operation ------------------- A read index costs the leader one round of heartbeats,
-however many reads share it. So at most one request is under way; whoever comes meanwhile shares
-the next one (never the one under way: its index may be older than the read). Requests get lost
-with messages and leaders: one that was not answered for a while, or whose leader changed, is asked
-again for all who wait, with a context of its own.
+A ReadIndex request costs the leader one round of heartbeats, however many reads share it. At most
+one request is in flight. Reads that arrive meanwhile share the *next* request, never the one in
+flight, whose index may predate them. A request can be lost with a message or a leader, so after a
+timeout or leader change it is retried for all waiting reads, with a new context.
 
-Source: Raft thesis, section 6.4. There are no lease reads: a paused process cannot know that its
-lease is over.
+Source: Raft thesis, section 6.4. There are no lease reads, because a paused process cannot know
+that its lease has expired.
 """
 
 import asyncio
@@ -25,14 +24,10 @@ _CONTEXT_BYTES: Final = 8
 
 
 class ReadBatcher:
-    """Belongs to the event loop."""
+    """Shares ReadIndex rounds among concurrent reads. Use only on the event loop."""
 
     def __init__(self, ask: Callable[[bytes], None]) -> None:
-        """Make it.
-
-        Args:
-            ask: requests a read index with a context; may raise RaftRefused.
-        """
+        """`ask` sends a ReadIndex request with a context, and may raise RaftRefused."""
         self._ask = ask
         self._contexts = itertools.count(1)
         self._next: list[asyncio.Future[int]] = []
@@ -41,15 +36,17 @@ class ReadBatcher:
         self._retry: asyncio.TimerHandle | None = None
 
     async def read_index(self) -> int:
-        """An index; state applied up to it is linearizable for a read that began before this call.
+        """Returns the log index that must be applied before a linearizable read.
+
+        The index is valid for any read that began before this call.
 
         Raises:
-            NoQuorumError: no leader or no majority answered in time.
+            NoQuorumError: No leader or quorum responded in time.
         """
         future: asyncio.Future[int] = asyncio.get_running_loop().create_future()
         self._next.append(future)
         if not self._context and len(self._next) == 1:
-            # Others of this turn of the loop come along.
+            # Deferred, so that other reads in this loop iteration join the round.
             asyncio.get_running_loop().call_soon(self._begin)
         try:
             async with asyncio.timeout(READ_INDEX_TIMEOUT_S):
@@ -58,7 +55,7 @@ class ReadBatcher:
             raise NoQuorumError("no quorum confirmed a read index in time") from error
 
     def answered(self, context: bytes, index: int) -> None:
-        """A read index arrived."""
+        """Completes the reads of the round with this context and starts the next round."""
         if context != self._context:
             return
         for future in self._asked:
@@ -70,12 +67,12 @@ class ReadBatcher:
             self._begin()
 
     def leader_changed(self) -> None:
-        """What was asked may never be answered: ask again."""
+        """Retries the current round, since the old leader will not respond."""
         if self._context:
             self._begin()
 
     def close(self) -> None:
-        """Fail all who wait."""
+        """Fails all waiting reads with NoQuorumError."""
         for future in (*self._asked, *self._next):
             if not future.done():
                 future.set_exception(NoQuorumError("the node stops"))
@@ -90,7 +87,7 @@ class ReadBatcher:
             return
         self._context = next(self._contexts).to_bytes(_CONTEXT_BYTES, "little")
         self._retry = asyncio.get_running_loop().call_later(READ_INDEX_RETRY_S, self._begin)
-        # No leader, or one that is not ready: the timer asks again.
+        # If there is no leader, or it is not ready, the timer retries.
         with contextlib.suppress(RaftRefused):
             self._ask(self._context)
 

@@ -1,22 +1,20 @@
-"""The consensus half of a node: Raft, its log on disk and its peers, as one asyncio object.
+"""The Raft replica, which connects the consensus layer to disk, network and clock.
 
-Theory of operation
--------------------
-The consensus shell decides (shell.py); this object carries out. Each input is one call into the
-shell followed by `_carry_out`, which does what the shell asked for, in order:
+The consensus shell (shell.py) makes the decisions, and the replica executes them. Each input is one
+call into the shell, followed by `_carry_out`, which runs the resulting actions in order:
 
-    Send → links          Persist → log writer     Check → block checker
+    Send → peers          Persist → log writer     Check → block checker
     Commit → listeners    Fetch → log reader       ReadReady → waiting reads
 
-and the workers' answers come back as inputs. All of that runs on the event loop, so there are no
-locks; every call is short, and nothing here blocks.
+The workers' results come back as new inputs. Everything runs on the event loop, so there are no
+locks, and every call is short and non-blocking.
 
-A replica that must not go on (its peers know its id with another incarnation) *halts*: from that
-moment it neither sends nor takes anything, and the process ends. Anything unforeseen, a panic of
-the core included, ends the process at once.
+A replica that must not continue, because its peers know its id with a different incarnation,
+*halts*: it stops sending and receiving at once, and the process exits. Any unexpected error,
+including a panic in the core, terminates the process immediately.
 
-The clock is read here and passed on: ticks come from the loop's clock, and missed ones are not made
-up for, so that a process that was paused does not believe that time has passed for its peers.
+The replica reads the clock for the shell. Ticks follow the event loop's clock, and missed ticks are
+skipped, so a process that was paused does not mistake its own pause for its peers' silence.
 """
 
 import asyncio
@@ -100,13 +98,13 @@ __all__ = [
 _log = structlog.get_logger(__name__)
 
 _NS_PER_MS: Final = 1_000_000
-_APPEND: Final = bytes([int(RaftMessageType.APPEND)])  # byte 4 of its frames
+_APPEND: Final = bytes([int(RaftMessageType.APPEND)])  # the message type, at byte 4 of a frame
 
 EndProcess = Callable[[str, BaseException, ExitCode], None]
 
 
 class Replica:
-    """Runs Raft for one node. All methods belong to the event loop's thread."""
+    """One node's Raft replica. Use only on the event loop."""
 
     def __init__(
         self,
@@ -124,25 +122,25 @@ class Replica:
         operators: Operators = NO_OPERATORS,
         end_process: EndProcess = fatal,
     ) -> None:
-        """Make it from what is on disk; `start` starts it. Needs a running event loop.
+        """Restores the Raft state from disk. Requires a running event loop.
 
         Args:
-            config: settings.
-            identity: who this node is.
-            membership: who all nodes are as of `applied_index`, and where.
-            store: opened, not used by anybody else for its log side.
-            applied_index: what the kernel has applied: exactly `store.commit_index`.
-            applied_tip: the kernel's next sequence number and smallest timestamp there.
-            metrics: of this node.
-            sign_checkpoint: returns a signed checkpoint for a tree size, for peers that ask.
-            machine: clocks, chance and workers.
-            connections: what leads to the other nodes.
-            operators: of the ledger, who let a node come back that has lost its directory.
-            end_process: called when this node must not go on.
+            config: The node's settings.
+            identity: The node's keys and ids.
+            membership: The members and their addresses as of `applied_index`.
+            store: An open store. The replica must be the only writer of its log.
+            applied_index: The kernel's applied index, which must equal `store.commit_index`.
+            applied_tip: The chain tip at `applied_index`.
+            metrics: The node's metrics.
+            sign_checkpoint: Returns a signed checkpoint for a tree size, when a peer requests one.
+            machine: Provides clocks, randomness and worker threads.
+            connections: The transport to peers.
+            operators: The ledger's operators, whose signatures authorize a node recovery.
+            end_process: Called when this node must not continue.
 
         Raises:
-            StartRefusedError: state and log contradict each other.
-            DamagedLogError: an entry behind the commit index is damaged.
+            StartRefusedError: The state and the log are inconsistent.
+            DamagedLogError: An entry after the commit index is corrupt.
         """
         self._config = config
         self._membership = membership
@@ -256,23 +254,26 @@ class Replica:
             patience=patience,
         )
 
-    # -- life ------------------------------------------------------------------------------------
+    # -- lifecycle -------------------------------------------------------------------------------
 
     def listen(self, *, committed: Sequence[OnCommitted], leading: Sequence[OnLeading]) -> None:
-        """Say who is told, in this order, on the event loop; each must return quickly.
+        """Registers the callbacks for committed entries and leadership changes.
+
+        Callbacks run on the event loop, in the order given, and must return quickly.
 
         Args:
-            committed: of entries, in log order, each once. Answer with `applied`.
-            leading: True once this node may propose; False whenever it does not lead, and what it
-                proposed may or may not commit.
+            committed: Called with each committed entry once, in log order. Report back via
+                `applied`.
+            leading: Called with True once this node may propose, and with False when it is not the
+                leader, in which case its pending proposals may or may not commit.
         """
         self._on_committed, self._on_leading = tuple(committed), tuple(leading)
 
     async def start(self) -> None:
-        """Open the links and begin ticking.
+        """Opens the peer connections and starts ticking.
 
         Raises:
-            AddressTakenError: the peer port is taken.
+            AddressTakenError: The peer port is in use.
         """
         await self.links.open()
         self.fitness.judge()
@@ -293,10 +294,9 @@ class Replica:
         self._carry_out()
 
     async def hand_over(self) -> bool:
-        """As leader, hand leadership to another node; returns when it is gone, or after a while.
+        """Transfers leadership to another voter and returns whether a transfer began.
 
-        Returns:
-            Whether this node led, and another one was asked to.
+        Waits until this node is no longer the leader, or for `TRANSFER_TIMEOUT_S`.
         """
         if self.role is not Role.LEADER or self._halted or not self._peers:
             return False
@@ -304,7 +304,7 @@ class Replica:
         for _ in range(HEARTBEATS_TO_HAND_OVER):
             if self._consensus.hand_over():
                 break
-            # Who follows is forgotten at each check of the quorum, until it answers again.
+            # CheckQuorum marks each follower inactive until it responds again.
             await asyncio.sleep(raft.heartbeat_ticks * raft.tick_ms / 1000)
         else:
             return False
@@ -319,7 +319,7 @@ class Replica:
         return True
 
     async def stop(self) -> None:
-        """Hand over leadership if held, stop ticking, close the links, drain the workers."""
+        """Transfers leadership, closes peer connections and finishes pending writes."""
         await self.hand_over()
         self._halted = True
         for task in self._tasks:
@@ -332,18 +332,16 @@ class Replica:
         await self._persist.stop()
         await self._reader.stop()
 
-    # -- what the rest of the node calls -----------------------------------------------------------
+    # -- public interface --------------------------------------------------------------------------
 
     def propose(self, block: bytes, tip: ChainTip) -> tuple[int, int]:
-        """Append a block; returns (term, index).
+        """Appends a block to the leader's log and returns its term and index.
 
-        Args:
-            block: its bytes; must continue from `self.tip`.
-            tip: the chain's tip behind it.
+        `block` must extend `self.tip`, and `tip` is the chain tip after the block.
 
         Raises:
-            NotLeaderError: not leader, or own term's first entry not applied yet.
-            ProposalRefusedError: too much is uncommitted, or leadership is being handed over.
+            NotLeaderError: This node is not the leader, or has not applied its term's first entry.
+            ProposalRefusedError: Too much is uncommitted, or a leadership transfer is in progress.
         """
         if self._halted:
             raise NotLeaderError(0)
@@ -362,15 +360,15 @@ class Replica:
         return place
 
     async def read_index(self) -> int:
-        """An index such that state applied up to it is linearizable now; batched.
+        """Returns the log index that must be applied before a linearizable read.
 
         Raises:
-            NoQuorumError: no leader or no majority answered in time.
+            NoQuorumError: No leader or quorum responded in time.
         """
         return await self._reads.read_index()
 
     def change_members(self, membership: Membership) -> None:
-        """The ledger has other nodes from the next applied entry on; call it before `applied`."""
+        """Switches to a new membership. Call before `applied` for the entry that changed it."""
         self.links.change_members(membership)
         if membership.number == self._membership.number:
             return
@@ -380,61 +378,57 @@ class Replica:
         self._input(self._consensus.change_members, membership.voters, membership.learners)
 
     def applied(self, index: int) -> None:
-        """The kernel has applied everything up to `index`."""
+        """Reports that the entries up to `index` have been applied."""
         self._input(self._consensus.applied, index)
 
     @property
     def tip(self) -> ChainTip:
-        """Behind the last entry of the log, committed or not."""
+        """The chain tip after the last log entry, committed or not."""
         return self._consensus.tip
 
     @property
     def may_propose(self) -> bool:
-        """Leader, and own term's first entry applied."""
+        """Whether this node is the leader and has applied its term's first entry."""
         return not self._halted and self._consensus.may_propose
 
     @property
     def may_change_members(self) -> bool:
-        """Whether it may propose a block that changes them: one at a time."""
+        """Whether this node may propose and no membership change is pending."""
         return not self._halted and self._consensus.may_change_members
 
     @property
     def uncommitted_bytes(self) -> int:
-        """Payload bytes behind the commit index."""
+        """The total payload size of the uncommitted entries."""
         return self._consensus.uncommitted_bytes
 
     @property
     def uncommitted_entries(self) -> int:
-        """Entries behind the commit index."""
         return self._consensus.uncommitted_entries
 
     @property
     def leader_id(self) -> int:
-        """The known leader's Raft id, 0 for none."""
+        """The Raft id of the current leader, or 0 if unknown."""
         return self._consensus.leader_id
 
     @property
     def role(self) -> Role:
-        """Own role."""
         return self._consensus.role
 
     @property
     def term(self) -> int:
-        """Own term."""
         return self._consensus.term
 
     @property
     def last_index(self) -> int:
-        """Last entry of the log."""
         return self._consensus.last_index
 
     @property
     def signatures_verified(self) -> int:
-        """Signatures in other leaders' blocks that this node verified."""
+        """The number of signatures that this node has verified as a follower."""
         return self._checker.signatures_verified
 
     def status(self) -> ReplicaStatus:
-        """All of it, for GetStatus."""
+        """Returns the Raft status, including each peer's replication progress."""
         return status_of(self._consensus, self._peers, self.links.is_connected)
 
     # -- inputs ------------------------------------------------------------------------------------
@@ -444,17 +438,17 @@ class Replica:
         due_s = self._loop.time() + interval_s
         while not self._halted:
             await asyncio.sleep(max(0.0, due_s - self._loop.time()))
-            # One tick, however late: time that this process slept through did not pass for it.
+            # One tick, however late: time spent paused must not count toward timeouts.
             due_s = max(due_s, self._loop.time() - interval_s) + interval_s
             self._input(self._consensus.tick)
 
     def _deliver(self, peer: int, frame: bytes) -> Taken:
-        """Take a frame of a peer."""
+        """Passes a peer's frame to the consensus layer and reports how it was handled."""
         if frame[4:5] != _APPEND:
             refused = self._input(self._consensus.receive, peer, frame, 0, peer=peer)
         elif self._can_store(peer, len(frame)):
             refused = self._input(self._receive_append, peer, frame, peer=peer)
-        else:  # lost, and sent again: what waited for room would hold back votes
+        else:  # drop it, and Raft retries: waiting for disk space would also delay votes
             return Taken.TAKEN
         if refused:
             return Taken.REFUSED
@@ -467,14 +461,14 @@ class Replica:
             consensus.receive(peer, frame, now_ns, self.fitness.taken_until_ns())
 
     def _can_store(self, peer: int, frame_bytes: int) -> bool:
-        """Whether the disk has room for an append and what came before it, in log and tables."""
+        """Returns whether the disk has room for an append and everything queued before it."""
         if frame_bytes <= MAX_EMPTY_APPEND_BYTES:
             return True
         waiting = self._consensus.backlog_bytes(peer) + self._consensus.uncommitted_bytes
         return self._store.room.has_room(2 * (frame_bytes + waiting))
 
     def _has_room(self, peer: int) -> bool:
-        """Whether not too much of a peer is unchecked."""
+        """Returns whether the peer's backlog is small enough to read another frame."""
         return self._consensus.backlog_bytes(peer) <= MAX_UNSTEPPED_BYTES or self._halted
 
     async def _wait_for_room(self, peer: int) -> None:
@@ -500,7 +494,7 @@ class Replica:
         self._carry_out()
 
     def _on_refused(self, peer: int, why: str) -> None:
-        """A peer knows this id with another incarnation: this node has forgotten its promises."""
+        """Halts because a peer knows a different incarnation: this node has lost Raft state."""
         if self._halted:
             return
         self._halted = True
@@ -509,7 +503,10 @@ class Replica:
         self._end_process("peers", error, ExitCode.REFUSED)
 
     def _input(self, step: Callable[[*What], None], *what: *What, peer: int = 0) -> bool:
-        """Feed the shell and carry out what follows; True if a frame of `peer` was refused."""
+        """Feeds one input to the consensus layer and runs the resulting actions.
+
+        Returns whether a frame from `peer` was rejected.
+        """
         if self._halted:
             return False
         try:
@@ -521,9 +518,9 @@ class Replica:
     # -- outputs -----------------------------------------------------------------------------------
 
     def _carry_out(self, peer: int = 0) -> bool:
-        """Do what the shell asked for, in order; True if it refused a frame of `peer`."""
+        """Runs the pending actions and returns whether a frame from `peer` was rejected."""
         if self._carrying_out or self._halted:
-            return False  # a hook called back in: the loop below goes on with it
+            return False  # re-entered from a callback: the outer loop continues
         refused = False
         self._carrying_out = True
         try:
@@ -537,7 +534,7 @@ class Replica:
 
     def _do(self, action: Action) -> None:
         match action:
-            case Send():  # patterns with arguments take several times as long
+            case Send():  # class patterns with arguments are several times slower
                 self.links.send(action.to, action.frame, bulk=action.bulk)
             case Persist():
                 self._persist.put(action, has_sent=self._consensus.role is Role.LEADER)

@@ -1,32 +1,30 @@
-"""The consensus shell: the Raft core and everything about it that needs no clock, disk or network.
+"""The sans-I/O consensus layer: the Raft core plus the ledger's own rules.
 
-Theory of operation
--------------------
-Inputs are method calls: a tick, a frame of an authenticated peer, "these blocks are good", "this is
-durable", "this is applied", a proposal, a read. Each ends in `_pump`, which takes the core's work
-until there is none and turns it into actions; `take_actions` hands them out in order. The replica
-carries them out and calls back. The same object runs under a simulator.
+Inputs are method calls: a tick, a frame from an authenticated peer, a validation result, a
+completed write, an applied index, a proposal or a read. Each ends in `_pump`, which drains the
+core's `Ready` batches and turns them into actions. `take_actions` returns those in order, and the
+replica runs them and calls back. The simulator drives the same class.
 
-Rules that are kept here, and nowhere else:
+These rules are enforced here and nowhere else:
 
-1. A block reaches the core only after its byte checks (inbox.py). A bad one leaves an
-   alarm with evidence and ends the trust in its leader for that term.
-2. A block too far ahead of this node's clock is dropped with an alarm, not distrusted: its leader's
-   clock is wrong, not its intent. What a majority of the nodes takes is not too far: so the caller
-   says how late that may be (peers/health_probes.py), and no sender can say it for itself.
-3. A leader that cannot commit for a long time although a quorum answers it falls silent, so that
-   another is elected, and stands for no election for a while. That is what happens to a leader
-   whose clock is ahead (rule 2).
-4. Messages that promise durability leave after `persisted`; a commit index alone is worth neither a
-   write nor a message, and rides along with the next one.
-5. Only a leader that has applied its own term's first entry proposes, and a proposal continues the
-   last block of its log.
-6. The core is told of an applied entry only by `applied`; what may still be replaced stays known.
-7. A node that should rather not lead (`set_reluctant`) leaves elections to the others for a while.
-   It still votes, and stands if nobody else wins: its log may be the only one that can.
-8. A node that may be an older copy of itself takes part in elections only as stale_replica.py
-allows.
-9. Who votes changes by blocks: membership.py has the five guards that this takes.
+1. A block reaches the core only after its stateless checks (inbox.py). An invalid block raises an
+   alarm with evidence, and its leader is distrusted for that term.
+2. A block too far ahead of this node's clock is dropped with an alarm, but its leader is not
+   distrusted: a wrong clock is not malice. A timestamp that a majority of nodes accepts is never
+   too far ahead. The caller supplies that bound (peers/health_probes.py); the sender cannot.
+3. A leader that commits nothing for a long time, although a quorum responds, goes silent so that
+   another is elected, and does not campaign for a while. This is how a leader whose clock is ahead
+   gets replaced (rule 2).
+4. Messages that promise durability are sent only after `persisted`. A new commit index alone
+   triggers neither a write nor a message; it is piggybacked on the next one.
+5. A leader proposes only after it has applied its own term's first entry, and each proposal extends
+   the last block in its log.
+6. The core learns that an entry is applied only through `applied`. Entries that may still be
+   overwritten remain tracked.
+7. A reluctant node (`set_reluctant`) lets others campaign first. It still votes, and campaigns if
+   no other node wins, since its log may be the only electable one.
+8. A possibly stale replica takes part in elections only as stale_replica.py allows.
+9. Membership changes are blocks in the log, protected by the five guards in membership.py.
 """
 
 from collections.abc import Sequence
@@ -88,11 +86,11 @@ _ROLES: Final = {
 
 
 class Consensus:
-    """One node's consensus, without I/O. Not thread-safe: one caller.
+    """One node's consensus logic, without I/O. Not thread-safe.
 
     Attributes:
-        role: its own; a leader that fell silent is shown as a follower.
-        may_propose: leader, and own term's first entry applied.
+        role: The node's role. A silent leader is reported as a follower.
+        may_propose: Whether this node is the leader and has applied its term's first entry.
     """
 
     def __init__(
@@ -105,15 +103,15 @@ class Consensus:
         tail: Sequence[LogEntry],
         patience: Timeouts,
     ) -> None:
-        """Take over a core that was made from the same log.
+        """Wraps a Raft core that was restored from disk.
 
         Args:
-            core: just made, not used yet.
-            raft_id: this node.
-            applied_index: what the kernel has applied.
-            applied_tip: the chain's tip there.
-            tail: the entries behind it, to the end of the log.
-            patience: see there.
+            core: A new, unused core, created from the same log.
+            raft_id: This node's Raft id.
+            applied_index: The kernel's applied index.
+            applied_tip: The chain tip at `applied_index`.
+            tail: All log entries after `applied_index`.
+            patience: The timeouts and the clock skew limit.
         """
         self._core = core
         self._raft_id = raft_id
@@ -142,102 +140,99 @@ class Consensus:
         self._last_clock_alarm = (0, 0)
         self._pump()
 
-    # -- what is known ----------------------------------------------------------------------------
+    # -- state ------------------------------------------------------------------------------------
 
     @property
     def term(self) -> int:
-        """Own term."""
         return self._shown.term
 
     @property
     def leader_id(self) -> int:
-        """The known leader, 0 for none."""
+        """The Raft id of the current leader, or 0 if unknown."""
         return self._shown.leader_id
 
     @property
     def tip(self) -> ChainTip:
-        """Behind the last entry of the log, committed or not."""
+        """The chain tip after the last log entry, committed or not."""
         return self._chain.tip
 
     @property
     def applied_end(self) -> LogEnd:
-        """Term and index of the last entry that was applied."""
+        """The term and index of the last applied entry."""
         return self._core.term_at(self._applied_index), self._applied_index
 
     @property
     def log_end(self) -> LogEnd:
-        """Term and index of the last entry of the log."""
+        """The term and index of the last log entry."""
         link = self._chain.link(self._chain.last)
         return (link.term if link else 0, self._chain.last)
 
     @property
     def last_index(self) -> int:
-        """Last entry of the log."""
         return self._chain.last
 
     @property
     def commit_index(self) -> int:
-        """Last entry that was handed out as committed."""
+        """The index of the last entry that was handed over to be applied."""
         return self._commit_index
 
     @property
     def applied_index(self) -> int:
-        """Last entry that was reported as applied."""
         return self._applied_index
 
     @property
     def durable_commit_index(self) -> int:
-        """Last entry of which this node would know after a restart that it is committed."""
+        """The commit index that this node would still know after a restart."""
         return self._writes.durable_commit_index
 
     @property
     def may_change_members(self) -> bool:
-        """Whether it may propose a block that changes them: one at a time."""
+        """Whether this node may propose and no membership change is pending."""
         return self.may_propose and not self._chain.next_change
 
     @property
     def uncommitted_bytes(self) -> int:
-        """Payload bytes behind the commit index."""
+        """The total payload size of the uncommitted entries."""
         return self._uncommitted_bytes
 
     @property
     def uncommitted_entries(self) -> int:
-        """Entries behind the commit index."""
         return self._chain.last - self._commit_index
 
     def backlog_bytes(self, peer: int) -> int:
-        """Bytes of a peer's appends that wait for their check or step."""
+        """Returns the size of the appends from `peer` that are waiting for validation."""
         return self._inbox.size_bytes(peer)
 
     def status(self) -> RaftStatus:
-        """The core's own account."""
+        """Returns the Raft core's status."""
         return self._core.status()
 
     def take_actions(self) -> list[Action]:
-        """What to do now, in order; each is handed out once."""
+        """Returns and clears the pending actions, which must be run in order."""
         actions, self._actions = self._actions, []
         return actions
 
     # -- inputs -----------------------------------------------------------------------------------
 
     def tick(self) -> None:
-        """The logical clock moves by one."""
+        """Advances Raft's logical clock by one tick."""
         self._tick_count += 1
         speaks = self._tick_count >= self._silent_until_tick
         self._core.allow_campaigns(speaks and self._candidature.is_allowed())
-        if speaks or self._core_role != RaftRole.LEADER:  # a follower's lease has to run out
+        # followers keep ticking, so their leader lease expires
+        if speaks or self._core_role != RaftRole.LEADER:
             self._core.tick()
         self._pump()
         self._watch_progress()
 
     def receive(self, peer: int, frame: bytes, now_ns: int, taken_until_ns: int = 0) -> None:
-        """A frame arrived from an authenticated peer.
+        """Handles a frame from an authenticated peer.
 
         Args:
-            peer: who sent it, by its certificate.
-            frame: the bytes; anything.
-            now_ns: this node's clock; only appends need it and what follows.
-            taken_until_ns: how late a block may be by the word of the other nodes.
+            peer: The sender's Raft id, according to its certificate.
+            frame: The unvalidated bytes.
+            now_ns: The local time. Used only for appends, as is `taken_until_ns`.
+            taken_until_ns: The latest block timestamp that the other nodes would accept.
         """
         try:
             parsed = RaftCore.peek(frame)
@@ -263,7 +258,7 @@ class Consensus:
             self._step(peer, parsed)
 
     def receive_usual(self, peer: int, frame: bytes, now_ns: int, passes: Passes) -> bool:
-        """As `receive` for a usual append (inbox.py); for any other frame False, and no effect."""
+        """Handles an append on the fast path (inbox.py), or returns False with no effect."""
         if peer != self._shown.leader_id or self._doubt is not None:
             return False
         latest_ns = now_ns + self._patience.max_clock_ahead_ns
@@ -273,10 +268,10 @@ class Consensus:
         return parsed is not None
 
     def checked(self, ticket: int, bad: BadBlock | None) -> None:
-        """The blocks of a `Check` were looked at; `bad` is the first that failed."""
+        """Handles the result of a `Check` action. `bad` is None if all blocks are valid."""
         origin = self._inbox.origin(ticket)
         if origin is None:
-            return  # dropped meanwhile
+            return  # the append was dropped meanwhile
         peer, term = origin
         if bad is None:
             self._inbox.checked(ticket)
@@ -294,20 +289,15 @@ class Consensus:
         )
 
     def propose(self, block: bytes, tip: ChainTip) -> tuple[int, int]:
-        """Append a block to the own log as leader.
+        """Appends a block to the leader's log and returns its term and index.
 
-        Args:
-            block: continues `self.tip`.
-            tip: what the caller takes for the tip behind it.
-
-        Returns:
-            (term, index).
+        `block` must extend `self.tip`, and `tip` is the expected chain tip after the block.
 
         Raises:
-            NotLeaderError: not leader, or own term's first entry not applied.
-            ProposalDropped: too much is uncommitted, leadership is being handed over, or this block
-                changes the members and another such block is not applied yet.
-            ValueError: the block does not continue the log; a defect of the caller.
+            NotLeaderError: This node is not the leader, or has not applied its term's first entry.
+            ProposalDropped: Too much is uncommitted, a leadership transfer is in progress, or the
+                block changes the membership while another change is unapplied.
+            ValueError: The block does not extend the log, which is a bug in the caller.
         """
         if not self.may_propose:
             raise NotLeaderError(self.leader_id)
@@ -321,27 +311,27 @@ class Consensus:
         return term, index
 
     def read_index(self, context: bytes) -> None:
-        """Ask for a linearizable index; `ReadReady` answers, or nothing does.
+        """Starts a ReadIndex request. A `ReadReady` action follows, unless it is lost.
 
         Raises:
-            NoLeader: no leader is known.
-            ReadNotReady: this leader cannot answer reads yet.
+            NoLeader: No leader is known.
+            ReadNotReady: This leader cannot serve reads yet.
         """
         self._core.read_index(context)
         self._pump()
 
     def persisted(self, number: int) -> None:
-        """Everything up to `Persist.number` is durable."""
+        """Reports that the writes up to `number` are durable."""
         self._release(number)
         self._pump()
 
     def change_members(self, voters: AbstractSet[int], learners: AbstractSet[int]) -> None:
-        """Others belong to the ledger from the next applied block on. Call it before `applied`.
+        """Switches the core to a new configuration. Call before `applied` for its entry.
 
-        A leader that is gone by that asks another node to stand at once.
+        A leader that the change removes asks a successor to campaign immediately.
 
         Raises:
-            ValueError: more than one node changes.
+            ValueError: The configuration changes by more than one node.
         """
         successor = 0 if self._raft_id in voters else successor_of(self._core.status())
         if successor:
@@ -350,10 +340,10 @@ class Consensus:
         self._pump()
 
     def applied(self, index: int) -> None:
-        """The kernel has applied everything up to `index`.
+        """Reports that the entries up to `index` have been applied.
 
         Raises:
-            ValueError: `index` was not handed out as committed, or goes back.
+            ValueError: `index` was not reported as committed, or is below the applied index.
         """
         self._core.advance_apply(index)
         self._core.trim(index)
@@ -366,7 +356,7 @@ class Consensus:
             self._stand_again()
 
     def _stand_again(self) -> None:
-        """A change of the members is applied: does what was asked for meanwhile."""
+        """Resumes campaigns and any deferred TimeoutNow after a membership change applies."""
         if self._candidature.is_allowed():
             self._core.allow_campaigns(self._tick_count >= self._silent_until_tick)
             call, self._call = self._call, None
@@ -374,9 +364,10 @@ class Consensus:
                 self._step(*call)
 
     def fetched(self, low: int, entries: Sequence[LogEntry]) -> None:
-        """The answer to a `Fetch`; empty if the range is not in the log any more.
+        """Supplies the entries that a `Fetch` action requested.
 
-        What was read before a suffix was replaced is no answer: leader and log have changed.
+        `entries` is empty if the range is no longer in the log. Entries that were read before a
+        truncation of the log are discarded.
         """
         current = all(
             entry.index <= self._chain.last and self._core.term_at(entry.index) == entry.term
@@ -387,18 +378,15 @@ class Consensus:
         self._pump()
 
     def unreachable(self, peer: int) -> None:
-        """What was on the way to this peer is lost."""
+        """Reports that messages to `peer` may have been lost."""
         self._core.report_unreachable(peer)
         self._pump()
 
     def hand_over(self, avoid: int = 0) -> int:
-        """As leader, start to hand leadership to the voter with the longest log.
-
-        Args:
-            avoid: a peer that must not get it.
+        """Starts a leadership transfer to the most up-to-date voter other than `avoid`.
 
         Returns:
-            That peer's id; 0 if this node does not lead or no other peer is active.
+            The target's Raft id, or 0 if this node is not the leader or no peer is active.
         """
         successor = successor_of(self._core.status(), avoid)
         if successor:
@@ -407,22 +395,22 @@ class Consensus:
         return successor
 
     def set_doubt(self, doubt: StaleReplicaGuard | None) -> None:
-        """What this node has to know before it votes; None if it has forgotten nothing."""
+        """Installs the stale replica guard, or removes it if None."""
         self._doubt = doubt
 
     def acknowledged_by(self, peer: int) -> int:
-        """As leader, up to which index a peer has said that it has the log; else 0."""
+        """Returns the match index of `peer`, or 0 if this node is not the leader."""
         peers = self._core.status().peers if self._core_role == RaftRole.LEADER else ()
         return next((each.matched for each in peers if each.id == peer), 0)
 
     def set_reluctant(self, reluctant: bool) -> None:
-        """Whether this node leaves elections to the others for a while."""
+        """Sets whether this node lets other nodes campaign first."""
         self._is_reluctant = reluctant
 
     def fall_silent(self) -> None:
-        """Neither lead nor stand for election for a while; again before its end for longer.
+        """Steps down and sits out elections. Another call extends the pause.
 
-        A leader asks another node to stand, which then need not wait for its silence to be noticed.
+        A leader asks a successor to campaign, so that it need not wait for the election timeout.
         """
         successor = successor_of(self._core.status())
         if successor:
@@ -443,14 +431,14 @@ class Consensus:
 
     def _alarm_about_clock(self, peer: int, block: FutureBlock) -> None:
         if self._last_clock_alarm == (block.term, block.index):
-            return  # the leader sends it again and again
+            return  # the leader keeps resending it
         self._last_clock_alarm = (block.term, block.index)
         ahead_ms = block.ahead_ns // 1_000_000
         detail = f"block for index {block.index} is {ahead_ms} ms ahead of this node's clock"
         self._actions.append(Alarm(AlarmKind.BLOCK_FROM_THE_FUTURE, peer, block.term, detail))
 
     def _drain(self, peer: int) -> None:
-        """Step whatever of this peer may be stepped."""
+        """Steps the peer's queued appends into the core, up to the first unvalidated one."""
         while (item := self._inbox.next(peer)) is not None:
             if isinstance(item, Check):
                 self._actions.append(item)
@@ -467,14 +455,14 @@ class Consensus:
             self._actions.append(Refused(peer, error.reason, str(error)))
         self._pump()
 
-    # -- the core's work --------------------------------------------------------------------------
+    # -- Ready processing -------------------------------------------------------------------------
 
     def _pump(self) -> None:
         while (ready := self._core.ready()) is not None:
             self._take(ready)
             if self._chain.next_change:
                 self._candidature.heed(self._core_role)
-        # A range can be wanted although nothing is ready.
+        # The core may need entries fetched even when there is no Ready.
         if self._leader_id == self._raft_id and (wanted := self._core.wanted()):
             self._actions += starmap(Fetch, wanted)
 
@@ -494,7 +482,7 @@ class Consensus:
         hard_state, soft_state = ready.hard_state, ready.soft_state
         term = self._shown.term if hard_state is None else max(self._shown.term, hard_state[0])
         if soft_state is None and term == self._shown.term:
-            return  # a commit index, as for each block
+            return  # only the commit index changed, as on every block
         if soft_state is not None:
             if self._leader_id:
                 self._leaderless_tick = self._tick_count
@@ -524,7 +512,7 @@ class Consensus:
                 self._actions.append(Send(to, bulk, frame))
 
     def _unsaid(self) -> frozenset[int]:
-        """Types of frames that do not leave now: rules 3, 7 and 8."""
+        """Returns the message types that rules 3, 7 and 8 currently suppress."""
         if self._is_silent():
             return LEADER_WORD_BYTES
         if self._doubt is not None:
@@ -578,7 +566,7 @@ class Consensus:
             self._actions.append(MayPropose(self._shown.term))
 
     def _watch_progress(self) -> None:
-        """Rule 3: fall silent when nothing commits, speak again when the time is over."""
+        """Rule 3: silences a leader that commits nothing, and ends an expired silence."""
         if self._silent_until_tick == self._tick_count:
             self._show(self._shown.term)
             self._allow_proposals()

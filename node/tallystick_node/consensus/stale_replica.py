@@ -1,41 +1,38 @@
-"""What a node has to know before it votes, if it may be an older copy of itself.
+"""Protects Raft's safety when a node starts from an old copy of its directory.
 
-Theory of operation
--------------------
-A node that was restored from a back-up has forgotten what it acknowledged since, and whom it voted
-for. Its vote could make a leader of a node that lacks acknowledged payments. Such a node looks
-whole, and its peers know it by the right incarnation. What gives it away is the file system: nobody
-can copy or set the time at which a file was *made*. So the small file `db/ORIGINAL` holds the time
-at which it was made itself. A node makes a new one at each start, and every second in which it
-syncs something.
+A node restored from a file backup has lost its later votes and acknowledged entries. Its vote could
+elect a leader that lacks committed payments. Such a node looks intact and has the right
+incarnation. Only the file system gives it away: a file's *birth time* cannot be copied or set. So
+the small file `db/ORIGINAL` records its own birth time. The node replaces it at every start, and in
+every second in which it syncs the log.
 
-    what was done to the directory                      the file names
-    new owners, modes, names or hard links; a restart   itself
-    a copy by any tool                                  the file that it was copied from
-    an older copy put back over it, also in place       a file that was replaced since
+    operation on the directory                          the marker identifies
+    chown, chmod, rename, hard links or a restart       itself
+    a copy, by any tool                                 the file that it was copied from
+    an older copy restored over it, also in place       a file that has since been replaced
 
-It is synced before it takes its name, so a crash leaves the old one or the new one, both whole.
-Hard links share `SYNCED`, which is written in place: a back-up of links that lacks something does
-not start (storage/sync_mark.py).
+The marker is synced before it is renamed, so a crash leaves an intact old or new one. Hard links
+share `SYNCED`, which is written in place, so a hard-link backup that lacks entries does not start
+(storage/sync_mark.py).
 
-Nothing here finds an image of a disk or a snapshot of a file system: they keep these times. Nor
-does it find a copy of a running node that was finished less than `ORIGINAL_INTERVAL_S` before the
-node was killed, and put back by a tool that leaves equal files alone: it lacks what the node
-acknowledged in that time. Where a file system does not say when a file was made (NFS of older
-kernels, ext4 with inodes of 128 bytes), the file's inode has to do. Another file may get the same
-one, so there a copy that was put back in place may pass.
+Limitations: disk images and file system snapshots preserve birth times and are not detected.
+Neither is a copy of a running node that finished less than `ORIGINAL_INTERVAL_S` before the node
+was killed, if the restoring tool skips identical files; it lacks the entries acknowledged in that
+interval. Without birth times (NFS on older kernels, ext4 with 128-byte inodes), the inode number is
+used. Inodes are reused, so an in-place restore may go undetected there.
 
-A copy does nothing before each other node has said how far its log goes and which term it has
-reached: it may have forgotten that it elected a leader, and must acknowledge nothing to the one
-before. From then on it follows leaders of the latest of these terms, or of a later one. It votes in
-later terms only, and for nodes whose log goes as far as the furthest of these: nothing that it
-acknowledged can be missing there. Once it has applied as much, and an entry of the latest term or a
-later one, it is the original again. No vote that it forgot matters then, as its log refuses all
-other candidates of that term.
+A possibly stale replica does nothing until every peer has reported its term and last log position.
+It may have forgotten a vote that elected a leader, and must not acknowledge entries from that
+leader's predecessor. Let T be the highest reported term and L the most up-to-date reported log. The
+node then follows only leaders of term T or later. It votes only in terms after T, and only for
+candidates whose log is at least as up-to-date as L, which cannot lack a committed entry that it
+acknowledged. The restrictions end once it has applied up to L and an entry of term T or later. A
+forgotten vote is then harmless, because the log comparison rejects every other candidate of that
+term.
 
-A node that starts anew with an empty directory (admin/node_recovery.py) is such a copy: the oldest
-of all. Its log begins with the nodes of the genesis, so it hears the nodes that have let it back
-instead. All that it has forgotten is older than that, and on them.
+A node recovered with an empty directory (admin/node_recovery.py) is the extreme case. Its log
+starts with the genesis membership, so it waits instead for the peers that accepted its recovery.
+Everything that it lost predates the recovery and is on those peers.
 """
 
 import asyncio
@@ -55,8 +52,8 @@ from tallystick_node.storage.sync_mark import MARK_FILE
 
 ORIGINAL_FILE: Final = "ORIGINAL"
 
-_NEW: Final = b"0 0\n"  # no file has this name
-# Of statx(2): what is asked for, and where the answer has it.
+_NEW: Final = b"0 0\n"  # matches no real file
+# statx(2) constants: the field to request, and its position in the result.
 _AT_FDCWD: Final = -100
 _BIRTH: Final = 0x800
 _ANSWER_BYTES: Final = 256
@@ -65,11 +62,14 @@ _MASK_AND_BIRTH: Final = struct.Struct("=I76xqI")
 _log = structlog.get_logger(__name__)
 
 LogEnd: TypeAlias = tuple[int, int]
-"""Term and index of the last entry: of two logs, the one with the greater end is more complete."""
+"""The term and index of a log's last entry, which compare as in a Raft election."""
 
 
 def is_copy(directory: Path) -> bool:
-    """Whether a node's directory is a copy, or one was put back into it; marks an original anew."""
+    """Returns whether the node's directory may have been copied or restored.
+
+    If not, refreshes the marker.
+    """
     if _names_itself(directory / DATABASE_DIRECTORY / ORIGINAL_FILE) and _was_original(directory):
         note_original(directory)
         return False
@@ -77,7 +77,7 @@ def is_copy(directory: Path) -> bool:
 
 
 def note_original(directory: Path) -> bool:
-    """Notes that this directory is the original from now on; False if the disk is full, say."""
+    """Marks the directory as the original and returns whether the write succeeded."""
     path = directory / DATABASE_DIRECTORY / ORIGINAL_FILE
     unfinished = path.with_suffix(".new")
     try:
@@ -87,7 +87,7 @@ def note_original(directory: Path) -> bool:
             file.flush()
             os.fsync(file.fileno())
         unfinished.rename(path)
-        (directory / ORIGINAL_FILE).unlink(missing_ok=True)  # what earlier releases wrote
+        (directory / ORIGINAL_FILE).unlink(missing_ok=True)  # the marker of earlier releases
     except OSError as error:
         _log.warning("copies of this directory may not be noticed", why=str(error))
         return False
@@ -95,34 +95,34 @@ def note_original(directory: Path) -> bool:
 
 
 def note_copy(directory: Path) -> None:
-    """Notes that a new directory has forgotten everything, for a node that starts anew.
+    """Marks a new directory, so that its node starts as a possibly stale replica.
 
     Raises:
-        OSError: it cannot be written.
+        OSError: The marker cannot be written.
     """
     replace_file(directory / DATABASE_DIRECTORY / ORIGINAL_FILE, _NEW)
 
 
 def is_new(directory: Path) -> bool:
-    """Whether a node starts anew in this directory, and has not caught up yet."""
+    """Returns whether the node was recreated in this directory and has not caught up yet."""
     path = directory / DATABASE_DIRECTORY / ORIGINAL_FILE
     return path.exists() and path.read_bytes() == _NEW
 
 
 def votes_again(directory: Path) -> bool:
-    """Whether a node that came back has caught up; for whoever watches its directory."""
+    """Returns whether a recovered node has caught up, judging from its directory alone."""
     return _names_itself(directory / DATABASE_DIRECTORY / ORIGINAL_FILE)
 
 
 async def keep_noting(
     directory: Path, sync_count: Callable[[], int], is_original: Callable[[], bool]
 ) -> None:
-    """Marks a running node's directory again and again.
+    """Rewrites the ORIGINAL marker periodically while the log is changing.
 
     Args:
-        directory: the node's.
-        sync_count: how often it has synced its log: what adds nothing needs no new mark.
-        is_original: whether it has forgotten nothing.
+        directory: The node's directory.
+        sync_count: Returns the number of log syncs. The marker is rewritten when it changes.
+        is_original: Returns whether the node is known not to be stale.
     """
     noted = 0
     while True:
@@ -134,7 +134,7 @@ async def keep_noting(
 
 
 def _names_itself(path: Path) -> bool:
-    """Whether the mark is in the file that it was written into; also if there is none yet."""
+    """Returns whether a marker file is absent or records its own identity."""
     try:
         inode, made_ns = map(int, path.read_bytes().split())
     except FileNotFoundError:
@@ -146,7 +146,7 @@ def _names_itself(path: Path) -> bool:
 
 
 def _name(path: Path) -> tuple[int, int]:
-    """A file's inode, and when it was made (ns), 0 if the file system does not say."""
+    """Returns a file's inode number and birth time in ns (0 if unavailable)."""
     return path.stat().st_ino, _made_ns(path)
 
 
@@ -154,19 +154,19 @@ def _made_ns(path: Path) -> int:
     answer = ctypes.create_string_buffer(_ANSWER_BYTES)
     try:
         failed = ctypes.CDLL(None).statx(_AT_FDCWD, os.fsencode(path), 0, _BIRTH, answer)
-    except AttributeError:  # a C library from before 2018
+    except AttributeError:  # C libraries before 2018 have no statx
         return 0
     known, seconds, nanoseconds = _MASK_AND_BIRTH.unpack_from(answer)
     return 0 if failed or not known & _BIRTH else seconds * 1_000_000_000 + nanoseconds
 
 
 def _was_original(directory: Path) -> bool:
-    """Whether the mark of an earlier release is right; also if there is none.
+    """Returns whether the legacy marker of earlier releases is valid or absent.
 
-    It names the inode of INCARNATION and the last change of its status, which is later after a
-    `chown`, and the inode of SYNCED. It was written as soon as it was made, and copied marks were
-    written before. The first start of this release removes it, so one that was made later came out
-    of a back-up.
+    It records the inode and ctime of INCARNATION (a `chown` advances the ctime) and the inode of
+    SYNCED. A genuine marker was written right after its birth, whereas a copy's mtime precedes its
+    birth. This release deletes it at the first start, so one that is newer than `db/ORIGINAL` came
+    from a backup.
     """
     path, incarnation = directory / ORIGINAL_FILE, directory / INCARNATION_FILE
     newer = directory / DATABASE_DIRECTORY / ORIGINAL_FILE
@@ -187,10 +187,10 @@ def _was_original(directory: Path) -> bool:
 
 
 class StaleReplicaGuard:
-    """What a copy has heard of the others."""
+    """Restricts a possibly stale replica until it has caught up with all its peers."""
 
     def __init__(self, others: Collection[int]) -> None:
-        """Make it, for a node with these peers."""
+        """Waits for a report from each of the peers in `others`."""
         self._others = frozenset(others)
         self._heard: set[int] = set()
         self._term = 0
@@ -198,32 +198,35 @@ class StaleReplicaGuard:
 
     @property
     def silent(self) -> tuple[int, ...]:
-        """Who has said nothing yet."""
+        """The peers that have not reported their term and log position yet."""
         return tuple(sorted(self._others - self._heard))
 
     def change_others(self, others: Collection[int]) -> None:
-        """Others belong to the ledger now: who is gone need not be asked, and who is new has to."""
+        """Replaces the set of peers that must report, after a membership change."""
         self._others = frozenset(others)
 
     def heard(self, peer: int, term: int, log_end: LogEnd) -> None:
-        """A peer says how far it is. Its first word counts: it is later than all that was lost."""
+        """Records a peer's term and last log position. Only its first report counts.
+
+        The first report suffices because it is newer than anything that this node lost.
+        """
         if peer in self._others - self._heard:
             self._heard.add(peer)
             self._term = max(self._term, term)
             self._furthest = max(self._furthest, log_end)
 
     def may_follow(self, term: int) -> bool:
-        """Whether a leader of this term is not one that the node has forgotten to have left."""
+        """Returns whether following a leader of `term` cannot contradict a forgotten vote."""
         return not self.silent and term >= self._term
 
     def allows(self, term: int, log_end: LogEnd) -> bool:
-        """Whether a node with this log may be elected in this term, as far as this one decides."""
+        """Returns whether this node may vote in `term` for a log that ends at `log_end`."""
         return not self.silent and term > self._term and log_end >= self._furthest
 
     def is_over(self, applied_end: LogEnd) -> bool:
-        """Whether a node that has applied so much can do no harm by what it has forgotten."""
+        """Returns whether enough has been applied to lift the restrictions."""
         return self.has_caught_up(applied_end) and applied_end[0] >= self._term
 
     def has_caught_up(self, log_end: LogEnd) -> bool:
-        """Whether a log has all that any other node had when it was heard."""
+        """Returns whether all peers have reported and none was ahead of `log_end`."""
         return not self.silent and log_end >= self._furthest

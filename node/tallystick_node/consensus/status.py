@@ -1,4 +1,4 @@
-"""What GetStatus says of a replica."""
+"""A replica's Raft status, as reported by GetStatus."""
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
@@ -18,7 +18,10 @@ _PEER_STATES: Final = {
 
 @dataclass(frozen=True, slots=True)
 class PeerProgress:
-    """What this node knows of a peer. `match_index` and `state` mean something on the leader."""
+    """A peer's connection state and replication progress.
+
+    `match_index` and `state` are meaningful only on the leader.
+    """
 
     raft_id: int
     connected: bool
@@ -28,7 +31,7 @@ class PeerProgress:
 
 @dataclass(frozen=True, slots=True)
 class ReplicaStatus:
-    """A moment of the replica, for GetStatus."""
+    """A point-in-time view of a replica's Raft state."""
 
     raft_id: int
     role: Role
@@ -43,13 +46,7 @@ class ReplicaStatus:
 def status_of(
     consensus: Consensus, peers: Iterable[int], is_connected: Callable[[int], bool]
 ) -> ReplicaStatus:
-    """Reads it off.
-
-    Args:
-        consensus: of this node.
-        peers: Raft ids of the others.
-        is_connected: whether one is reached.
-    """
+    """Builds the status of a replica and its peers."""
     status = consensus.status()
     progress = {peer.id: peer for peer in status.peers}
     return ReplicaStatus(

@@ -1,1 +1,1 @@
-"""Links between nodes: who they are, and how bytes go from one to another."""
+"""Node-to-node networking: transports, authentication and health probes."""

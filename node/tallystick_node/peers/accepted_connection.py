@@ -1,4 +1,4 @@
-"""The dialled end of a link: a hello, then frames (wire.py)."""
+"""The server side of a peer's direct TLS connection: a hello, then frames (wire.py)."""
 
 import asyncio
 import ssl
@@ -20,11 +20,13 @@ from tallystick_node.peers.wire import (
 
 
 class AcceptedConnection:
-    """Belongs to the event loop.
+    """Authenticates an inbound peer connection and dispatches its messages.
+
+    Use only on the event loop.
 
     Attributes:
-        link: this end.
-        admitted: set once the other end has been let in.
+        link: The underlying connection.
+        admitted: Set once the peer has been authenticated and admitted.
     """
 
     def __init__(
@@ -34,13 +36,13 @@ class AcceptedConnection:
         vitals: Callable[[], bytes],
         signed: Callable[[int], Awaitable[bytes]],
     ) -> None:
-        """Make it for a link that is about to open.
+        """Creates the handler for a connection that is about to open.
 
         Args:
-            open_lanes: knows who may have a lane.
-            inlet: takes the frames.
-            vitals: says how this node is.
-            signed: returns a signed checkpoint of the log with this size.
+            open_lanes: Admits peers and tracks their streams.
+            inlet: Receives the Raft frames.
+            vitals: Returns this node's response to a health probe.
+            signed: Returns a signed checkpoint for a tree size.
         """
         self.link = DirectConnection(self._take)
         self.admitted = asyncio.Event()
@@ -61,7 +63,8 @@ class AcceptedConnection:
         elif not message:
             self.link.send(VITALS_ANSWER + self._vitals())
         elif len(message) == SIZE_BYTES:
-            if self._signing is None or self._signing.done():  # an honest peer asks once at a time
+            # a correct peer sends one request at a time
+            if self._signing is None or self._signing.done():
                 self._signing = asyncio.get_running_loop().create_task(self._sign(message))
         else:
             taken = self._inlet.take(self._peer, message)

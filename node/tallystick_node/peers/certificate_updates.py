@@ -1,16 +1,14 @@
-"""Certificates that somebody brings to a running node: a newer one of its own, or an authority's.
+"""Updates a running node's TLS certificate and trusted CAs.
 
-Theory of operation
--------------------
-Anybody may bring one, and nothing depends on who does. A node takes
+Anyone may offer a certificate; the sender's identity does not matter. A node accepts:
 
-1. the certificate of a TLS authority that operators have named by an order (AUTHORITY): it is the
-   one whose hash stands in the ledger. From then on the node trusts that one, too;
-2. a certificate for its own key that an authority which it trusts has signed, that names the same
-   hosts as the present one, and that ends later.
+1. A CA certificate whose hash operators have recorded in the ledger with an AUTHORITY proposal. The
+   node then trusts that CA as well.
+2. A certificate for its own key that is signed by a trusted CA, names the same hosts as the current
+   one and expires later.
 
-So an operator changes the authority of a ledger, and renews all certificates, without a file for
-each machine. What operators have ended by an order goes from the node's file (`drop`).
+An operator can thus rotate the CA and renew all certificates without copying files to each machine.
+CAs that operators have retired are removed from the node's file (`drop`).
 """
 
 import asyncio
@@ -37,28 +35,27 @@ _log = structlog.get_logger(__name__)
 
 
 class CertificateUpdates:
-    """Takes them for one node, on any thread."""
+    """Installs renewed certificates and approved CAs, and removes retired CAs. Thread-safe."""
 
     def __init__(self, identity: NodeIdentity) -> None:
-        """Makes it for the node with this identity."""
         self._identity = identity
         self._writing = threading.Lock()
 
     def take(self, certificates: Sequence[bytes], named: Collection[bytes]) -> int:
-        """Takes what is good; returns how many of them the node goes by then.
+        """Installs the valid certificates and returns how many are in use.
 
         Args:
-            certificates: DER.
-            named: SHA-256 of the authorities that operators have named.
+            certificates: DER-encoded certificates.
+            named: The SHA-256 hashes of the CAs that operators have approved.
 
         Raises:
-            OSError: The files cannot be written.
+            OSError: A file cannot be written.
         """
         with self._writing:
             return sum(self._take(each, named) for each in certificates)
 
     async def follow(self, history: Callable[[], History]) -> None:
-        """Trusts no authority any longer that operators have ended. Never returns."""
+        """Removes CAs as operators retire them, until cancelled."""
         seen = 0
         while True:
             known = history()
@@ -68,10 +65,10 @@ class CertificateUpdates:
             await asyncio.sleep(MEMBERS_CHECK_S)
 
     def drop(self, ended: Collection[bytes]) -> None:
-        """Trusts these authorities no longer; but never none at all.
+        """Stops trusting the CAs with these fingerprints, unless none would remain.
 
         Raises:
-            OSError: The file cannot be written.
+            OSError: The CA file cannot be written.
         """
         with self._writing:
             known = self._authorities()
@@ -119,7 +116,7 @@ class CertificateUpdates:
 
 
 def _names(certificate: x509.Certificate) -> bytes:
-    """The hosts that it is for, as bytes to compare."""
+    """Returns a certificate's encoded subject alternative names, or b"" if none."""
     try:
         found = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName)
     except x509.ExtensionNotFound:

@@ -1,18 +1,14 @@
-"""A node's TLS certificate: always the one in its file, and watched for its end.
+"""Loads a node's TLS certificate and CAs, reloading them when the files change.
 
-Theory of operation
--------------------
-Certificates end, and the genesis pins only the key. So whoever runs a node may replace the file by
-a newer certificate for the same key, also while the node runs: each new connection, of either end,
-takes what the file has then. Connections that are open stay. A file that cannot be used, because it
-is half copied, for another key, or signed by another authority than the cluster's, changes nothing:
-the certificate that the node started with goes on, and the log says so.
+Certificates expire, and the genesis pins only the key. An operator may therefore replace the file
+with a newer certificate for the same key while the node runs. New connections in either direction
+use the current file, and existing ones stay open. An unusable file (partly written, for another key
+or from an untrusted CA) is logged and ignored, and the certificate loaded at startup is used
+instead. The CAs in `ca.pem` are reloaded in the same way (certificate_updates.py).
 
-The authorities in `ca.pem` are taken anew in the same way (certificate_updates.py).
-
-A certificate that has ended stops all new connections, to peers and from clients, and the nodes of
-a cluster usually got theirs on the same day. So the node warns from `CERTIFICATE_WARNING_DAYS`
-before, once a day.
+An expired certificate blocks all new peer and client connections, and a cluster's certificates
+usually expire on the same day. The node therefore warns daily, starting `CERTIFICATE_WARNING_DAYS`
+before expiry.
 """
 
 import asyncio
@@ -48,13 +44,13 @@ _log = structlog.get_logger(__name__)
 
 
 def current_certificate(identity: NodeIdentity) -> bytes:
-    """The node's certificate as its file has it now, PEM; the first one if that cannot be used."""
+    """Returns the certificate on disk if it is valid, else the one loaded at startup."""
     found = _certificate_file(identity)
     return found if _is_usable(found, identity) else identity.certificate_pem
 
 
 def trusted_authorities(identity: NodeIdentity) -> bytes:
-    """The TLS authorities of the cluster, PEM, as their file has them now; else as at the start."""
+    """Returns the CA certificates on disk, or those loaded at startup if unreadable."""
     try:
         found = identity.certificate_path.with_name(CA_CERTIFICATE_FILE).read_bytes()
     except OSError:
@@ -71,18 +67,16 @@ def _are_certificates(content: bytes) -> bool:
 
 
 def seconds_left(identity: NodeIdentity) -> float:
-    """How long the certificate is still valid; negative once it has ended."""
+    """Returns the seconds until the node's certificate expires, negative if expired."""
     return _ends_s(current_certificate(identity)) - time.time()
 
 
 def server_credentials(
     identity: NodeIdentity, *, require_client_auth: bool
 ) -> grpc.ServerCredentials:
-    """TLS of a port of this node, always with the newest certificate.
+    """Returns gRPC server credentials that pick up renewed certificates and CAs.
 
-    Args:
-        identity: of the node.
-        require_client_auth: whether only nodes of its cluster may connect.
+    Set `require_client_auth` to accept only nodes of the cluster.
     """
     served = current_certificate(identity), trusted_authorities(identity)
 
@@ -93,7 +87,7 @@ def server_credentials(
         )
 
     def changed() -> grpc.ServerCertificateConfiguration | None:
-        """Asked for each new connection; None means the same as before."""
+        """Called for each new connection. Returns a new configuration, or None if unchanged."""
         nonlocal served
         found = current_certificate(identity), trusted_authorities(identity)
         if found == served:
@@ -103,40 +97,41 @@ def server_credentials(
 
     return grpc.dynamic_ssl_server_credentials(
         configuration(),
-        cast("Callable[[], grpc.ServerCertificateConfiguration]", changed),  # its types lack None
+        # the type stubs omit None
+        cast("Callable[[], grpc.ServerCertificateConfiguration]", changed),
         require_client_authentication=require_client_auth,
     )
 
 
 class LinkCertificates:
-    """TLS of links, always with the newest certificate."""
+    """TLS contexts for direct connections, rebuilt when the certificates change."""
 
     def __init__(self, identity: NodeIdentity) -> None:
-        """Make it.
+        """Builds the initial contexts.
 
         Raises:
-            OSError, ssl.SSLError: the certificate or its key cannot be read.
+            OSError, ssl.SSLError: The certificate or its key cannot be read.
         """
         self._identity = identity
         self._served = current_certificate(identity), trusted_authorities(identity)
         self._contexts = _link_contexts(identity, *self._served)
 
     def listening(self) -> ssl.SSLContext:
-        """For the end that was dialled: whoever dials has to show a certificate."""
+        """Returns the context for accepting peers, which requires a client certificate."""
         return self._newest()[0]
 
     def dialling(self) -> ssl.SSLContext:
-        """For the end that dials; say which node it expects."""
+        """Returns the context for connecting to peers."""
         return self._newest()[1]
 
     def serving(self) -> ssl.SSLContext:
-        """For the end that a client dialled, who shows no certificate."""
+        """Returns the context for accepting clients, which need no certificate."""
         return self._newest()[2]
 
     def _newest(self) -> tuple[ssl.SSLContext, ssl.SSLContext, ssl.SSLContext]:
         found = current_certificate(self._identity), trusted_authorities(self._identity)
         if found != self._served:
-            with suppress(OSError, ssl.SSLError):  # what there was goes on
+            with suppress(OSError, ssl.SSLError):  # keep the previous contexts
                 self._contexts = _link_contexts(self._identity, *found)
                 self._served = found
         return self._contexts
@@ -147,9 +142,9 @@ def _link_contexts(
 ) -> tuple[ssl.SSLContext, ssl.SSLContext, ssl.SSLContext]:
     listening, serving = (ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER) for _ in range(2))
     listening.verify_mode = ssl.CERT_REQUIRED
-    listening.num_tickets = serving.num_tickets = 0  # each connection shows its certificate
+    listening.num_tickets = serving.num_tickets = 0  # no resumption: always present the certificate
     dialling = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    # `ssl` reads files only, and the certificate's own may have changed since.
+    # `ssl` loads only from files, and the file on disk may have changed since it was validated.
     with os.fdopen(os.memfd_create("certificate"), "wb", buffering=0) as file:
         file.write(certificate_pem)
         for context in (listening, dialling, serving):
@@ -161,10 +156,7 @@ def _link_contexts(
 
 
 async def watch_certificate(identity: NodeIdentity) -> None:
-    """Warns before the certificate ends, when it has, and of a file that is not used.
-
-    Never returns.
-    """
+    """Warns about an invalid or expiring certificate, until cancelled."""
     warned_days: int | None = None
     unused: bytes | None = None
     while True:
@@ -185,7 +177,7 @@ async def watch_certificate(identity: NodeIdentity) -> None:
 
 
 def _certificate_file(identity: NodeIdentity) -> bytes:
-    """What the file has; nothing if it cannot be read."""
+    """Returns the certificate file's content, or b"" if it cannot be read."""
     try:
         return identity.certificate_path.read_bytes()
     except OSError:
@@ -200,7 +192,7 @@ def _is_usable(certificate_pem: bytes, identity: NodeIdentity) -> bool:
 
 @lru_cache(maxsize=16)
 def is_good_certificate(certificate_pem: bytes, key: bytes, ca_pem: bytes) -> bool:
-    """Whether it is a certificate for the key that the genesis pins, and of the authority."""
+    """Returns whether a certificate is for `key` and chains to a CA in `ca_pem`."""
     try:
         chain = x509.load_pem_x509_certificates(certificate_pem)
         authorities = x509.load_pem_x509_certificates(ca_pem)
@@ -214,7 +206,7 @@ def is_good_certificate(certificate_pem: bytes, key: bytes, ca_pem: bytes) -> bo
 
 
 def is_issued_by(certificate: x509.Certificate, authority: x509.Certificate) -> bool:
-    """Whether an authority has signed a certificate."""
+    """Returns whether `authority` directly issued `certificate`."""
     try:
         certificate.verify_directly_issued_by(authority)
     except (InvalidSignature, TypeError, ValueError):

@@ -1,4 +1,4 @@
-"""What connects a node with the others: the port that they dial, and the lanes that it dials."""
+"""Maintains a node's inbound and outbound peer connections as membership changes."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Mapping
@@ -28,7 +28,7 @@ _log = structlog.get_logger(__name__)
 
 
 class Connections(Transport):
-    """Both, by TLS. Belongs to the event loop."""
+    """A node's peer server and outbound peer connections. Use only on the event loop."""
 
     def __init__(
         self,
@@ -43,28 +43,28 @@ class Connections(Transport):
         vitals: Callable[[], HealthProbe],
         sign_checkpoint: Callable[[int], Awaitable[bytes]],
     ) -> None:
-        """Make them; `open` opens them.
+        """Creates the server and the outbound streams without opening them.
 
         Args:
-            config: which port.
-            identity: of this node.
-            membership: who the others are, and where.
-            store: knows their incarnations, and has what one with a damaged log asks for.
-            witness: knows who lives.
-            operators: of the ledger.
-            inlet: where frames go.
-            events: what is reported.
-            vitals: says how this node is.
-            sign_checkpoint: returns a signed checkpoint for a tree size, for peers that ask.
+            config: The node's settings, including the peer port.
+            identity: This node's identity.
+            membership: The members and their addresses.
+            store: Stores the peers' incarnations, and supplies entries for their log repairs.
+            witness: Reports which peers are alive.
+            operators: The ledger's operators.
+            inlet: Receives the inbound frames.
+            events: The callbacks for connection failures and rejections.
+            vitals: Returns this node's response to a health probe.
+            sign_checkpoint: Returns a signed checkpoint for a tree size, when a peer requests one.
         """
         self._address = config.listen_peer
         self._config, self._identity, self._vitals = config, identity, vitals
         self._membership, self._staying = membership, dict[int, Member]()
-        # What others say of nodes that this one's log does not know yet.
+        # A membership reported by a peer, with nodes that the local log does not know yet.
         self._told = (
             config.membership(identity.genesis, identity.nodes) if identity.nodes else membership
         )
-        self._given = self._told  # with the node's directory, by an operator
+        self._given = self._told  # supplied by an operator, in the node's directory
         self._teller = 0
         self._is_closed = False
         self._lineage = lineage = RestoreEpoch(identity, vitals(), membership, operators)
@@ -89,19 +89,19 @@ class Connections(Transport):
         self._connect()
 
     async def open(self) -> None:
-        """Opens the port and dials.
+        """Opens the peer port and starts connecting to peers.
 
         Raises:
-            AddressTakenError: the port is taken.
+            AddressTakenError: The peer port is in use.
         """
         port = await self._server.start(self._address)
         _log.info("peer port open", address=self._address, port=port)
         self.start()
 
     def change_members(self, membership: Membership) -> None:
-        """Others belong to the ledger, or are invited.
+        """Connects to added members and disconnects from removed ones.
 
-        A node that has just left stays connected for a while if it had a vote: others may need it.
+        A removed voter stays connected for a while, because its vote may still be needed.
         """
         former = self._membership.others(self._identity.raft_id)
         gone = membership.gone.keys() & former
@@ -111,7 +111,7 @@ class Connections(Transport):
             self._await_departure(leaving, self._vitals().last_index)
         self._membership = membership
         if self._teller in membership.gone:
-            self._told = membership  # it may have named accomplices
+            self._told = membership  # the removed peer may have reported malicious nodes
         self._recoveries.change_members(membership)
         self._lineage.change_members(membership)
         self._connect()
@@ -121,13 +121,13 @@ class Connections(Transport):
 
     @property
     def given_up_ns(self) -> int:
-        """When operators last decided to go on without this node, which lives; or 0."""
+        """The time of the latest restoration that excluded this live node, or 0."""
         return self._lineage.given_up_ns
 
     async def ask_vitals(self, peer: int) -> bytes | None:
-        """Also hears of nodes that joined while this one was away: one of them may lead.
+        """Probes a peer, and connects to members that joined while this node was offline.
 
-        Nobody can change what this node's own log says of a node.
+        One of those may be the leader. A peer cannot override what the local log says about a node.
         """
         answer = await super().ask_vitals(peer)
         vitals = HealthProbe.decode(answer or b"")
@@ -159,9 +159,10 @@ class Connections(Transport):
                 for each, node in self._told.peers(own).items()
                 if each not in membership.known and node.transport_identity not in taken
             }
-        if self._given.number > membership.number:  # nodes that it knows may have other keys by now
+        if self._given.number > membership.number:  # known nodes may have rotated their keys
             others |= self._given.peers(own)
-        tables = (self._told.rows, self._given.rows, membership.rows)  # the last word counts
+        # later tables take precedence
+        tables = (self._told.rows, self._given.rows, membership.rows)
         self._proofs.accept((*others.values(), *membership.gone.values()), tables)
         former = self._open_lanes.raft_ids
         self._open_lanes.change_members(others.values(), membership.gone)
@@ -170,7 +171,7 @@ class Connections(Transport):
             asyncio.get_running_loop().call_later(OLD_KEYS_S, self._end_keys, ended)
 
     def _end_keys(self, raft_ids: Mapping[bytes, int]) -> None:
-        """Ends what is left of these transport identities: lanes, and accomplices' places."""
+        """Closes connections that use replaced keys, and forgets nodes that those reported."""
         if self._is_closed:
             return
         self._open_lanes.end_keys(raft_ids)
@@ -185,7 +186,7 @@ class Connections(Transport):
         loop.call_later(DEPARTURE_S, self._let_go, leaving, index)
 
     def _let_go(self, leaving: Collection[int], index: int) -> None:
-        """Ends the lanes of nodes that are gone, once this node knows that for good, with proof."""
+        """Disconnects removed voters once their removal is durable and has a signed proof."""
         if self._vitals().durable_commit_index < index:
             self._await_departure(leaving, index)
             return
@@ -195,7 +196,7 @@ class Connections(Transport):
         self._connect()
 
     async def close(self) -> None:
-        """Closes the port and all lanes."""
+        """Closes the peer port and all connections."""
         self._is_closed = True
         self.stop_dialling()
         await self._server.stop()

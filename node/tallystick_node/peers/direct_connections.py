@@ -1,7 +1,7 @@
-"""Links between nodes: messages over plain TLS, as wire.py describes them.
+"""Direct TLS connections that carry length-prefixed messages, without gRPC.
 
-`DirectConnection` is one end of an open link, whoever dialled. `dial` opens one; port.py takes
-them.
+The protocol is described in wire.py. `DirectConnection` is either end of an open connection. `dial`
+opens connections, and port.py accepts them.
 """
 
 import asyncio
@@ -38,31 +38,28 @@ if TYPE_CHECKING:
     from tallystick_proto.transport.tls import SecureTransport
 
 _MS: Final = 1000
-_SENT_AT_ONCE: Final = 64 * 1024  # copying more costs more than another write
+_SENT_AT_ONCE: Final = 64 * 1024  # above this, a copy costs more than a second write
 _HUNG_UP: Final = "the peer hung up"
 _MAX_PORT: Final = 65_535
 
 
 class NoLinksError(Exception):
-    """Who answers knows no links."""
+    """The peer did not accept a direct TLS connection, so gRPC must be used."""
 
 
 class DirectConnection(asyncio.Protocol):
-    """One end of a link. Belongs to the event loop.
+    """One end of a TLS connection that carries length-prefixed messages.
+
+    Use only on the event loop.
 
     Attributes:
-        ended: done when the link is; with what broke it, or None.
+        ended: Resolves when the connection closes, with the error or None.
     """
 
     def __init__(
         self, on_message: Callable[[bytes], None], most_bytes: int = MAX_FRAME_BYTES
     ) -> None:
-        """Make it; `secure` gives it its connection.
-
-        Args:
-            on_message: called with each message, in order.
-            most_bytes: of a message; with a longer one it ends.
-        """
+        """Calls `on_message` for each message in order, and closes on one over `most_bytes`."""
         self.ended: asyncio.Future[Exception | None] = asyncio.get_running_loop().create_future()
         self._on_message = on_message
         self._cutter = FrameDecoder(most_bytes)
@@ -70,21 +67,21 @@ class DirectConnection(asyncio.Protocol):
 
     @property
     def certificate(self) -> bytes:
-        """The other end's certificate, DER."""
+        """The remote end's DER certificate, or b"" before the connection is made."""
         return self._transport.certificate if self._transport else b""
 
     @property
     def waiting_bytes(self) -> int:
-        """What was sent and has not left."""
+        """The number of bytes in the send buffer."""
         return self._transport.get_write_buffer_size() if self._transport else 0
 
     @property
     def is_receiving(self) -> bool:
-        """Whether part of a message has come."""
+        """Whether a message has been partly received."""
         return self._cutter.is_receiving
 
     def send(self, message: bytes) -> None:
-        """Send a message; nothing if the link has ended."""
+        """Queues a message for sending. Does nothing if the connection is closed."""
         if self._transport is not None and not self.ended.done():
             size = len(message).to_bytes(LENGTH_BYTES, "little")
             if len(message) < _SENT_AT_ONCE:
@@ -94,28 +91,27 @@ class DirectConnection(asyncio.Protocol):
                 self._transport.write(message)
 
     def pause(self) -> None:
-        """Read nothing more, so that the other end has to wait."""
+        """Pauses reading, which applies backpressure to the sender."""
         if self._transport is not None:
             self._transport.pause_reading()
 
     def resume(self) -> None:
-        """Read again."""
+        """Resumes reading."""
         if self._transport is not None:
             self._transport.resume_reading()
 
     def close(self) -> None:
-        """End it once everything has left."""
+        """Closes the connection after the send buffer has been flushed."""
         if self._transport is not None:
             self._transport.close()
 
-    # What its transport calls.
+    # Callbacks from the transport.
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """TLS has begun."""
         self._transport = cast("SecureTransport", transport)
 
     def data_received(self, data: bytes) -> None:
-        """Hands out the messages that are whole."""
+        """Passes each complete message to the callback, and closes on a framing error."""
         for message in self._cutter.cut(data):
             if self._transport is not None and self._transport.is_closing():
                 return
@@ -124,16 +120,15 @@ class DirectConnection(asyncio.Protocol):
             self.close()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Says that it is over."""
         if not self.ended.done():
             self.ended.set_result(exc)
 
 
 class OutboundConnection:
-    """The dialling end of a link: frames go out, answers come in.
+    """The client side of a direct TLS connection to a peer.
 
     Attributes:
-        send: a frame.
+        send: Sends a frame.
     """
 
     def __init__(self) -> None:
@@ -147,20 +142,20 @@ class OutboundConnection:
     async def open(
         self, connection: socket.socket, certificates: LinkCertificates, peer: int
     ) -> None:
-        """Begin TLS on a connection whose other end knows links.
+        """Performs the TLS handshake and verifies that the certificate names `peer`.
 
         Raises:
-            ssl.SSLError, OSError: it failed.
+            ssl.SSLError, OSError: The handshake failed.
         """
         await secure(connection, self._link, certificates.dialling(), node_name(peer))
         self._link.ended.add_done_callback(self._end)
 
     async def greet(self, lane: bytes, hello: Hello) -> Hello | None:
-        """Say who this is, and hear who answers; None if that makes no sense.
+        """Sends this node's hello and returns the peer's, or None if it is malformed.
 
         Raises:
-            PeerRefusalError: this node is not taken.
-            ssl.SSLError, OSError: the link broke.
+            PeerRefusalError: The peer rejected this node.
+            ssl.SSLError, OSError: The connection failed.
         """
         self._link.send(lane + hello.encode())
         answer = await self._hello
@@ -170,7 +165,7 @@ class OutboundConnection:
 
     @property
     def identity(self) -> bytes:
-        """The transport identity of who answers; nothing if its certificate makes no sense."""
+        """The SHA-256 of the peer's TLS public key, or b"" if unavailable."""
         certificate = ssl.DER_cert_to_PEM_cert(self._link.certificate).encode("ascii")
         try:
             return transport_identity(certificate)
@@ -179,14 +174,14 @@ class OutboundConnection:
 
     @property
     def waiting_bytes(self) -> int:
-        """What was sent and has not left."""
+        """The number of bytes in the send buffer."""
         return self._link.waiting_bytes
 
     async def ask_vitals(self) -> bytes | None:
-        """What the peer says of its clock and disk; None if the link ends before that.
+        """Sends a health probe and returns the response, or None if the connection closes.
 
-        It ends if the peer has not answered for long: a process that was stopped keeps its
-        connections.
+        Closes the connection if an earlier probe is long overdue, because a suspended process keeps
+        its TCP connections open.
         """
         loop = asyncio.get_running_loop()
         answer: asyncio.Future[bytes | None] = loop.create_future()
@@ -197,24 +192,23 @@ class OutboundConnection:
         return await answer
 
     async def ask_note(self, size: int) -> bytes | None:
-        """A checkpoint of the log with this size that the peer has; None if the link ends."""
+        """Requests the peer's signed checkpoint for a tree size; None if disconnected."""
         key = size.to_bytes(SIZE_BYTES, "little")
         answer = self._notes.setdefault(key, asyncio.get_running_loop().create_future())
         self._link.send(key)
         return await asyncio.shield(answer)
 
     async def until_ended(self) -> NoReturn:
-        """Wait for the end of the link, and raise what ended it.
+        """Waits for the connection to close and raises the reason.
 
         Raises:
-            PeerRefusalError: the peer refused this node or a frame of it.
-            ssl.SSLError, OSError: the link broke, or the peer ended it.
+            PeerRefusalError: The peer rejected this node or one of its frames.
+            ssl.SSLError, OSError: The connection failed, or the peer closed it.
         """
         error = await asyncio.shield(self._link.ended)
         raise self._refusal or error or ConnectionResetError(_HUNG_UP)
 
     def close(self) -> None:
-        """End it."""
         self._link.close()
 
     def _take(self, message: bytes) -> None:
@@ -243,17 +237,17 @@ class OutboundConnection:
 async def dial(
     certificates: LinkCertificates, peer: int, address: str, proof: bytes
 ) -> OutboundConnection:
-    """Open a link to the peer port of a node, host:port.
+    """Opens a direct TLS connection to a peer.
 
     Args:
-        certificates: what is shown.
-        peer: who has to answer.
-        address: where.
-        proof: shows at once who dials (handshake.py).
+        certificates: This node's TLS contexts.
+        peer: The Raft id of the expected node.
+        address: The host:port of its peer port.
+        proof: Identifies this node before the TLS handshake (handshake.py).
 
     Raises:
-        NoLinksError: who answers there takes no link.
-        ssl.SSLError, OSError: nobody answers, or TLS failed.
+        NoLinksError: The server did not accept a direct connection.
+        ssl.SSLError, OSError: The peer is unreachable, or the TLS handshake failed.
     """
     connection = await _connect(address)
     try:
@@ -267,7 +261,7 @@ async def dial(
 
 
 async def _introduce(connection: socket.socket, proof: bytes) -> None:
-    """Raises NoLinksError unless the other end takes a link."""
+    """Sends the pre-TLS proof, and raises NoLinksError unless the peer accepts it."""
     loop = asyncio.get_running_loop()
     try:
         async with asyncio.timeout(LINK_ANSWER_S):
@@ -280,10 +274,10 @@ async def _introduce(connection: socket.socket, proof: bytes) -> None:
 
 
 async def _connect(address: str) -> socket.socket:
-    """A connection to host:port, by whichever of its addresses answers first (RFC 8305).
+    """Opens a TCP connection to whichever of the host's addresses is fastest (RFC 8305).
 
     Raises:
-        OSError: none does.
+        OSError: No address could be reached.
     """
     host, _, port = address.rpartition(":")
     loop = asyncio.get_running_loop()
@@ -291,7 +285,7 @@ async def _connect(address: str) -> socket.socket:
         if int(port) > _MAX_PORT:
             raise ValueError("there is no such port")
         found = await loop.getaddrinfo(host.strip("[]"), int(port), type=socket.SOCK_STREAM)
-    except ValueError as bad:  # the ledger takes any text for an address: no node may end by it
+    except ValueError as bad:  # the ledger accepts any text, which must not crash a node
         raise OSError(f"{address!r} is no address") from bad
     untried = [(family, where) for family, _, _, _, where in found]
     trying: set[asyncio.Task[socket.socket]] = set()
@@ -312,7 +306,7 @@ async def _connect(address: str) -> socket.socket:
     finally:
         for task in trying:
             if not task.cancel() and task.exception() is None:
-                task.result().close()  # two answered at once
+                task.result().close()  # two attempts succeeded at once
     raise error or OSError(f"{host} has no address")
 
 
@@ -329,14 +323,14 @@ async def _connect_to(family: int, where: tuple[str | int | bytes, ...]) -> sock
 
 
 def keep_alive(connection: socket.socket) -> None:
-    """Have the system end a connection whose other end is gone."""
+    """Enables TCP keepalive and timeouts, so that dead connections are detected."""
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for name, value in (
         ("TCP_KEEPIDLE", KEEPALIVE_MS // _MS),
         ("TCP_KEEPINTVL", KEEPALIVE_TIMEOUT_MS // _MS),
         ("TCP_KEEPCNT", 1),
-        # A keepalive is not sent while something unacknowledged is under way.
+        # Keepalives are not sent while data is unacknowledged.
         ("TCP_USER_TIMEOUT", KEEPALIVE_MS + KEEPALIVE_TIMEOUT_MS),
     ):
-        if hasattr(socket, name):  # not everywhere
+        if hasattr(socket, name):  # not available on every platform
             connection.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)

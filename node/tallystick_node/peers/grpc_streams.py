@@ -1,7 +1,7 @@
-"""Lanes to nodes of release 0.1: client-streaming calls of gRPC.
+"""gRPC client streams to peers that run release 0.1.
 
-They take the place of a link (direct_connections.py) while nodes are upgraded one after the other.
-Repairs use their channels, too.
+They replace direct TLS connections (direct_connections.py) during a rolling upgrade. Log repairs
+use the same channels.
 """
 
 import asyncio
@@ -23,33 +23,30 @@ from tallystick_node.peers.wire import (
 )
 
 BROKEN: Final = (aio.AioRpcError, aio.UsageError, asyncio.InvalidStateError)
-"""What a write to a dead stream raises; gRPC does not always say AioRpcError."""
+"""The exceptions that gRPC raises for a dead stream, not always AioRpcError."""
 
 Call = aio.StreamUnaryCall[bytes, bytes]
 
 
 def channel_to(identity: NodeIdentity, raft_id: int, address: str) -> aio.Channel:
-    """A channel to the peer port of a node, host:port, with the own certificate as it is now."""
+    """Returns a mutual-TLS gRPC channel that verifies the peer is node `raft_id`."""
     credentials = grpc.ssl_channel_credentials(
         trusted_authorities(identity), identity.key_pem, current_certificate(identity)
     )
-    # The certificate must be that very node's, whatever the address says.
+    # Require this node's certificate, regardless of the address.
     options = (*DIAL_OPTIONS, ("grpc.ssl_target_name_override", node_name(raft_id)))
     return aio.secure_channel(address, credentials, options=options)
 
 
 class GrpcStream:
-    """The dialling end of a stream; as `OutboundConnection`."""
+    """An outbound gRPC stream to a peer, with the interface of `OutboundConnection`."""
 
-    identity: Final = b""  # gRPC does not tell a client whose key answers
+    identity: Final = b""  # gRPC does not expose the server's key to a client
 
     def __init__(self, channel: aio.Channel, lane: str, hello: Hello) -> None:
-        """Open it.
+        """Calls the method `lane`, with this node's hello as the metadata.
 
-        Args:
-            channel: its own; a megabyte on a shared one would hold a heartbeat up.
-            lane: the method.
-            hello: who this is.
+        `channel` must not be shared, or a large append could delay a heartbeat.
         """
         self._channel = channel
         self._hello = hello
@@ -59,28 +56,28 @@ class GrpcStream:
         self.waiting_bytes = 0
 
     async def greet(self) -> Hello | None:
-        """Hear who answers; None if it does not say so.
+        """Returns the peer's hello, or None if it did not send one.
 
         Raises:
-            PeerRefusalError: this node is not taken.
-            aio.AioRpcError: the stream broke.
+            PeerRefusalError: The peer rejected this node.
+            aio.AioRpcError: The stream failed.
         """
         try:
             hello = Hello.read(await self._call.initial_metadata())
             if hello is None:
-                await self._call  # the answer was a refusal, and says why when it is awaited
+                await self._call  # the call was rejected, and awaiting it raises the reason
         except aio.AioRpcError as error:
             _raise_refusal(error)
         return hello
 
     def send(self, frame: bytes) -> None:
-        """Queue a frame."""
+        """Queues a frame for sending."""
         self._queue.append(frame)
         self.waiting_bytes += len(frame)
         self._wake.set()
 
     async def ask_vitals(self) -> bytes | None:
-        """What the peer says of its clock and disk; None if it does not."""
+        """Sends a health probe and returns the response, or None if the call fails."""
         call: aio.UnaryUnaryMultiCallable[bytes, bytes]
         call = self._channel.unary_unary(f"/{SERVICE}/{VITALS}")
         try:
@@ -90,14 +87,14 @@ class GrpcStream:
         except asyncio.CancelledError:
             if is_cancelling():
                 raise
-            return None  # the channel was closed under the call
+            return None  # the channel was closed during the call
 
     async def until_ended(self) -> None:
-        """Write what is queued until the stream is over; then raise what ended it.
+        """Writes queued frames until the stream ends, and raises the reason.
 
         Raises:
-            PeerRefusalError: the peer refused this node or a frame of it.
-            aio.AioRpcError, aio.UsageError, asyncio.InvalidStateError: it broke.
+            PeerRefusalError: The peer rejected this node or one of its frames.
+            aio.AioRpcError, aio.UsageError, asyncio.InvalidStateError: The stream failed.
         """
         self._call.add_done_callback(lambda _: self._wake.set())
         try:
@@ -113,24 +110,24 @@ class GrpcStream:
         except aio.AioRpcError as error:
             _raise_refusal(error)
         except asyncio.CancelledError:
-            # gRPC raises it, too, when a call ends under a write.
+            # gRPC also raises this when a call ends during a write.
             if is_cancelling():
                 raise
 
     async def close(self) -> None:
-        """End it, and its channel."""
+        """Cancels the call and closes its channel."""
         self._call.cancel()
         await self._channel.close()
 
 
 def is_cancelling() -> bool:
-    """Whether it is this task that is cancelled, and not a call that it awaits."""
+    """Returns whether the current task is being cancelled, rather than a gRPC call."""
     task = asyncio.current_task()
     return task is not None and task.cancelling() > 0
 
 
 def _raise_refusal(error: aio.AioRpcError) -> None:
-    """Raises what ended a stream: the refusal, if the peer says that it is one."""
+    """Re-raises a gRPC error, as PeerRefusalError if the peer gave a reason."""
     refusal = dict(error.trailing_metadata() or ()).get(REFUSAL_KEY)
     if refusal is not None:
         raise PeerRefusalError(str(refusal), error.details() or str(refusal)) from error

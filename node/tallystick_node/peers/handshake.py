@@ -1,11 +1,11 @@
-"""Makes and checks the first bytes of links between nodes (signing/peer_handshake.py).
+"""Pre-TLS proofs that a connection comes from a peer (signing/peer_handshake.py).
 
-The keys are the nodes' ledger keys. One that a node is to have next counts, too: the node may have
-taken it before this one hears of that.
+Proofs are based on the nodes' ledger keys. A node's next key is accepted too, because it may switch
+keys before this node learns of it.
 
-Somebody who listens on the way can send a proof again. So each is good once. Of those that are
-forgotten, after thousands of others of the same node or a restart, each brings a TLS handshake and
-no more.
+An eavesdropper could replay a proof, so each is accepted only once. Proofs are forgotten after a
+restart or after thousands of newer ones from the same node, but replaying one gains only a TLS
+handshake.
 """
 
 import os
@@ -21,25 +21,25 @@ from tallystick_node.peers.identity import NodeIdentity
 
 
 class Handshakes:
-    """Belongs to the event loop."""
+    """Creates and verifies the proofs that precede the TLS handshake between peers.
+
+    Use only on the event loop.
+    """
 
     def __init__(self, identity: NodeIdentity, membership: Membership) -> None:
-        """Make it for a node and all others."""
         self._identity = identity
         self._own = identity.ledger_key.public_key
         self._raft_ids: dict[bytes, int] = {}
-        self._secrets: dict[bytes, bytes] = {}  # by the other's ledger key
+        self._secrets: dict[bytes, bytes] = {}  # keyed by the peer's ledger key
         self._keys: dict[int, list[bytes]] = {}
-        # In their order. Each node's by themselves, so that none has another's forgotten.
+        # In arrival order, and per node, so that one node cannot evict another's proofs.
         self._seen: dict[int, dict[bytes, None]] = {}
         self.accept(membership.others(identity.raft_id).values())
 
     def accept(self, nodes: Iterable[Member], tables: Iterable[bytes] = ()) -> None:
-        """These may begin links from now on, and no others.
+        """Sets the peers whose proofs are accepted and derives the shared secrets.
 
-        Args:
-            nodes: who they are.
-            tables: of nodes; they have the ledger keys that belong to next identities.
+        `tables` are node tables, which supply the next ledger keys of nodes in a key rotation.
         """
         rows = (NodeRow.decode(row) for table in tables for row in NodeRow.split(table))
         following = {row.next_keys.transport_identity: row.next_keys.ledger_key for row in rows}
@@ -49,7 +49,7 @@ class Handshakes:
             for key in (node.ledger_key, following.get(node.next_identity)):
                 if key is None or key == self._own:
                     continue
-                with suppress(RuntimeError):  # no key at all: a peer lies about who has joined
+                with suppress(RuntimeError):  # invalid key, from a peer's false membership
                     secret = known.get(key) or peer_handshake.shared_secret(own, key, ledger_id)
                     self._secrets[key] = secret
                     self._raft_ids.setdefault(key, node.raft_id)
@@ -57,22 +57,17 @@ class Handshakes:
         self._seen = {each: self._seen.get(each, {}) for each in self._keys}
 
     def make(self, peer: int, *, is_next: bool = False) -> bytes:
-        """How a link to another node begins. One that is no member will not take it.
-
-        Args:
-            peer: who.
-            is_next: whether it has its next keys already.
-        """
+        """Returns a new proof for `peer`, for its next key if `is_next` is set."""
         keys = self._keys.get(peer)
         secret = self._secrets[keys[-1 if is_next else 0]] if keys else b""
         return peer_handshake.prove(secret, self._own, os.urandom(peer_handshake.NONCE_BYTES))
 
     def has_next(self, peer: int) -> bool:
-        """Whether a node is to have other keys."""
+        """Returns whether `peer` has a next key because of a pending key rotation."""
         return len(self._keys.get(peer, ())) > 1
 
     def dialler(self, beginning: bytes) -> int:
-        """Raft id of the node that begins a link so; 0 for a stranger, or if it was said before."""
+        """Returns the Raft id of a proof's sender, or 0 if it is invalid or replayed."""
         sender = peer_handshake.sender_of(beginning) or b""
         peer = self._raft_ids.get(sender)
         if peer is None or not peer_handshake.is_good(self._secrets[sender], beginning):

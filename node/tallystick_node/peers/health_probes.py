@@ -1,18 +1,15 @@
-"""What the nodes know of each other's clocks and disks, and what follows from it.
+"""Health probes, with which nodes compare their clocks, disks and logs.
 
-Theory of operation
--------------------
-Each node asks the others for their `HealthProbe` about once a second
-(consensus/leader_eligibility.py). What a peer's clock said is kept against a clock that nobody
-sets, so a node whose own clock jumps knows it at once.
+Each node requests a `HealthProbe` from its peers about once per second
+(consensus/leader_eligibility.py). A peer's clock reading is stored relative to the monotonic clock,
+so a jump in the local wall clock is detected immediately.
 
-One node can be wrong, or lie, and must not move the others. So nothing here follows from the word
-of a single peer while more are there: a majority has to say the same. Where only just a majority is
-left, two clocks differ and nobody can say which is right; then the later one counts, but at most
-`MAX_UNDECIDED_NS` beyond the own one. That keeps payments going, and a node that lies can gain a
-minute and no more.
+One faulty or lying node must not influence the others. No decision therefore rests on a single peer
+while more are available: a majority must agree. If only a bare majority is left and two clocks
+disagree, neither can be proved right. The later one is then used, up to `MAX_UNDECIDED_NS` ahead of
+the local clock. Payments continue, and a lying node gains at most a minute.
 
-Times are ns; `monotonic_ns` never goes back.
+All times are in nanoseconds.
 """
 
 import struct
@@ -32,25 +29,25 @@ from tallystick_node.limits import (
 )
 
 _VITALS: Final = struct.Struct("<9Q")
-# Of nodes that say nothing of a draft, or of commit indexes.
+# The size sent by older releases, which lack the draft and commit index fields.
 _FORMER_BYTES: Final = 7 * 8
 
 
 @dataclass(frozen=True, slots=True)
 class HealthProbe:
-    """What a node says of itself.
+    """A node's response to a health probe.
 
     Attributes:
-        clock_ns: its clock.
-        log_time_ns: smallest timestamp that a block behind its log may have.
-        sync_ns: what its latest syncs of the log took; 0 before the first.
-        term: its Raft term.
-        last_term, last_index: of the last entry of its log.
-        newest_rules: newest version of the rules that it knows.
-        rules_draft: 0 unless it knows only a draft of that version.
-        durable_commit_index: up to where it would know after a restart that entries are committed,
-            and can prove who the nodes are: nodes that are removed stay until then.
-        nodes: the state's table of nodes, once they have changed.
+        clock_ns: The node's wall-clock time.
+        log_time_ns: The earliest timestamp that the next block in its log may have.
+        sync_ns: The duration of its recent log fsyncs, or 0 if there were none.
+        term: Its Raft term.
+        last_term, last_index: The term and index of its last log entry.
+        newest_rules: The newest rules version that it supports.
+        rules_draft: Nonzero if it supports only a draft of that version.
+        durable_commit_index: Its persisted commit index, capped at the point up to which it can
+            prove the membership. A removed node stays up until this covers its removal.
+        nodes: Its node table, if the membership has changed since the genesis.
     """
 
     clock_ns: int
@@ -65,16 +62,16 @@ class HealthProbe:
     nodes: bytes = field(default=b"", repr=False, compare=False)
 
     def know_rules(self, version: int) -> bool:
-        """Whether the node knows a version of the rules. A draft decides otherwise."""
+        """Returns whether the node supports the final form of rules `version`."""
         return version < self.newest_rules if self.rules_draft else version <= self.newest_rules
 
     def encode(self) -> bytes:
-        """As it travels; later versions may append to it."""
+        """Encodes the response. Later releases may append fields."""
         return _VITALS.pack(*astuple(self)[:-1]) + self.nodes
 
     @classmethod
     def decode(cls, content: bytes) -> Self | None:
-        """From what a peer sent; None if it cannot be that."""
+        """Parses a response, also from an older release. Returns None if it is too short."""
         if len(content) < _FORMER_BYTES:
             return None
         numbers = _VITALS.unpack_from(content.ljust(_VITALS.size, b"\0"))
@@ -83,7 +80,7 @@ class HealthProbe:
 
 @dataclass(slots=True)
 class Moment:
-    """This node's clocks, read together."""
+    """Simultaneous readings of the wall clock and the monotonic clock."""
 
     clock_ns: int
     monotonic_ns: int
@@ -91,7 +88,7 @@ class Moment:
 
 @dataclass(frozen=True, slots=True)
 class _Reading:
-    """`doubt_ns`: how far the peer's clock may have been from what was understood."""
+    """A peer's latest probe response. `doubt_ns` is its clock reading's uncertainty."""
 
     vitals: HealthProbe
     heard_ns: int
@@ -102,40 +99,35 @@ class _Reading:
 
 
 class Clocks:
-    """The latest vitals of all peers."""
+    """Compares this node's clock and disk with its peers' latest probe responses."""
 
     def __init__(self, majority: int, max_clock_ahead_ns: int) -> None:
-        """Make it.
-
-        Args:
-            majority: how many nodes decide.
-            max_clock_ahead_ns: blocks further ahead of a node's clock are not taken.
-        """
+        """Uses a quorum of `majority` nodes and the clock skew limit for blocks."""
         self._majority = majority
         self._voters: Collection[int] | None = None
         self._max_ahead_ns = max_clock_ahead_ns
         self._readings: dict[int, _Reading] = {}
-        self._first_heard_ns = 0  # whoever it was
+        self._first_heard_ns = 0  # the first response from any peer
 
     def change_voters(self, voters: Collection[int], majority: int) -> None:
-        """Others decide from now on, so many of them."""
+        """Sets the voters whose responses count, and the size of their majority."""
         self._voters, self._majority = voters, majority
 
     def heard(self, peer: int, vitals: HealthProbe, asked_ns: int, answered_ns: int) -> None:
-        """A peer has answered; both times are this node's monotonic clock."""
+        """Records a probe response, given the monotonic times of request and response."""
         self._first_heard_ns = self._first_heard_ns or asked_ns
         half_ns = (answered_ns - asked_ns) // 2
         self._readings[peer] = _Reading(vitals, asked_ns + half_ns, half_ns)
 
     def heard_ns(self, peer: int) -> int:
-        """When a peer last answered, by this node's monotonic clock; 0 for never."""
+        """Returns the monotonic time of the last response from `peer`, or 0."""
         reading = self._readings.get(peer)
         return reading.heard_ns if reading else 0
 
     def taken_until_ns(self, now: Moment) -> int:
-        """How late a block may be by the word of the others; 0 if they cannot say.
+        """Returns the latest block timestamp that most other nodes would accept, or 0.
 
-        A node takes what its clock takes, and what is behind its log already.
+        A node accepts a timestamp that either its clock or its own log time allows.
         """
         latest = sorted(
             (
@@ -151,17 +143,15 @@ class Clocks:
         return 0
 
     def off_ns(self, now: Moment, log_time_ns: int) -> int:
-        """How far this node's clock is ahead of the others' (behind: negative); 0 if it is right.
+        """Returns how far this clock is ahead (+) or behind (-), or 0 if it seems right.
 
-        Args:
-            now: its clocks.
-            log_time_ns: of its own log, 0 for an empty one.
+        `log_time_ns` is the local log time, or 0 for an empty log.
         """
         near_ns = min(CLOCK_BEHIND_NS, CLOCK_FAR_NS, self._max_ahead_ns)
         for each in self._readings.values():
             if abs(now.clock_ns - each.clock_ns(now.monotonic_ns)) > near_ns:
                 break
-        else:  # as for nearly every block
+        else:  # the common case: all clocks agree
             return 0
         ahead = [
             (now.clock_ns - each.clock_ns(now.monotonic_ns), each.doubt_ns)
@@ -173,7 +163,7 @@ class Clocks:
         ):
             if len(agreed) >= self._majority:
                 return min(agreed, key=abs)
-        # Too few to outvote it: then the log is a witness, too.
+        # Too few peers to outvote this clock, so log time serves as another witness.
         earliest_ns = log_time_ns - CLOCK_BEHIND_NS
         is_far = log_time_ns and now.clock_ns - log_time_ns > CLOCK_FAR_NS
         if (
@@ -188,7 +178,7 @@ class Clocks:
         return 0
 
     def refuse(self, log_time_ns: int, now: Moment) -> bool:
-        """Whether too few peers would take the end of this node's log for it to be committed."""
+        """Returns whether too few peers would accept a block at `log_time_ns` to commit."""
         taking = [
             each
             for each in self._fresh(now)
@@ -198,7 +188,7 @@ class Clocks:
         return len(taking) + 1 < self._majority
 
     def confirm(self, now: Moment) -> bool:
-        """Whether a majority is heard, this node included, and all clocks agree with its own."""
+        """Returns whether a majority is responding and all responses agree with this clock."""
         fresh = self._fresh(now)
         return len(fresh) + 1 >= self._majority and all(
             abs(now.clock_ns - each.clock_ns(now.monotonic_ns)) - each.doubt_ns <= CLOCK_BEHIND_NS
@@ -206,22 +196,22 @@ class Clocks:
         )
 
     def would_take_id(self, id_time_ns: int, now: Moment, tolerance_ns: int) -> bool:
-        """Whether an id is from the future for this node's clock alone.
+        """Returns whether an id is in the future only according to this node's clock.
 
         Args:
-            id_time_ns: when the id was made, by its maker's clock.
-            now: this node's clocks.
-            tolerance_ns: how far ahead an id may be.
+            id_time_ns: The id's creation time, by the client's clock.
+            now: This node's clocks.
+            tolerance_ns: How far in the future an id may be.
         """
         clocks = [each.clock_ns(now.monotonic_ns) - each.doubt_ns for each in self._fresh(now)]
-        # Anybody can write such an id: it counts only if this clock is clearly behind.
+        # Anyone can create such an id, so require that this clock is clearly behind.
         return len(clocks) >= max(1, self._majority - 1) and all(
             clock_ns > now.clock_ns + self._max_ahead_ns and id_time_ns <= clock_ns + tolerance_ns
             for clock_ns in clocks
         )
 
     def is_slow(self, sync_ns: int, now: Moment) -> bool:
-        """Whether the own disk is slow, and a majority without this node would be much faster."""
+        """Returns whether this node's fsyncs are slow, and much slower than a majority's."""
         if sync_ns < SLOW_SYNC_NS:
             return False
         faster = [
@@ -234,10 +224,10 @@ class Clocks:
     def all_know_rules(
         self, version: int, peers: Collection[int], lost: Collection[int], now: Moment
     ) -> bool:
-        """Whether each of these peers has said lately that it knows a version of the rules.
+        """Returns whether every peer has recently reported support for rules `version`.
 
-        One that is lost need not say anything; but if it does, it counts like the others. After a
-        start it gets the time to do so.
+        A `lost` peer is exempt only while it is silent. After startup, it first gets time to
+        respond.
         """
         fresh = self._fresh(now, peers)
         knowing = [each for each in fresh if each.vitals.know_rules(version)]
@@ -246,7 +236,7 @@ class Clocks:
         return all(self._readings.get(peer) in knowing for peer in peers if peer not in silent)
 
     def _fresh(self, now: Moment, peers: Collection[int] | None = None) -> list[_Reading]:
-        """What these peers have said lately; without any named, those that vote."""
+        """Returns the unexpired readings of `peers`, by default of the voters."""
         wanted = self._voters if peers is None else peers
         return [
             each

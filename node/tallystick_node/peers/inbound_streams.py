@@ -1,15 +1,14 @@
-"""Which peers have lanes open to this node, and who may have one.
+"""Authenticates peers and tracks their inbound streams.
 
-Theory of operation
--------------------
-A lane's sender is whoever holds the private key of its TLS certificate; the ledger says which Raft
-id that is. What the hello claims is only compared with it. Frames are handed on with that id, so no
-frame can speak for another node (the core compares it with the frame's own `from`).
+A stream's sender is whoever holds the private key of its TLS certificate, and the ledger maps that
+key to a Raft id. The hello is only checked against that id. Frames are delivered with the
+authenticated id, which the core compares with the frame's `from` field, so no frame can impersonate
+another node.
 
-A peer that dials again has given its former lane up. Unless it was somebody else with its key, or a
-call of its own that arrived late: so the former sender hears that its lane is over, and dials anew.
+A new stream from a peer replaces its previous one. The new one might instead be a delayed attempt,
+or come from someone else with the same key, so the previous sender is notified and reconnects.
 
-A lane does not outlast the key that it was opened with (`end_keys`).
+A stream is closed when the key that opened it is replaced (`end_keys`).
 """
 
 from collections.abc import Awaitable, Callable, Collection, Mapping
@@ -28,22 +27,22 @@ _log = structlog.get_logger(__name__)
 
 
 class Taken(Enum):
-    """What became of a frame."""
+    """The outcome of delivering a frame to the replica."""
 
     TAKEN = auto()
     FULL = auto()
-    """It was taken; no more should be read before there is room."""
+    """The frame was accepted, but reading must pause until the backlog shrinks."""
     REFUSED = auto()
-    """No honest peer sends this."""
+    """The frame was invalid, and the stream must be closed."""
 
 
 @dataclass(frozen=True, slots=True)
 class Inlet:
-    """Where frames go.
+    """The callbacks through which inbound frames reach the replica.
 
     Attributes:
-        take: takes (peer, frame).
-        room: returns once there is room for more frames of a peer.
+        take: Delivers (peer, frame).
+        room: Waits until the replica can accept more frames from a peer.
     """
 
     take: Callable[[int, bytes], Taken]
@@ -57,7 +56,10 @@ class _Open:
 
 
 class InboundStreams:
-    """Belongs to the event loop."""
+    """Admits peers and keeps at most one inbound stream per peer and stream type.
+
+    Use only on the event loop.
+    """
 
     def __init__(
         self,
@@ -66,14 +68,7 @@ class InboundStreams:
         pins: Incarnations,
         opened: Callable[[int], None] = lambda _: None,
     ) -> None:
-        """Make it.
-
-        Args:
-            others: the peers that are accepted.
-            lineage: of this node.
-            pins: what peers are held to.
-            opened: told whose lane has opened.
-        """
+        """Accepts the peers in `others`, and calls `opened` when one opens a stream."""
         self._opened = opened
         self.hello = lineage.hello
         self._lineage = lineage
@@ -86,15 +81,13 @@ class InboundStreams:
 
     @property
     def raft_ids(self) -> Mapping[bytes, int]:
-        """Who is accepted, by transport identity."""
+        """The Raft id for each accepted TLS key hash."""
         return self._raft_ids
 
     def change_members(self, others: Collection[Member], gone: Mapping[int, Member]) -> None:
-        """Others are accepted from now on.
+        """Sets the peers to accept, and the removed nodes to reject as such.
 
-        Args:
-            others: who they are; also by the certificate that one is to have next.
-            gone: those that are told that they have left the ledger.
+        A peer in a key rotation is also accepted with its next certificate.
         """
         self._gone = gone
         self._raft_ids = {
@@ -105,14 +98,12 @@ class InboundStreams:
         }
 
     async def admit(self, certificate_pem: bytes, hello: Hello | None) -> int:
-        """The Raft id of a sender.
+        """Checks a peer's certificate and hello, and returns its Raft id.
 
-        Args:
-            certificate_pem: that it showed; empty if it showed none.
-            hello: what it said; None if that was none.
+        `certificate_pem` is empty if none was presented. `hello` is None if missing or malformed.
 
         Raises:
-            PeerRefusalError: it is not one of ours.
+            PeerRefusalError: The sender is unknown, or its hello does not match.
         """
         peer = self.identify(certificate_pem)
         if hello is None or hello.raft_id != peer:
@@ -132,13 +123,9 @@ class InboundStreams:
         return peer
 
     def open(self, peer: int, lane: str, certificate_pem: bytes, end: Callable[[], object]) -> None:
-        """Note that a peer has opened a lane, which ends its former one.
+        """Registers a stream and closes the peer's previous stream of the same type.
 
-        Args:
-            peer: who.
-            lane: which.
-            certificate_pem: that it was admitted with.
-            end: ends it.
+        `end` is the callback that closes the new stream.
         """
         former = self._lanes.get((peer, lane))
         self._lanes[peer, lane] = _Open(transport_identity(certificate_pem), end)
@@ -147,32 +134,27 @@ class InboundStreams:
         self._opened(peer)
 
     def is_open(self, peer: int, lane: str, end: Callable[[], object]) -> bool:
-        """Whether no other has taken the place of a lane."""
+        """Returns whether the stream registered with `end` is still the current one."""
         found = self._lanes.get((peer, lane))
         return found is not None and found.end == end
 
     def end(self, peer: int) -> None:
-        """End the lanes of a peer."""
+        """Closes all streams from `peer`."""
         for lane in [each for each in self._lanes if each[0] == peer]:
             self._lanes.pop(lane).end()
 
     def end_keys(self, identities: Collection[bytes]) -> None:
-        """End the lanes that were opened with these keys, unless they count again."""
+        """Closes the streams that use one of these keys, unless it is accepted again."""
         for (peer, lane), found in list(self._lanes.items()):
             if found.identity in identities and self._raft_ids.get(found.identity) != peer:
                 self._lanes.pop((peer, lane)).end()
 
     def end_all(self) -> None:
-        """End every lane."""
         for found in self._lanes.values():
             found.end()
 
     def identify(self, certificate_pem: bytes) -> int:
-        """The Raft id of whoever has a certificate.
-
-        Raises:
-            PeerRefusalError: it is not one of ours.
-        """
+        """Returns the Raft id for a certificate, or raises PeerRefusalError."""
         try:
             identity = transport_identity(certificate_pem)
         except ValueError:

@@ -1,11 +1,11 @@
-"""The incarnations that count for this node's peers.
+"""Pins each peer's incarnation, to detect a node that has lost its Raft state.
 
-A peer's first contact decides, unless operators have said since that a node starts anew: their word
-(tallystick_ledger/governance/node_recovery.py) names an incarnation for each node, and only that
-may be the first.
+A peer's incarnation is pinned on first contact. After a node recovery, the operators' signed
+statement (tallystick_ledger/governance/node_recovery.py) lists each node's incarnation, and only
+that one can be pinned.
 
-Pins are durable before they count (`Store.pin_incarnation`); known ones are answered from memory,
-so that the event loop waits for a disk only when a peer is met for the very first time.
+A pin is made durable before it is used (`Store.pin_incarnation`). Known pins are cached, so only
+the first contact with a peer waits for the disk.
 """
 
 import asyncio
@@ -16,13 +16,13 @@ from tallystick_node.storage import Store
 
 
 def lost_peers(store: Store, peers: Collection[int]) -> set[int]:
-    """The peers of which no incarnation counts, because operators have called them lost."""
+    """Returns the peers that the latest recovery declared lost."""
     kept = store.recovery
     return set(SignedRecovery.decode(kept).recovery.lost.intersection(peers)) if kept else set()
 
 
 def companions(store: Store, raft_id: int) -> frozenset[int]:
-    """The nodes that have let this one start anew; none if it did not."""
+    """Returns the peers that accepted this node's recovery, if it was the latest one."""
     kept = store.recovery
     recovery = SignedRecovery.decode(kept).recovery if kept else None
     if recovery is None or recovery.raft_id != raft_id:
@@ -31,11 +31,13 @@ def companions(store: Store, raft_id: int) -> frozenset[int]:
 
 
 class Incarnations:
-    """Belongs to the event loop.
+    """The peers' pinned incarnations, trusted on first use and stored durably.
+
+    Use only on the event loop.
 
     Attributes:
-        recovery: the newest that this node has taken; None if there never was one.
-        changing: held by whoever changes what counts.
+        recovery: The latest recovery that this node accepted, or None.
+        changing: The lock that protects changes to the pins and the recovery.
     """
 
     def __init__(self, store: Store) -> None:
@@ -46,7 +48,7 @@ class Incarnations:
         self.recovery = SignedRecovery.decode(kept) if kept else None
 
     async def accepts(self, raft_id: int, incarnation: bytes) -> bool:
-        """Whether this is the incarnation that `raft_id` has, or has from now on."""
+        """Returns whether an incarnation matches the pin, pinning it on first contact."""
         if raft_id not in self._known:
             async with self.changing:
                 if not self.may_count(raft_id, incarnation):
@@ -57,23 +59,22 @@ class Incarnations:
         return self._known[raft_id] == incarnation
 
     def may_count(self, raft_id: int, incarnation: bytes) -> bool:
-        """Whether the newest recovery leaves a peer this incarnation."""
+        """Returns whether an incarnation is consistent with the latest recovery."""
         if self.recovery is None:
             return True
         known = self.recovery.recovery.incarnations.get(raft_id)
-        return known in {None, fingerprint(incarnation)}  # None: it has joined since
+        return known in {None, fingerprint(incarnation)}  # None: the peer joined after the recovery
 
     def pinned(self, raft_id: int) -> bytes | None:
-        """The fingerprint of the incarnation that a peer has shown; None if it never came."""
+        """Returns the fingerprint of a peer's pinned incarnation, or None."""
         found = self._known.get(raft_id) or self._store.pinned_incarnation(raft_id)
         return fingerprint(found) if found else None
 
     async def renew(self, signed: SignedRecovery, others: Collection[int]) -> None:
-        """Lets a recovery count; returns when that is durable. The caller holds `changing`.
+        """Stores a signed recovery and unpins the incarnations that it replaces.
 
-        Args:
-            signed: the recovery.
-            others: Raft ids of all peers.
+        Returns once the change is durable. The caller must hold `changing`. `others` are the Raft
+        ids of all peers.
         """
         counting = signed.recovery.counting
         gone = [each for each in others if self.pinned(each) != counting.get(each)]

@@ -1,26 +1,24 @@
-"""Lets a peer come back that has lost its directory, if the operators say so.
+"""Decides whether a peer that lost its directory may rejoin under its Raft id.
 
-Theory of operation
--------------------
-A peer with a new incarnation is refused: it has forgotten whom it voted for and what it
-acknowledged. `tallystick node recover` brings the operators' word
-(tallystick_ledger/governance/node_recovery.py) to all other nodes, over the peer port. That takes
-the lost node's keys, which say who asks, and the operators' signatures. Neither the thief of a
-node's keys nor an operator can do it alone.
+A peer with a new incarnation is normally rejected, because it has lost its votes and acknowledged
+entries. `tallystick node recover` sends a recovery statement signed by the operators
+(tallystick_ledger/governance/node_recovery.py) to all other nodes, over the peer port. This
+requires both the lost node's keys and the operators' signatures, so neither a key thief nor an
+operator can do it alone.
 
-A node takes the word only if
+A node accepts the statement only if:
 
-1. a quorum of the operators in office has signed it, for this ledger, and lately;
-2. its number is higher than that of all that this node has taken; the same word may come again
-   until the peer has come back by it;
-3. it leaves this node and all others as they are;
-4. the old incarnation is silent. So a node that lives keeps its place;
-5. this node itself has forgotten nothing. Two nodes of three that were emptied at a time wait for
-   each other for ever: what one of them had acknowledged may be nowhere else.
+1. A quorum of active operators signed it, for this ledger, and it has not expired.
+2. Its number is higher than that of every statement accepted before. The same statement may be
+   repeated until the peer has rejoined with it.
+3. It leaves the incarnations of this node and all other nodes unchanged.
+4. The old incarnation is silent, so a running node cannot be displaced.
+5. This node is not itself a stale replica. Two of three nodes that were wiped together wait for
+   each other forever, because entries that they acknowledged may exist nowhere else.
 
-From then on this node hears nothing of the old incarnation. Its answer says which term it has
-reached: no forgotten vote can be in a later one. The new node begins in the latest of these terms,
-as a copy that has everything to catch up with (consensus/stale_replica.py).
+From then on, this node rejects the old incarnation. Its response reports its current term, and no
+forgotten vote can be in a later term than the highest one reported. The recovered node starts in
+that term, as a stale replica with an empty log (consensus/stale_replica.py).
 """
 
 import asyncio
@@ -50,7 +48,7 @@ from tallystick_node.peers.incarnations import Incarnations
 
 _STANDING: Final = struct.Struct("<I32s16sQQHI")
 _NS_PER_S: Final = 1_000_000_000
-# What clocks of operators and nodes may differ by.
+# The allowed clock skew between operators and nodes.
 _TOLERANCE_NS: Final = 3600 * _NS_PER_S
 
 BACK_UP: Final = "only a back-up of the ledger helps: `tallystick restore`"
@@ -58,11 +56,11 @@ BACK_UP: Final = "only a back-up of the ledger helps: `tallystick restore`"
 
 @dataclass(frozen=True, slots=True)
 class Operators:
-    """What the ledger says of its operators now.
+    """A live view of the ledger's operators and their quorum.
 
     Attributes:
-        office_of: the principal of an operator in office whose key this is; None for other keys.
-        quorum: how many of them decide.
+        office_of: Returns the principal of an active operator key, or None for any other key.
+        quorum: Returns the number of operators that must sign.
     """
 
     office_of: Callable[[PublicKey], bytes | None]
@@ -76,17 +74,17 @@ _log = structlog.get_logger(__name__)
 
 @dataclass(frozen=True, slots=True)
 class Standing:
-    """What a node answers to a peer that wants to come back.
+    """A peer's response to a recovery request.
 
     Attributes:
-        number: of the newest recovery that it has taken; 0 for none.
-        digest: of the same; zero for none.
-        incarnation: fingerprint of its own.
-        term: which it has reached.
-        last_index: of its log.
-        restorations: of the ledger, as in the file `RESTORED`.
-        quorum: how many operators have to sign.
-        nodes: the state's table of nodes, once others belong to the ledger than in its genesis.
+        number: The number of the latest recovery that the peer accepted, or 0.
+        digest: That recovery's digest, or all zeros.
+        incarnation: The fingerprint of the peer's own incarnation.
+        term: The peer's current term.
+        last_index: The peer's last log index.
+        restorations: The ledger's restorations, in the format of the `RESTORED` file.
+        quorum: The number of operators that must sign.
+        nodes: The node table, if the membership has changed since the genesis.
     """
 
     number: int
@@ -99,7 +97,6 @@ class Standing:
     nodes: bytes = b""
 
     def encode(self) -> bytes:
-        """As it travels."""
         newest = (self.number, self.digest)
         position = (self.term, self.last_index, self.quorum, len(self.nodes))
         head = _STANDING.pack(*newest, self.incarnation, *position)
@@ -107,37 +104,36 @@ class Standing:
 
     @classmethod
     def decode(cls, content: bytes) -> Self:
-        """Reads what `encode` wrote.
-
-        Raises:
-            struct.error, UnicodeDecodeError: it is something else.
-        """
+        """Parses a response. Raises struct.error or UnicodeDecodeError if it is malformed."""
         number, digest, incarnation, term, last, quorum, size = _STANDING.unpack_from(content)
         nodes, rest = content[_STANDING.size :][:size], content[_STANDING.size + size :]
         return cls(number, digest, incarnation, term, last, rest.decode(), quorum, nodes)
 
 
 class Witness(Protocol):
-    """What this node knows of itself and the others; `LeaderEligibility` does."""
+    """The local state needed to evaluate a recovery, provided by `LeaderEligibility`."""
 
     def is_original(self) -> bool:
-        """Whether this node has forgotten nothing."""
+        """Returns whether this node is known not to be a stale replica."""
 
     def heard_ns(self, peer: int) -> int:
-        """When a peer last answered, by the monotonic clock; 0 for never."""
+        """Returns the monotonic time of the last probe response from `peer`, or 0."""
 
     def now(self) -> Moment:
-        """This node's clocks."""
+        """Returns the current wall-clock and monotonic times."""
 
     def starts_anew(self, peer: int) -> None:
-        """A peer has forgotten what it acknowledged."""
+        """Reports that `peer` has lost its log and is rejoining with an empty one."""
 
     def log_position(self) -> tuple[int, int]:
-        """Own term, and the last index of the log."""
+        """Returns the current term and the last log index."""
 
 
 class Recoveries:
-    """Belongs to the event loop."""
+    """Handles the Recover RPC from peers that have lost their directory.
+
+    Use only on the event loop.
+    """
 
     def __init__(
         self,
@@ -148,16 +144,7 @@ class Recoveries:
         operators: Operators,
         end_lanes: Callable[[int], None],
     ) -> None:
-        """Make it.
-
-        Args:
-            identity: of this node.
-            membership: all nodes.
-            pins: of this node's peers.
-            witness: knows who lives.
-            operators: of the ledger.
-            end_lanes: hears nothing more from what a peer was.
-        """
+        """Creates the handler. `end_lanes` closes the streams of a peer's old incarnation."""
         self._identity = identity
         self._membership = membership
         self._pins = pins
@@ -168,18 +155,17 @@ class Recoveries:
         self._said: dict[int, str] = {}
 
     def change_members(self, membership: Membership) -> None:
-        """Others belong to the ledger from now on."""
         self._membership = membership
 
     async def answer(self, peer: int, request: bytes) -> bytes:
-        """Answer a peer that wants to come back.
+        """Accepts the signed recovery in `request`, if any, and returns a `Standing`.
 
         Args:
-            peer: who asks, by its certificate.
-            request: the operators' word, or nothing, to ask how things stand.
+            peer: The caller's Raft id, according to its certificate.
+            request: The signed recovery statement, or empty to query the status only.
 
         Raises:
-            RecoveryRefusedError: it cannot come back, or not so.
+            RecoveryRefusedError: The recovery is not allowed.
         """
         if not self._witness.is_original():
             raise RecoveryRefusedError(
@@ -209,7 +195,7 @@ class Recoveries:
         for raft_id in recovery.lost:
             await self._require_silence(raft_id)
         others = self._membership.others(self._identity.raft_id)
-        async with self._pins.changing:  # no other word counts, and nobody is met, meanwhile
+        async with self._pins.changing:  # excludes other recoveries and new pins
             if why_not := next(self._objections(peer, signed), ""):
                 if self._said.get(peer) != why_not:
                     self._said[peer] = why_not
@@ -223,7 +209,10 @@ class Recoveries:
         _log.warning("operators let a peer start anew", peer=peer, number=recovery.number)
 
     async def _require_silence(self, raft_id: int) -> None:
-        """Listens for a peer, unless it has been silent for long already."""
+        """Raises RecoveryRefusedError if the node still responds to health probes.
+
+        First waits out `LISTEN_NS`, unless the node has already been silent that long.
+        """
         heard_ns = self._witness.heard_ns(raft_id)
         rest_ns = max(heard_ns, self._began_ns) + LISTEN_NS - self._witness.now().monotonic_ns
         if rest_ns > 0:
@@ -232,7 +221,7 @@ class Recoveries:
             raise RecoveryRefusedError(f"node {raft_id} runs, so nothing may take its place")
 
     def _objections(self, peer: int, signed: SignedRecovery) -> Iterator[str]:
-        """What speaks against the operators' word, the cheapest first."""
+        """Yields the reasons to reject a signed recovery, cheapest checks first."""
         recovery, latest = signed.recovery, self._pins.recovery
         if recovery.ledger_id != self._identity.ledger_id:
             yield "this is for another ledger"
@@ -253,7 +242,7 @@ class Recoveries:
             yield f"it takes the signatures of {quorum} operators in office"
 
     def _changes(self, peer: int, recovery: Recovery, newest: int) -> Iterator[str]:
-        """What a recovery must not change."""
+        """Yields the reasons why a new recovery conflicts with the pinned incarnations."""
         if recovery.number <= newest:
             yield "a newer one is known here: have the operators sign a new one"
         known = {each: self._pins.pinned(each) for each in recovery.counting}

@@ -1,20 +1,17 @@
-"""The peer port's socket: tells links from gRPC by their first bytes.
+"""The peer port, which serves direct TLS connections and relays gRPC.
 
-Theory of operation
--------------------
-Whoever connects speaks first. What it says decides at once what it is:
+The connecting side speaks first, and its first bytes determine the route:
 
-1. *A proof* that another node makes (handshake.py) begins a link: TLS follows, with the handshake
-   on a thread, then a hello. Each node may begin so many in the time that a handshake gets, so none
-   keeps the others waiting.
-2. *TLS* is handed on, byte by byte, to gRPC's own port on the loopback interface, which asks for a
-   certificate of the cluster: nodes of earlier releases come like this, and repairs. Strangers can,
-   too, so each host may do it so many times in the time that gRPC gives a handshake.
+1. A valid *proof* from a peer (handshake.py) starts a direct connection: a TLS handshake on a
+   thread, then a hello. Each peer is rate-limited, so that none can delay the others.
+2. *TLS* is relayed to the gRPC server on the loopback interface, which requires a cluster
+   certificate. Older releases and log repairs connect this way. Anyone else can try too, so each
+   host is rate-limited.
 3. *Anything else* is closed.
 
-A connection that says nothing stays with the operating system. Where that hands it on all the same,
-it waits here, among a bounded number, of which the oldest goes first. So a stranger costs the event
-loop some microseconds, whatever it does, and takes no node's place.
+A silent connection normally stays in the OS's accept queue. If the OS delivers it anyway, it waits
+in a bounded list that evicts the oldest. An unauthenticated host thus costs the event loop only
+microseconds per connection, and cannot displace a peer.
 """
 
 import asyncio
@@ -48,7 +45,10 @@ _TLS_HANDSHAKE: Final = b"\x16"
 
 
 class PeerPort:
-    """Listens. Belongs to the event loop."""
+    """Routes each connection to the peer port according to its first bytes.
+
+    Use only on the event loop.
+    """
 
     def __init__(
         self,
@@ -57,29 +57,29 @@ class PeerPort:
         grpc_port: int,
         make_link: Callable[[], AcceptedConnection],
     ) -> None:
-        """Make it; `start` opens the port.
+        """Creates the port without opening it.
 
         Args:
-            certificates: for links.
-            proofs: tell nodes from strangers.
-            grpc_port: where gRPC listens on the loopback interface.
-            make_link: makes the dialled end of a link.
+            certificates: The TLS contexts for direct connections.
+            proofs: Verifies that a connection comes from a peer.
+            grpc_port: The gRPC server's port on the loopback interface.
+            make_link: Creates the server side of a direct connection.
         """
         self._certificates = certificates
         self._proofs = proofs
         self._grpc_port = grpc_port
         self._make_link = make_link
         self._listener = Listener(self._hear)
-        self._silent: dict[socket.socket, str] = {}  # and their hosts, in the order of their coming
-        self._dials: Counter[int] = Counter()  # of late, by Raft id
+        self._silent: dict[socket.socket, str] = {}  # mapped to their hosts, oldest first
+        self._dials: Counter[int] = Counter()  # recent connections, by Raft id
         self._visitors = Room(MAX_PEER_VISITORS, MAX_PEER_VISITORS)
         self._tasks: set[asyncio.Task[None]] = set()
 
     async def start(self, address: str) -> int:
-        """Listen on host:port; returns the port.
+        """Starts listening on `address` and returns the bound port.
 
         Raises:
-            AddressTakenError: the address is taken or not this machine's.
+            AddressTakenError: The address is in use or is not local.
         """
         try:
             return self._listener.open(address)
@@ -87,7 +87,7 @@ class PeerPort:
             raise AddressTakenError("listen_peer", address) from error
 
     async def stop(self) -> None:
-        """Close the port, and what has not become a link."""
+        """Stops listening and aborts the connections that are still being set up."""
         self._listener.close()
         loop = asyncio.get_running_loop()
         for each in self._silent:
@@ -99,7 +99,7 @@ class PeerPort:
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
     def _hear(self, connection: socket.socket, host: str) -> None:
-        """Look at how a connection begins, if it has."""
+        """Peeks at a connection's first bytes and accepts, relays or closes it."""
         try:
             beginning = connection.recv(PROOF_BYTES, socket.MSG_PEEK)
         except BlockingIOError:
@@ -116,7 +116,7 @@ class PeerPort:
                 connection.close()
 
     def _wait(self, connection: socket.socket, host: str) -> None:
-        """Let a silent connection wait for its first bytes."""
+        """Waits for a connection's first bytes, evicting the oldest if too many wait."""
         loop = asyncio.get_running_loop()
         self._silent[connection] = host
         loop.add_reader(connection, self._speaks, connection)
@@ -129,14 +129,14 @@ class PeerPort:
         self._hear(connection, self._silent.pop(connection))
 
     def _send_away(self, connection: socket.socket) -> None:
-        """End a connection if it is still silent."""
+        """Closes a connection that still has not sent anything."""
         if connection in self._silent:
             del self._silent[connection]
             asyncio.get_running_loop().remove_reader(connection)
             connection.close()
 
     def _may_dial(self, peer: int) -> bool:
-        """Whether a node has handshakes left."""
+        """Returns whether `peer` is within its rate limit for direct connections."""
         if self._dials[peer] == MAX_PEER_DIALS:
             return False
         self._dials[peer] += 1
@@ -144,11 +144,11 @@ class PeerPort:
         return True
 
     def _may_visit(self, host: str) -> bool:
-        """Whether a host has handshakes with gRPC left."""
+        """Returns whether `host` is within its rate limit for gRPC connections."""
         name = f"ipv6:[{host}]:0" if ":" in host else f"ipv4:{host}:0"
         if not self._visitors.take(name, 1):
             return False
-        # By then gRPC has closed it, or knows it for a node.
+        # By then, gRPC has either authenticated or closed the connection.
         asyncio.get_running_loop().call_later(_HANDSHAKE_S, self._visitors.give_back, name, 1)
         return True
 
@@ -158,7 +158,7 @@ class PeerPort:
         task.add_done_callback(self._tasks.discard)
 
     async def _link(self, connection: socket.socket) -> None:
-        """Take a link."""
+        """Completes the TLS handshake and hello of a direct connection, with a timeout."""
         accepted = self._make_link()
         try:
             async with asyncio.timeout(_HANDSHAKE_S):
@@ -167,7 +167,7 @@ class PeerPort:
                 keep_alive(connection)
                 await secure(connection, accepted.link, self._certificates.listening())
                 await accepted.admitted.wait()
-        except OSError as error:  # ssl.SSLError and TimeoutError are some
+        except OSError as error:  # includes ssl.SSLError and TimeoutError
             _log.debug("a link was not opened", why=str(error))
         finally:
             if not accepted.admitted.is_set():
@@ -175,21 +175,21 @@ class PeerPort:
                 connection.close()
 
     async def _relay(self, connection: socket.socket) -> None:
-        """Hand a connection on to gRPC."""
+        """Relays a connection to the internal gRPC server on the loopback interface."""
         loop, inner = asyncio.get_running_loop(), _Pipe()
         try:
             grpc, _ = await loop.create_connection(lambda: inner, "127.0.0.1", self._grpc_port)
         except OSError:  # this node is stopping
             connection.close()
             return
-        # gRPC says nothing before it has got something, and so not before `inner` is complete.
+        # gRPC sends nothing until it receives data, so `inner` is set up in time.
         inner.way_out, _ = await loop.connect_accepted_socket(lambda: _Pipe(grpc), connection)
         if grpc.is_closing():
             inner.way_out.close()
 
 
 class _Pipe(asyncio.Protocol):
-    """Hands on what one connection brings to another, no faster than that takes it."""
+    """One direction of a TCP relay, with backpressure."""
 
     def __init__(self, way_out: asyncio.Transport | None = None) -> None:
         self.way_out = way_out

@@ -1,23 +1,20 @@
-"""Keeps nodes from before a restoration out of the ledger that goes on, and ends them.
+"""Restore epochs, which keep nodes from before and after a restoration apart.
 
-Theory of operation
--------------------
-Operators can let a ledger go on from a back-up, with new nodes
-(tallystick_ledger/governance/restore.py). Then a disk that was thought lost turns up, and somebody
-starts the old node. With others like it, it could be a majority of the old ledger and go on by
-itself.
+Operators can restore a ledger from a backup onto new nodes
+(tallystick_ledger/governance/restore.py). If disks that were thought lost turn up later, the old
+nodes could form a majority of the old cluster and fork the ledger.
 
-Each hello carries the sender's lineage, so a node talks only to those that have lived through the
-same restorations. To all others it shows the operators' decision. A node ends, and notes that in
-`REPLACED`, if a peer shows it that the ledger has gone on without it, that is, if
+Every hello therefore carries the sender's restore epoch, and a node talks only to peers with the
+same restorations. It rejects all others and sends them the signed restorations. A node that
+receives those writes `REPLACED` and exits, provided that:
 
-1. the decision has the signatures that it takes, by the genesis and by this node's own state: no
-   node and no revoked key ends anybody;
-2. this node started after the decision, with a log that ended before it. A ledger that lives does
-   not care for a decision: somebody may try a back-up out, with copies of the nodes' keys.
+1. The latest restoration has the required signatures, according to both the genesis and this node's
+   own state. Neither a single peer nor a revoked key can shut a node down.
+2. This node started after the restoration, with a log that ends before it. A live cluster ignores a
+   restoration, since someone may be testing a backup with copies of the nodes' keys.
 
-If such a ledger was idle, each node would still end at its next restart. So a leader that is shown
-a decision which leaves it alone moves log time past that (`given_up_ns`, writing/ticker.py).
+If that live cluster were idle, each node would still exit at its next restart. A leader that
+ignores a restoration therefore advances log time past it (`given_up_ns`, writing/ticker.py).
 """
 
 from pathlib import Path
@@ -43,11 +40,11 @@ REPLACED_FILE: Final = "REPLACED"
 
 
 class RestoreEpoch:
-    """What a node has lived through.
+    """This node's restore epoch, and the checks against other nodes' epochs.
 
     Attributes:
-        hello: How it introduces itself.
-        given_up_ns: When operators last decided to go on without this node, which lives; or 0.
+        hello: The hello that this node presents to peers.
+        given_up_ns: The time of the latest restoration that excluded this live node, or 0.
     """
 
     def __init__(
@@ -57,14 +54,7 @@ class RestoreEpoch:
         membership: Membership,
         operators: Operators,
     ) -> None:
-        """Makes it.
-
-        Args:
-            identity: Of the node.
-            start: How it was when it started.
-            membership: All nodes then.
-            operators: Of the ledger.
-        """
+        """Records the node's clock, log time (`start`) and membership at startup."""
         self.given_up_ns = 0
         self._membership, self._operators = membership, operators
         self.hello = Hello(identity.lineage, identity.raft_id, identity.incarnation)
@@ -72,17 +62,16 @@ class RestoreEpoch:
         self._start = start
 
     def change_members(self, membership: Membership) -> None:
-        """Others belong to the ledger from now on."""
         self._membership = membership
 
     def refusal(self) -> PeerRefusalError:
-        """What the node says to one of another lineage."""
+        """Returns the rejection for a peer from a different ledger or restore epoch."""
         if not self._identity.restorations:
             return PeerRefusalError(Refusal.WRONG_LEDGER, "this node serves another ledger")
         return PeerRefusalError(Refusal.RESTORED, encode_all(self._identity.restorations))
 
     def is_replaced(self, shown: str) -> bool:
-        """Whether the ledger has gone on without this node, as a peer shows; notes it then."""
+        """Returns whether a peer's restorations supersede this node, and records it if so."""
         identity, start = self._identity, self._start
         try:
             notes = parse_all(shown)
@@ -101,22 +90,16 @@ class RestoreEpoch:
 
 
 def note_replaced(identity: NodeIdentity, shown: str) -> None:
-    """Has a node stay down from now on.
+    """Writes the REPLACED file, which prevents the node from starting again.
 
-    Args:
-        identity: Of the node.
-        shown: The restorations without it.
+    `shown` is the text of the restorations that supersede the node.
     """
     directory = identity.certificate_path.parent.parent  # the certificate is in `identity/`
     replace_file(directory / REPLACED_FILE, shown.encode())
 
 
 def check_replaced(directory: Path) -> None:
-    """Refuses the directory of a node without which the ledger has gone on.
-
-    Raises:
-        ReplacedError: It is one.
-    """
+    """Raises ReplacedError if a restoration has superseded this node."""
     if (directory / REPLACED_FILE).exists():
         raise ReplacedError(
             "the operators have restored this ledger from a back-up, without this node; its "
@@ -127,18 +110,10 @@ def check_replaced(directory: Path) -> None:
 def check_decided(
     identity: NodeIdentity, membership: Membership, operators: Operators, next_sequence: int
 ) -> None:
-    """Refuses to let a ledger go on by a restoration that its own operators could not decide.
+    """Raises WrongStoreError if a new restoration lacks the required signatures.
 
-    They could until its first record; afterwards others may decide.
-
-    Args:
-        identity: Of the node.
-        membership: All nodes.
-        operators: Of the ledger.
-        next_sequence: Of the ledger's next record.
-
-    Raises:
-        WrongStoreError: Others have signed it.
+    Applies only until the first record after the restoration, as the operators may change after
+    that.
     """
     if not identity.restorations:
         return

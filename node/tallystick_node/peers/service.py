@@ -1,15 +1,13 @@
-"""The peer port: lanes of the other nodes, and what else they ask.
+"""The server side of the peer protocol, `tallystick.v1.Peer`.
 
-Theory of operation
--------------------
-Lanes are links, or streams of gRPC with nodes of release 0.1; port.py tells them apart, and
-inbound_streams.py says who may have one. A lane is read only as fast as the replica takes its
-frames: while the peer has too much unchecked here nothing is read, and TCP makes the sender wait:
-for a link up to 15 s (`keep_alive` in direct_connections.py). Then the system ends it, the peer
-dials again, and Raft sends again what was lost.
+Peer streams are direct TLS connections, or gRPC streams from release 0.1. port.py routes them, and
+inbound_streams.py authenticates them. A stream is read only as fast as the replica accepts its
+frames. While a peer's backlog is too large, reading pauses and TCP blocks the sender. For a direct
+connection, the OS gives up after 15 s (`keep_alive` in direct_connections.py); the peer then
+reconnects and Raft resends the lost messages.
 
-A peer whose log is damaged asks for single entries, while it does not run (repair.py). One that has
-lost its directory brings the operators' word that it starts anew (node_recovery.py).
+A stopped peer with a corrupt log requests single entries (repair.py). A peer that has lost its
+directory sends a signed recovery (node_recovery.py).
 """
 
 import asyncio
@@ -52,7 +50,10 @@ _CERTIFICATE_KEY: Final = "x509_pem_cert"
 
 
 class PeerServer:
-    """The server on the peer port. Belongs to the event loop."""
+    """Serves peers over direct TLS connections and gRPC.
+
+    Use only on the event loop.
+    """
 
     def __init__(
         self,
@@ -66,18 +67,18 @@ class PeerServer:
         signed: Callable[[int], Awaitable[bytes]],
         recoveries: Recoveries,
     ) -> None:
-        """Make it; `start` opens the port.
+        """Creates the server without opening its port.
 
         Args:
-            identity: own certificate and authority.
-            certificates: the same for links.
-            proofs: tell nodes from strangers.
-            open_lanes: knows who may have a lane.
-            inlet: takes the frames.
-            payload_of: reads an entry that a peer asks for; None behind the log's end.
-            vitals: says how this node is.
-            signed: returns a signed checkpoint of the log with this size.
-            recoveries: lets peers come back that have lost their directories.
+            identity: This node's certificate and CAs.
+            certificates: The TLS contexts for direct connections.
+            proofs: Verifies that a connection comes from a peer.
+            open_lanes: Admits peers and tracks their streams.
+            inlet: Receives the Raft frames.
+            payload_of: Returns the payload at a log index, or None past the end of the log.
+            vitals: Returns this node's response to a health probe.
+            signed: Returns a signed checkpoint for a tree size.
+            recoveries: Handles recovery requests.
         """
         self._identity = identity
         self._certificates = certificates
@@ -92,10 +93,10 @@ class PeerServer:
         self._port: PeerPort | None = None
 
     async def start(self, address: str) -> int:
-        """Listen on host:port; returns the port.
+        """Starts the gRPC server and the peer port, and returns the bound port.
 
         Raises:
-            AddressTakenError: the address is taken or not this machine's.
+            AddressTakenError: The address is in use or is not local.
         """
         server = aio.server(options=LISTEN_OPTIONS)
         server.add_generic_rpc_handlers(
@@ -121,7 +122,7 @@ class PeerServer:
         return found
 
     async def stop(self) -> None:
-        """Close the port and every lane."""
+        """Closes all inbound streams and stops listening."""
         self._open_lanes.end_all()
         if self._port is not None:
             await self._port.stop()
@@ -147,8 +148,8 @@ class PeerServer:
         try:
             payload = await asyncio.to_thread(self._payload_of, index)
         except DamagedLogError:
-            # Not the end of this node, as when its own work needs the entry: the one that asks is
-            # down already, and a second one would stop the ledger.
+            # Not fatal, unlike when this node needs the entry itself: the requester is already
+            # down, and losing a second node would stop the ledger.
             _log.exception("an entry that a peer asked for is damaged here, too", index=index)
             await context.abort(grpc.StatusCode.DATA_LOSS, "the entry is damaged here, too")
         if payload is None:
@@ -160,7 +161,7 @@ class PeerServer:
         return self._vitals_of().encode()
 
     async def _recover(self, request: bytes, context: Context) -> bytes:
-        """Not greeted like the others: its incarnation is new."""
+        """Handles Recover, which checks the caller's certificate but not its incarnation."""
         try:
             peer = self._open_lanes.identify(_certificate(context))
             return await self._recoveries.answer(peer, request)
@@ -175,7 +176,7 @@ class PeerServer:
         self._open_lanes.open(peer, lane, _certificate(context), end)
         try:
             await context.send_initial_metadata(self._open_lanes.hello.metadata())
-            # The requests are read here and not iterated: measured, that is a fifth faster.
+            # Explicit reads are a fifth faster than iterating (measured).
             while (frame := await _next_frame(context)) is not None:
                 taken = self._inlet.take(peer, frame)
                 if taken is Taken.REFUSED:
@@ -185,13 +186,13 @@ class PeerServer:
         except asyncio.CancelledError:
             if self._open_lanes.is_open(peer, lane, end):
                 raise
-            # gRPC would tell the sender nothing, and a peer that still lives would write to nobody
-            # for ever; told, it dials again.
+            # Otherwise gRPC would not notify the sender, and a live peer would write to a dead
+            # stream forever. The abort makes it reconnect.
             await context.abort(grpc.StatusCode.ABORTED, "a newer stream took its place")
         return b""
 
     async def _greet(self, context: Context) -> int:
-        """The Raft id of the sender; ends the call if it is not one of ours."""
+        """Authenticates a call and returns the peer's Raft id, or aborts the call."""
         hello = Hello.read(context.invocation_metadata())
         try:
             return await self._open_lanes.admit(_certificate(context), hello)
@@ -200,12 +201,12 @@ class PeerServer:
 
 
 def _certificate(context: Context) -> bytes:
-    """What the caller showed; nothing if it showed none."""
+    """Returns the caller's PEM certificate, or b"" if there is none."""
     return bytes(next(iter(context.auth_context().get(_CERTIFICATE_KEY, ())), b""))
 
 
 async def _next_frame(context: Context) -> bytes | None:
-    """The next frame; None when the sender is done."""
+    """Returns the next frame, or None at the end of the stream."""
     frame = cast("object", await context.read())
     return frame if isinstance(frame, bytes) else None
 

@@ -1,4 +1,4 @@
-"""Begins TLS on a connection of a node, with the handshake on a thread."""
+"""Starts TLS on a connected socket, with the handshake off the event loop."""
 
 import asyncio
 import socket
@@ -18,17 +18,17 @@ async def secure(
     server_hostname: str | None = None,
     handshakes: Executor = _OF_PEERS,
 ) -> None:
-    """Begin TLS on a connection, which belongs to the event loop from now on.
+    """Performs a TLS handshake on a socket and attaches the protocol `above` to it.
 
     Args:
-        connection: a connected socket that does not block.
-        above: gets the transport once both ends have shown their certificates.
-        context: of a listening or a dialling end.
-        server_hostname: whom the dialling end expects; None for the other.
-        handshakes: where they are made; those of peers wait for nobody else's.
+        connection: A connected, non-blocking socket. The event loop takes ownership of it.
+        above: The protocol that receives the transport after the handshake.
+        context: A server or client TLS context.
+        server_hostname: The expected server name, or None on the server side.
+        handshakes: The executor for the handshake. The default is reserved for peers.
 
     Raises:
-        ssl.SSLError, OSError: it failed.
+        ssl.SSLError, OSError: The handshake failed.
     """
     transport = SecureTransport(above, context, server_hostname, handshakes)
     await asyncio.get_running_loop().connect_accepted_socket(lambda: transport, connection)

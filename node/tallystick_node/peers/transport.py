@@ -1,23 +1,21 @@
-"""The sending end: two lanes to each peer, kept open for as long as the node runs.
+"""Outbound connections to peers, with automatic reconnection.
 
-Theory of operation
--------------------
-The task of a `PeerStream` dials, shows who this node is and checks who answered (wire.py). Then
-frames leave as they come, until something breaks; what has not left is dropped (Raft sends again
-what matters), the replica is told, and the peer is dialled again after a short, growing pause, or
-as soon as it dials this node: it may just have started, and be needed for a majority.
+Each `PeerStream` task connects, presents this node's identity and verifies the peer's (wire.py).
+Frames are then sent as they come. On a failure, unsent frames are dropped (Raft retries) and the
+replica is notified. The task reconnects with exponential backoff, or as soon as the peer connects
+to this node: it may have just started and be needed for a quorum.
 
-What waits is bounded in bytes. Above the bound, and while the lane is closed, frames are dropped:
-old consensus messages are worth nothing, and waiting for a slow peer must never slow down the
-others.
+Send queues are bounded in bytes. Frames are dropped while a queue is full or its stream is closed,
+because old Raft messages are worthless and a slow peer must never slow down the others.
 
-A peer may refuse this node because it knows its id with another incarnation. That ends the node
-(`on_refused`): it is the one that forgot.
+If a peer knows this Raft id with a different incarnation, this node has lost Raft state and
+terminates (`on_refused`).
 
-A certificate outlives its key's place in the ledger. So a peer that has other keys than the genesis
-gives it has to answer by a link, with a key that the ledger lists. Of anybody else only one word
-counts: that it does not know this node, since both may have got new keys. Peers with the keys of
-the genesis have no former ones, and may be of a release that knows only streams.
+A certificate stays valid after the ledger has replaced its key. A peer whose keys differ from the
+genesis must therefore use a direct connection, with a key that the ledger lists. From a server with
+any other key, only an unknown-peer rejection is believed, since both nodes may have rotated their
+keys. Peers that still have their genesis keys have no earlier ones, and may run a release that
+supports only gRPC.
 """
 
 import asyncio
@@ -57,19 +55,20 @@ from tallystick_node.peers.wire import LANES, Hello, PeerRefusalError, Refusal
 _log = structlog.get_logger(__name__)
 
 _CERTIFICATE_REFUSED: Final = re.compile(r"CERTIFICATE_VERIFY_FAILED: (?P<why>[^:]+)")
-"""Why gRPC refuses a certificate, such as `certificate has expired`, in the words of BoringSSL."""
+"""Extracts BoringSSL's reason, such as `certificate has expired`, from a gRPC error."""
 _OTHER_KEY: Final = "it does not show the key that this node knows for it"
 
 
 @dataclass(frozen=True, slots=True)
 class LinkEvents:
-    """What the transport reports, on the event loop.
+    """Callbacks for connection failures and rejections by peers.
+
+    All are called on the event loop.
 
     Attributes:
-        unreachable: frames to this peer were lost.
-        refused: this peer refuses this node's incarnation: (peer, what it said).
-        disowned: to this peer, this node has left the ledger, or has an unknown certificate: (peer,
-            refusal).
+        unreachable: Called with a peer to which frames were lost.
+        refused: Called with (peer, reason) when a peer rejects this node's incarnation.
+        disowned: Called with (peer, refusal) when a peer considers this node removed or unknown.
     """
 
     unreachable: Callable[[int], None]
@@ -78,11 +77,14 @@ class LinkEvents:
 
 
 class _PeerMismatchError(Exception):
-    """Who answered is not the peer that is known."""
+    """The server at a peer's address is not the expected node."""
 
 
 class Transport:
-    """The lanes to all peers. Belongs to the event loop."""
+    """Maintains a bulk stream and a control stream to each peer.
+
+    Use only on the event loop.
+    """
 
     def __init__(
         self,
@@ -94,16 +96,16 @@ class Transport:
         pins: Incarnations,
         events: LinkEvents,
     ) -> None:
-        """Make it; `start` dials.
+        """Creates the streams. Call `start` to connect them.
 
         Args:
-            identity: own certificate and the authority.
-            certificates: the same for links.
-            proofs: show peers at once who dials.
-            lineage: what peers are told, and what they may tell.
-            peers: all of them.
-            pins: what they are held to.
-            events: what is reported.
+            identity: This node's certificate and CAs.
+            certificates: The TLS contexts for direct connections.
+            proofs: Creates the proofs that identify this node before the TLS handshake.
+            lineage: This node's restore epoch.
+            peers: All peers.
+            pins: The peers' pinned incarnations.
+            events: The callbacks for connection failures and rejections.
         """
         self._shared = (identity, certificates, proofs, lineage, pins, events)
         self._lanes: dict[tuple[int, bool], PeerStream] = {}
@@ -111,7 +113,7 @@ class Transport:
         self._add(peers)
 
     def start(self) -> None:
-        """Dial every peer that is not dialled yet."""
+        """Starts connecting the streams that are not running yet."""
         for lane in self._lanes.values():
             if lane not in self._tasks:
                 task = asyncio.create_task(lane.run(), name=f"peer {lane.peer} {lane.name}")
@@ -119,18 +121,21 @@ class Transport:
                 self._tasks[lane] = task
 
     def stop_dialling(self) -> None:
-        """End all lanes to others."""
+        """Closes all outbound streams and stops reconnecting."""
         for task in self._tasks.values():
             task.cancel()
 
     def change_peers(self, peers: Collection[Member]) -> None:
-        """Others are to be dialled, or elsewhere; `start` begins."""
+        """Adds and removes streams to match `peers`. Call `start` to connect new ones."""
         addresses = {peer.raft_id: peer.peer_address for peer in peers}
         self._drop(lambda lane: addresses.get(lane.peer) != lane.address)
         self._add(peers)
 
     def end_keys(self, raft_ids: Collection[int]) -> None:
-        """End lanes to these that are open to keys which have ended; `change_peers` adds them."""
+        """Closes the streams to these peers that are authenticated by a replaced key.
+
+        `change_peers` adds them again.
+        """
         self._drop(lambda lane: lane.peer in raft_ids and lane.is_outdated)
 
     def _drop(self, is_meant: Callable[["PeerStream"], bool]) -> None:
@@ -141,7 +146,7 @@ class Transport:
                     self._tasks.pop(lane).cancel()
 
     def _add(self, peers: Collection[Member]) -> None:
-        # Two connections: a megabyte on a common one would hold a heartbeat up.
+        # Two connections, so that a large append cannot delay a heartbeat.
         for lane, limit in ((b"B", MAX_BULK_QUEUE_BYTES), (b"C", MAX_CONTROL_QUEUE_BYTES)):
             for peer in peers:
                 place = peer.raft_id, lane == b"B"
@@ -153,20 +158,20 @@ class Transport:
                     self._lanes[place].expect(peer)
 
     def send(self, to: int, frame: bytes, *, bulk: bool) -> None:
-        """Send a frame, or drop it."""
+        """Sends a frame without blocking, or drops it if the stream is closed or full."""
         lane = self._lanes.get((to, bulk))
         if lane is not None:
             lane.send(frame)
 
     async def ask_vitals(self, peer: int) -> bytes | None:
-        """What a peer says of its clock and disk; None if it does not."""
+        """Sends a health probe and returns the response, or None if unreachable."""
         lane = self._lanes.get((peer, False))
         answer = None if lane is None else await lane.ask_vitals()
-        # Its keys may have ended meanwhile.
+        # The peer's keys may have been replaced in the meantime.
         return answer if self._lanes.get((peer, False)) is lane else None
 
     async def ask_note(self, peer: int, size: int) -> bytes | None:
-        """A checkpoint of the log with this size that a peer has signed; None if it does not."""
+        """Requests a peer's signed checkpoint for a tree size; None on failure."""
         lane = self._lanes.get((peer, False))
         with suppress(TimeoutError):
             async with asyncio.timeout(NOTE_TIMEOUT_S):
@@ -174,22 +179,22 @@ class Transport:
         return None
 
     def call_back(self, peer: int) -> None:
-        """Dial a peer at once, unless that is done: it has dialled this node."""
+        """Skips the reconnect backoff, because `peer` has just connected to this node."""
         for bulk in (True, False):
             if lane := self._lanes.get((peer, bulk)):
                 lane.has_called.set()
 
     def is_connected(self, peer: int) -> bool:
-        """Whether both lanes to this peer are open."""
+        """Returns whether both streams to `peer` are open."""
         lanes = [self._lanes.get((peer, bulk)) for bulk in (True, False)]
         return all(lane is not None and lane.is_open for lane in lanes)
 
 
 class PeerStream:
-    """One lane to one peer.
+    """One outbound stream to a peer, reconnected with exponential backoff.
 
     Attributes:
-        has_called: Whether the peer was heard of since it was dialled last.
+        has_called: Set if the peer has connected to this node since the last attempt.
     """
 
     def __init__(
@@ -218,7 +223,7 @@ class PeerStream:
         self._pins = pins
         self._events = events
         self._way: OutboundConnection | GrpcStream | None = None
-        self._listed: frozenset[bytes] | None = None  # None: any key
+        self._listed: frozenset[bytes] | None = None  # None accepts any key
         self._warned = ""
         self._closed_s = time.monotonic()
         self._pause_s = RECONNECT_FIRST_S
@@ -226,39 +231,38 @@ class PeerStream:
 
     @property
     def is_open(self) -> bool:
-        """Whether frames leave."""
         return self._way is not None
 
     @property
     def is_outdated(self) -> bool:
-        """Whether it is open to somebody who could not open it again."""
+        """Whether the open connection uses a key that the peer no longer has."""
         return self._way is not None and not self._may_answer(self._way)
 
     def expect(self, peer: Member) -> None:
-        """This is who has to answer from the next dialling on."""
+        """Sets the TLS keys that the peer must present from the next connection on."""
         first = Membership.from_genesis(self._identity.genesis).members.get(self.peer)
         is_first = first is not None and first.transport_identity == peer.transport_identity
         listed = frozenset({peer.transport_identity, peer.next_identity} - {b""})
         self._listed = None if is_first else listed
 
     def send(self, frame: bytes) -> None:
-        """Send a frame; drop it while the lane is closed, or above the bound."""
+        """Sends a frame, or reports it lost if the stream is closed or full."""
         if self._way is None or self._way.waiting_bytes + len(frame) > self._limit_bytes:
             self._lost()
         else:
             self._way.send(frame)
 
     async def ask_vitals(self) -> bytes | None:
-        """As `Transport.ask_vitals`; None while the lane is closed: it shows who answers."""
+        """Sends a health probe over the authenticated stream. Returns None if it is closed."""
         return None if self._way is None else await self._way.ask_vitals()
 
     async def ask_note(self, size: int) -> bytes | None:
-        """As `Transport.ask_note`; nodes of release 0.1 know no ledger that needs it."""
+        """Requests a signed checkpoint. Returns None over gRPC: release 0.1 never needs one."""
         way = self._way
         return await way.ask_note(size) if isinstance(way, OutboundConnection) else None
 
     async def run(self) -> None:
-        """Keep the lane open, for ever."""
+        """Connects and reconnects until cancelled."""
         while True:
             try:
                 await self._serve()
@@ -274,7 +278,7 @@ class PeerStream:
             self._pause_s = min(2 * self._pause_s, RECONNECT_LONGEST_S)
 
     async def _serve(self) -> None:
-        """Open the lane, and keep it until something breaks."""
+        """Runs one connection, using direct TLS if possible and gRPC otherwise."""
         try:
             async with asyncio.timeout(STREAM_OPEN_TIMEOUT_S):
                 link = await self._dial()
@@ -288,7 +292,7 @@ class PeerStream:
             link.close()
 
     async def _dial(self) -> OutboundConnection:
-        """Begin a link with the peer's present keys, or else with its next ones."""
+        """Opens a direct connection, retrying with the peer's next key if it has one."""
         to = self._certificates, self.peer, self.address
         try:
             return await dial(*to, self._proofs.make(self.peer))
@@ -298,7 +302,7 @@ class PeerStream:
         return await dial(*to, self._proofs.make(self.peer, is_next=True))
 
     async def _serve_by_stream(self) -> None:
-        """The same with a node of release 0.1."""
+        """Runs one connection over gRPC."""
         channel = channel_to(self._identity, self.peer, self.address)
         stream = GrpcStream(channel, self.name, self._hello)
         try:
@@ -313,7 +317,7 @@ class PeerStream:
     async def _greet(
         self, way: OutboundConnection | GrpcStream, greeting: Awaitable[Hello | None]
     ) -> None:
-        """Wait for the answer to a hello, and check whose it is."""
+        """Exchanges hellos and verifies the peer's key and identity."""
         async with asyncio.timeout(STREAM_OPEN_TIMEOUT_S):
             try:
                 hello = await greeting
@@ -326,7 +330,7 @@ class PeerStream:
             await self._check(hello)
 
     async def _check(self, hello: Hello | None) -> None:
-        """Check who answered."""
+        """Verifies the Raft id, ledger and incarnation in the peer's hello."""
         if hello is None:
             raise _PeerMismatchError("the peer does not say who it is")
         if hello.raft_id != self.peer or hello.ledger_id != self._hello.ledger_id:
@@ -350,7 +354,7 @@ class PeerStream:
             self._lost()
 
     def _explain(self, error: Exception) -> None:
-        """Tell why a lane does not open, where a person can do something about it."""
+        """Logs why a connection failed, and reports rejections to the replica."""
         match error:
             case PeerRefusalError(refusal=Refusal.INCARNATION):
                 self._events.refused(self.peer, error.detail)
@@ -372,21 +376,21 @@ class PeerStream:
                 self._warn("the peer cannot be reached", f"{self.address}: {_reason(error)}")
 
     def _warn(self, event: str, why: str) -> None:
-        """Say it once, however often it is dialled in vain."""
+        """Logs a warning, unless the reason is the same as last time."""
         if why != self._warned:
             self._warned = why
             _log.warning(event, peer=self.peer, why=why)
 
     def _lost(self) -> None:
-        # Not at once: the caller may be in the middle of the core's own work.
+        # Deferred, because the caller may be in the middle of a Raft step.
         asyncio.get_running_loop().call_soon(self._events.unreachable, self.peer)
 
 
 def _reason(error: Exception) -> str:
-    """What a person needs to know of an error."""
+    """Returns a short, human-readable description of a connection error."""
     if isinstance(error, aio.AioRpcError):
         return error.details() or error.code().name
     names_itself = isinstance(error, ssl.SSLError | socket.gaierror)
     if isinstance(error, OSError) and error.errno and not names_itself:
-        return os.strerror(error.errno)  # asyncio says only that a call failed
+        return os.strerror(error.errno)  # asyncio's own message says only that the call failed
     return str(error) or "no answer"

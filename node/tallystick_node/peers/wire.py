@@ -1,40 +1,39 @@
-"""What both ends of a peer connection agree on: who they are, links, gRPC's options, refusals.
+"""The wire protocol between nodes: names, hellos, rejections and gRPC options.
 
-Each node dials every other twice, for the lanes `Bulk` and `Control`; frames travel only from the
-dialling node to the dialled one. Both ends first show who they are:
+Each node opens two streams to every peer, `Bulk` and `Control`. Frames flow only from the client to
+the server. Both sides first authenticate:
 
-1. TLS: both certificates come from the cluster's authority; the dialled one must name `node-<id>`,
-   the dialling one's public key must be a transport identity of the genesis, which gives its id.
-2. A hello each way: ledger id, Raft id, incarnation. Each side pins the other's incarnation at the
-   first contact; another one later is refused.
+1. TLS: both certificates must be issued by the cluster's CA. The server's must name `node-<id>`.
+   The client's public key must be a known transport identity, which determines its Raft id.
+2. A hello in each direction, with the ledger id, Raft id and incarnation. Each side pins the
+   other's incarnation on first contact and rejects a different one later.
 
-Only then does the first frame leave, so whatever is stepped came from a peer that knew whom it was
-talking to and that is known here.
+Frames are sent only after both steps, so every frame that reaches Raft comes from a known peer that
+has also verified this node.
 
-A lane is a *link*, messages over plain TLS, because gRPC's work for a small frame costs several
-times as much as the payment in it (ADR 0013):
+A stream is normally a direct TLS connection (a *link*), because gRPC's overhead for a small frame
+is several times the cost of the payment in it (ADR 0013):
 
-    dialling node                       dialled node
+    client                              server
     proof (handshake.py)           ─▶
                                   ◀─    PREFACE
-    ──────────── TLS 1.3 begins; both show their certificates ────────────
-    lane, hello                    ─▶
+    ──────────── TLS 1.3 begins; both present their certificates ─────────
+    stream type, hello             ─▶
                                   ◀─    HELLO, hello
     frames                         ─▶
     an empty message               ─▶
-                                  ◀─    VITALS, by which nodes compare clocks and disks
+                                  ◀─    VITALS, the health probe response
                                         (health_probes.py)
-    a size of the log, 8 bytes     ─▶
-                                  ◀─    NOTE, this size, a checkpoint of it that nodes have signed
-                                  ◀─    REFUSAL, reason, newline, text; any time, and the end
+    a tree size, 8 bytes           ─▶
+                                  ◀─    NOTE, that size, a signed checkpoint for it
+                                  ◀─    REFUSAL, reason, newline, text; at any time, then close
 
-Each message has its length before it. The first byte tells a link from gRPC over TLS, which the
-same port serves. With nodes of earlier releases, which know no such links, there are
-client-streaming calls instead, with the hello as metadata and single calls of `HealthProbe`; a
-single call of `Entry` is made by a node that repairs its log (repair.py), and one of `Recover` for
-a node that has lost its directory (node_recovery.py).
+Messages are length-prefixed. The first byte distinguishes a direct connection from gRPC over TLS on
+the same port. Earlier releases use client-streaming gRPC calls instead, with the hello as metadata
+and unary calls for health probes. A node that repairs its log calls `Entry` (repair.py), and one
+that has lost its directory calls `Recover` (node_recovery.py).
 
-The channel options were measured with frames of 1 MiB: they double what gRPC moves per second.
+Measured with 1 MiB frames, the channel options double gRPC's throughput.
 """
 
 import struct
@@ -60,7 +59,7 @@ RECOVER: Final = "Recover"
 HELLO: Final = b"H"
 VITALS_ANSWER: Final = b"V"
 NOTE_ANSWER: Final = b"N"
-SIZE_BYTES: Final = 8  # no frame is so short
+SIZE_BYTES: Final = 8  # shorter than any Raft frame
 REFUSAL: Final = b"R"
 LANES: Final = {b"B": BULK, b"C": CONTROL}
 _HELLO: Final = struct.Struct("<32s16sH")
@@ -72,7 +71,7 @@ REFUSAL_KEY: Final = "tallystick-refusal"
 
 _MIB: Final = 1024 * 1024
 
-# For any connection that carries megabytes: public or between nodes.
+# Tuning for any connection that carries megabytes, whether client or peer.
 TUNING_OPTIONS: Final[tuple[tuple[str, int], ...]] = (
     ("grpc.http2.max_frame_size", 1 * _MIB),
     ("grpc.http2.lookahead_bytes", 16 * _MIB),
@@ -86,7 +85,7 @@ PEER_OPTIONS: Final[tuple[tuple[str, int], ...]] = (
     ("grpc.max_send_message_length", MAX_FRAME_BYTES),
     ("grpc.keepalive_time_ms", KEEPALIVE_MS),
     ("grpc.keepalive_timeout_ms", KEEPALIVE_TIMEOUT_MS),
-    # gRPC waits for a ping by this one, a minute by default, whatever the keepalive timeout says.
+    # gRPC uses this ping timeout (default: one minute), not the keepalive timeout.
     ("grpc.http2.ping_timeout_ms", KEEPALIVE_TIMEOUT_MS),
     ("grpc.keepalive_permit_without_calls", 1),
     ("grpc.http2.max_pings_without_data", 0),
@@ -94,24 +93,24 @@ PEER_OPTIONS: Final[tuple[tuple[str, int], ...]] = (
 
 DIAL_OPTIONS: Final[tuple[tuple[str, int], ...]] = (
     *PEER_OPTIONS,
-    # A pool shared with other channels would keep a broken connection's back-off.
+    # A shared subchannel pool would retain a failed connection's backoff.
     ("grpc.use_local_subchannel_pool", 1),
     ("grpc.initial_reconnect_backoff_ms", 100),
-    # Despite its name: how long an attempt to connect may take, the TLS handshake included.
+    # Despite its name, the timeout for a connection attempt, including the TLS handshake.
     ("grpc.min_reconnect_backoff_ms", PEER_HANDSHAKE_TIMEOUT_MS),
     ("grpc.max_reconnect_backoff_ms", 1000),
-    # Nodes reach each other directly, whatever proxy the environment names.
+    # Nodes connect directly, ignoring any proxy in the environment.
     ("grpc.enable_http_proxy", 0),
-    # A restarted peer may have a new address; gRPC would look its name up after 30 s.
+    # A restarted peer may have a new address. By default, gRPC re-resolves only after 30 s.
     ("grpc.dns_min_time_between_resolutions_ms", 1000),
 )
 
 LISTEN_OPTIONS: Final[tuple[tuple[str, int], ...]] = (
     *PEER_OPTIONS,
-    # Two processes on one port would each get half of the frames.
+    # Otherwise two processes could share the port, each getting half of the frames.
     ("grpc.so_reuseport", 0),
     ("grpc.http2.min_ping_interval_without_data_ms", KEEPALIVE_MS // 2),
-    # Whoever cannot show a certificate by then is closed; who can opens one stream a connection.
+    # Close unauthenticated connections after this time. A peer needs one stream per connection.
     ("grpc.server_handshake_timeout_ms", PEER_HANDSHAKE_TIMEOUT_MS),
     ("grpc.max_concurrent_streams", MAX_PEER_STREAMS),
 )
@@ -120,26 +119,26 @@ Metadata = tuple[tuple[str, str | bytes], ...]
 
 
 class Refusal(StrEnum):
-    """Why a lane is not taken; with gRPC it travels in the trailing metadata."""
+    """The reasons for rejecting a peer. Over gRPC, they are sent as trailing metadata."""
 
     UNKNOWN_PEER = "unknown_peer"
-    """The certificate's key is not that of a node of the ledger, as far as this one knows."""
+    """The certificate's key does not belong to a known node."""
     GONE = "gone"
-    """Operators have removed the peer from the ledger."""
+    """The node was removed from the membership."""
     WRONG_LEDGER = "wrong_ledger"
     WRONG_NODE = "wrong_node"
-    """The Raft id is not that of the certificate."""
+    """The hello is missing or names a different node than the certificate."""
     INCARNATION = "incarnation"
-    """This id was known with another incarnation: its directory was emptied or made anew."""
+    """The incarnation differs from the pinned one: the directory was wiped or recreated."""
     RESTORED = "restored"
-    """The ledger has gone on from a back-up, and the peer was not among its nodes then."""
+    """The ledger was restored from a backup, and the peer is from another restore epoch."""
     BAD_FRAME = "bad_frame"
     RECOVERY = "recovery"
-    """It may not come back with a new incarnation."""
+    """A node recovery was rejected."""
 
 
 class PeerRefusalError(Exception):
-    """One end of a lane refuses the other."""
+    """A peer's stream or call was rejected, with a `Refusal` code and details."""
 
     def __init__(self, refusal: str, detail: str) -> None:
         super().__init__(detail)
@@ -149,26 +148,26 @@ class PeerRefusalError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Hello:
-    """Who a node says it is."""
+    """The identity that each side presents when a peer stream opens."""
 
     ledger_id: bytes
     raft_id: int
     incarnation: bytes
 
     def encode(self) -> bytes:
-        """As a message of a link."""
+        """Encodes the hello for a direct TLS connection."""
         return _HELLO.pack(self.ledger_id, self.incarnation, self.raft_id)
 
     @classmethod
     def decode(cls, message: bytes) -> Self | None:
-        """From a message of a link; None if it is none."""
+        """Parses an encoded hello, or returns None if it has the wrong length."""
         if len(message) != _HELLO.size:
             return None
         ledger_id, incarnation, raft_id = _HELLO.unpack(message)
         return cls(ledger_id, raft_id, incarnation)
 
     def metadata(self) -> Metadata:
-        """As call metadata."""
+        """Returns the hello as gRPC metadata."""
         return (
             (LEDGER_ID_KEY, self.ledger_id),
             (RAFT_ID_KEY, str(self.raft_id)),
@@ -177,7 +176,10 @@ class Hello:
 
     @classmethod
     def read(cls, metadata: object) -> Self | None:
-        """From call metadata; None if it is not complete. Never raises."""
+        """Parses a hello from gRPC metadata, or returns None if missing or malformed.
+
+        Never raises.
+        """
         values: dict[str, str | bytes] = {}
         if metadata is not None:
             values = {str(key): value for key, value in metadata}  # type: ignore[attr-defined]

@@ -1,1 +1,1 @@
-"""Reads of state, history, proofs and the trail of reads."""
+"""The read path: state, history, proofs and the audit log."""

@@ -1,16 +1,15 @@
-"""Who read what with an AUDIT key: each node keeps a trail of the answers that it gave.
+"""The audit log, which records the reads made with AUDIT keys.
 
-Theory of operation
--------------------
-An AUDIT key reads everybody's figures. Before an answer to one leaves, `note` has queued what it
-was; a worker writes what has gathered into `reads.sqlite` (storage/audit_log.py) with one sync, at
-most once in `TRAIL_INTERVAL_S`. So reading costs no sync, and a crash loses the reads of that time.
+An AUDIT key can read everyone's data, so each node logs the requests that it serves for one. `note`
+queues the entry before the response is sent. A worker writes the queue to `reads.sqlite`
+(storage/audit_log.py) with one fsync, at most once per `TRAIL_INTERVAL_S`. Reads thus never wait
+for an fsync, and a crash loses at most that interval.
 
-What cannot be written is not answered: with a full disk, or a file that fails, `note` raises, and
-the key has to ask another node. What was queued before stays queued, and is written as soon as that
-works. A damaged file is set aside, and a new one begins, which says from when on it is complete.
+A read that cannot be logged is not served. If the disk is full or the file fails, `note` raises and
+the client must use another node. Entries that are already queued are written as soon as possible. A
+corrupt file is renamed, and the new file records the time from which it is complete.
 
-Questions about the trail wait for the same worker. So they find every read that was noted before.
+Queries run on the same worker, so they see every entry queued before them.
 """
 
 import asyncio
@@ -37,38 +36,38 @@ _log = structlog.get_logger(__name__)
 
 
 def _settle(answer: "asyncio.Future[_Answer]", found: _Answer) -> None:
-    if not answer.done():  # else its caller has gone away
+    if not answer.done():  # otherwise the caller was cancelled
         answer.set_result(found)
 
 
 class AuditLog:
-    """The trail of one node. `note`, `page` and `stop` belong to the event loop."""
+    """Buffers audit log entries and writes them to SQLite on a worker thread.
+
+    Call `note`, `page` and `stop` on the event loop.
+    """
 
     def __init__(
         self, path: Path, has_room: Callable[[], bool], machine: Environment = THIS_MACHINE
     ) -> None:
-        """Makes it.
+        """Opens or creates the file at `path` in the background.
 
-        Args:
-            path: Of its file, which is made where there is none.
-            has_room: Whether the disk has room, by the last look at it.
-            machine: For a worker.
+        `has_room` returns whether the disk had free space at the last check.
         """
         self._path = path
         self._has_room = has_room
         self._unwritten: list[AuditRead] = []
-        self._is_due = False  # that they are written
+        self._is_due = False  # whether a write is scheduled
         self._file: AuditLogFile | None = None
-        self._trouble = ""  # why they cannot be
+        self._trouble = ""  # the reason that writes are failing, if any
         self._loop = asyncio.get_running_loop()
         self._worker = machine.worker("read trail")
-        self._worker.put(self._write)  # makes the file: the trail is complete from now on
+        self._worker.put(self._write)  # creates the file: the log is complete from now on
 
     def note(self, read: AuditRead) -> None:
-        """Queues a read to be written.
+        """Queues an entry for writing.
 
         Raises:
-            UntracedError: It could not be written now; the caller must not get its answer.
+            UntracedError: The audit log is not writable, so the response must not be sent.
         """
         trouble = self._trouble
         if not trouble and not self._has_room():
@@ -84,7 +83,7 @@ class AuditLog:
         self._write_soon()
 
     async def page(self, wanted: Wanted) -> AuditLogPage:
-        """Returns reads of the trail, among them all that were noted before.
+        """Returns a page of matching entries, including those not yet written.
 
         Raises:
             UntracedError: The file cannot be read.
@@ -97,7 +96,7 @@ class AuditLog:
         return found
 
     async def stop(self) -> None:
-        """Writes what is queued."""
+        """Writes the remaining entries and closes the file."""
         self._worker.put(self._close)
         await self._worker.stop()
 
@@ -124,7 +123,7 @@ class AuditLog:
             self._file.close()
 
     def _write(self) -> None:
-        """Writes what has gathered; tries again later if that does not work now."""
+        """Writes the buffered entries, and schedules a retry on failure."""
         self._is_due = False
         reads = self._unwritten.copy()
         try:
@@ -143,27 +142,28 @@ class AuditLog:
         self._trouble = ""
 
     def _try(self, work: Callable[[AuditLogFile], _Answer]) -> _Answer:
-        """Does something with the file, which is opened first where it is not open.
+        """Runs `work` on the file, opening it first if necessary.
 
         Raises:
-            UntracedError: It did not work.
+            UntracedError: A storage error occurred.
         """
         try:
             if self._file is None:
                 self._file = AuditLogFile(self._path, time.time_ns())
             return work(self._file)
         except (sqlite3.Error, OSError) as error:
-            if type(error) is sqlite3.DatabaseError:  # not one of its kinds, such as a full disk
+            # corruption, not a subclass such as a full disk
+            if type(error) is sqlite3.DatabaseError:
                 self._set_aside(error)
             raise UntracedError(f"{self._path.name}: {error}") from error
 
     def _set_aside(self, error: Exception) -> None:
-        """Keeps a damaged file under another name, so that the next attempt begins a new one."""
+        """Renames a corrupt file, so that a new one is created."""
         if self._file is not None:
             self._file.close()
             self._file = None
         kept = self._path.with_name(self._path.name + _DAMAGED)
-        with suppress(OSError):  # then the next attempt fails as this one did
+        with suppress(OSError):  # on failure, the next attempt hits the same error
             self._path.replace(kept)
             for suffix in ("-wal", "-shm"):
                 self._path.with_name(self._path.name + suffix).unlink(missing_ok=True)

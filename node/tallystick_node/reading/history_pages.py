@@ -1,13 +1,13 @@
-"""Pages of an account's history: from the index to records, results and effects.
+"""Builds pages of an account's history from the history index and the log.
 
-Theory of operation. The index gives sequence numbers and a tag each; most filters are decided by
-tags. What is left is cut out of the blocks in the log, and the rest of the filter is looked at. A
-page is bounded by records, bytes, log read and postings looked at, whichever comes first; where it
-stops, it says so, and the next one goes on there.
+The index yields sequence numbers with a tag each, and the tags decide most filters. The remaining
+candidates are read from the log's blocks and checked against the rest of the filter. A page ends at
+the first of four limits: records, response bytes, log bytes read or postings scanned. Its position
+tells the next page where to resume.
 
-What a page shows concerns the account. A record before which a hold of the account expired may be a
-stranger's: then only the expiry is shown, and so with a channel that closed by itself. Of records
-that are shown the CONTs are shown, too, if they are asked for.
+A page reveals only what concerns the account. If another principal's record triggered the expiry of
+the account's hold or the automatic closing of its channel, only that effect is shown, not the
+record. Visible records include their CONT records on request.
 """
 
 import hashlib
@@ -47,14 +47,14 @@ from tallystick_node.storage import Store
 
 _CUT: Final = struct.Struct("<IIQ16s32s128s")
 _ROW: Final = struct.Struct("<QQQHHI16s32s16s128s16s")
-# What is made between two accounts, and is named by the other side, too.
+# Kinds that create an object between two accounts, whose id the other party needs too.
 _MAKING: Final = frozenset({Kind.RESERVE, Kind.MANDATE, Kind.CHANNEL, Kind.GRANT})
 _PRINCIPAL: Final = KeyRow.LAYOUT.slice_of("principal")
 _EFFECT: Final = struct.Struct("<HHI16s16s")
-_CONT_COUNT: Final = slice(4, 6)  # of a record
+_CONT_COUNT: Final = slice(4, 6)  # in a record
 _TOKEN: Final = struct.Struct("<BQ16s")
 _TOKEN_VERSION: Final = 1
-_SWEEPS: Final = (3, 5, 10)  # EXPIRY, CHANNEL_CLOSE, GRANT_RETURN: what ends by itself
+_SWEEPS: Final = (3, 5, 10)  # EXPIRY, CHANNEL_CLOSE, GRANT_RETURN: the automatic effects
 _TAGS: Final = 256
 _ANY_TAG: Final = b"\xff" * (_TAGS // 8)
 _NO_TAG: Final = bytes(_TAGS // 8)
@@ -67,24 +67,24 @@ ONLY_EXPIRED: Final = 2
 
 
 class BadPageTokenError(NodeError):
-    """No token of a page of this list."""
+    """A page token is malformed or belongs to a different listing."""
 
 
 @dataclass(frozen=True, slots=True)
 class Listing:
-    """What is asked for.
+    """A history query: the account, the order and the filters.
 
     Attributes:
-        account: Whose history, 16 bytes.
-        newest_first: The order.
-        kinds: Kinds of records that are wanted; empty for any, expired holds included.
-        executed: Whether executed records and expiries are wanted.
-        refused: Whether refused records are wanted.
-        code: Refused with this code only; 0 for any.
-        counterparty: Only what is in this account's history too, 16 bytes; empty for any.
-        since_ns: Not older than that.
-        until_ns: Older than that; 0 for any.
-        with_conts: Whether CONTs are to be shown. It is the same list with and without.
+        account: The account's id (16 bytes).
+        newest_first: The sort order.
+        kinds: The record kinds to include. Empty includes all, and also hold expiries.
+        executed: Whether to include executed records and expiries.
+        refused: Whether to include rejected records.
+        code: Include only records rejected with this code. 0 matches any.
+        counterparty: Include only records also in this account's history. Empty matches any.
+        since_ns: The earliest timestamp, inclusive.
+        until_ns: The latest timestamp, exclusive. 0 means no limit.
+        with_conts: Whether to include CONT records. Does not affect page tokens.
     """
 
     account: bytes
@@ -99,7 +99,7 @@ class Listing:
     with_conts: bool = False
 
     def tags(self) -> bytes:
-        """The tags that a wanted record can have, as a set of the core's."""
+        """Returns a bitmap of the index tags that can match this query."""
         kinds = {history_tag_of_kind(kind) for kind in self.kinds}
 
         def is_wanted(tag: int) -> bool:
@@ -113,19 +113,15 @@ class Listing:
 
     @property
     def is_filtered(self) -> bool:
-        """Whether tags alone do not decide."""
+        """Whether the query has filters that the index tags alone cannot decide."""
         return bool(self.kinds or self.code or self.counterparty)
 
     def token(self, position: int) -> bytes:
-        """What the next page is asked for with: where it begins, and of which list it is."""
+        """Returns a page token for `position`, valid only for this query."""
         return _TOKEN.pack(_TOKEN_VERSION, position, self._digest())
 
     def position(self, token: bytes) -> int:
-        """Where the page of a token begins.
-
-        Raises:
-            BadPageTokenError: It is none of this list.
-        """
+        """Returns the position in a page token, or raises BadPageTokenError."""
         if len(token) != _TOKEN.size:
             raise BadPageTokenError("the page token is none")
         version, position, digest = _TOKEN.unpack(token)
@@ -156,13 +152,13 @@ class Listing:
 
 @dataclass(frozen=True, slots=True)
 class Page:
-    """A piece of an account's history.
+    """One page of an account's history, in wire format.
 
     Attributes:
-        records: 240 bytes each (ledger.proto).
-        effects: 128 bytes each.
-        conts: Likewise, if they were asked for.
-        position: Where to go on: newest first before it, oldest first from it. None at the end.
+        records: The records, 240 bytes each (ledger.proto).
+        effects: The effects, 128 bytes each.
+        conts: The CONT records, 128 bytes each, if requested.
+        position: Where the next page starts (exclusive if newest first), or None at the end.
     """
 
     records: bytes = b""
@@ -172,7 +168,7 @@ class Page:
 
 
 class HistoryReads:
-    """Makes pages, on threads of its own: reading the log would hold the event loop up."""
+    """Runs history queries on a thread pool with a fair queue per principal."""
 
     def __init__(self, *, kernel: Kernel, store: Store, history: History) -> None:
         self._kernel = kernel
@@ -182,20 +178,15 @@ class HistoryReads:
         self._turns = SharedThreads(HISTORY_READERS, "history-reads")
 
     def close(self) -> None:
-        """Ends its threads."""
         self._turns.close()
 
     async def page(
         self, listing: Listing, low: int, high: int, limit: int, party: bytes = b""
     ) -> Page:
-        """A page of what lies within sequence numbers `low` and `high` (exclusive).
+        """Returns up to `limit` matching records with sequence numbers in [low, high).
 
-        Args:
-            listing: What is asked for.
-            low: Smallest sequence number.
-            high: The first one not wanted; at most that of the next record.
-            limit: Most records on it.
-            party: Who asks: parties take turns.
+        `high` must not exceed the next sequence number. `party` identifies the caller for fair
+        queuing.
         """
         return await self._turns.run(party, lambda: self._page(listing, low, high, limit))
 
@@ -203,7 +194,7 @@ class HistoryReads:
         try:
             return self._make_page(listing, *self._within_time(listing, low, high), limit)
         except DamagedLogError as error:
-            fatal("history", error)  # a node that lost what it acknowledged must not stay
+            fatal("history", error)  # a node that lost acknowledged data must stop
 
     def _within_time(self, listing: Listing, low: int, high: int) -> tuple[int, int]:
         if listing.since_ns:
@@ -240,7 +231,7 @@ class HistoryReads:
     def _own(
         self, listing: Listing, low: int, high: int, most: int
     ) -> tuple[list[tuple[int, int]], int | None]:
-        """(sequence number, tag) of up to `most`; where the page ends, None if these are all."""
+        """Returns the account's (sequence, tag) candidates, and the last one if more remain."""
         search = self._search(
             listing, listing.account, (low, high), most + 1, always=listing.tags()
         )
@@ -250,10 +241,10 @@ class HistoryReads:
     def _shared(
         self, listing: Listing, low: int, high: int
     ) -> tuple[list[tuple[int, int]], int | None]:
-        """As `_own`, of what is in the counterparty's history, too.
+        """Like `_own`, but only for records that also involve the counterparty.
 
-        The page ends at a record of the asker's. An end that depended on the other account would
-        tell how many records a stranger has, and when.
+        The page always ends at one of the caller's own records. An end that depended on the other
+        account would leak the number and timing of that account's records.
         """
         account, other, most = listing.account, listing.counterparty, MAX_PAGE_COMPARED
         search = self._search(listing, account, (low, high), most, always=listing.tags())
@@ -267,7 +258,7 @@ class HistoryReads:
         shared: list[tuple[int, int]] = []
         for sequence, other_tag in zip(_numbers(search.sequences), search.tags, strict=True):
             tag = tags[bisect_left(own, sequence)]
-            # Where either was touched by a sweep only, the effects have to tell.
+            # If either account was only touched by a sweep, the effects decide.
             shared.append((sequence, tag if other_tag & _KIND_MASK else tag & ~_KIND_MASK))
         if len(shared) == MAX_PAGE_CANDIDATES:
             return shared, shared[-1][0]
@@ -285,7 +276,7 @@ class HistoryReads:
         always: bytes = _NO_TAG,
         listed: bytes = b"",
     ) -> HistorySearch:
-        """Postings of an account with the tags `always`, or whose sequence numbers are `listed`."""
+        """Searches an account's postings for tags in `always` or sequences in `listed`."""
         search = HistorySearch(
             account,
             *within,
@@ -301,9 +292,9 @@ class HistoryReads:
     def _rows(
         self, listing: Listing, wanted: Sequence[tuple[int, int]]
     ) -> Iterator[tuple[bytes, list[bytes], bytes]]:
-        """The row (empty if it is not wanted after all), effects and CONTs, block by block.
+        """Yields each candidate's row, effects and CONT records, within the read budget.
 
-        Ends early when so much of the log was read.
+        The row is empty for a candidate that does not match the filter.
         """
         size = 0
         for index, group in groupby(wanted, lambda each: self._index_of(each[0])):
@@ -331,7 +322,7 @@ class HistoryReads:
     ) -> tuple[bytes, list[bytes]]:
         envelope, index, first, envelope_id, signer, record = cut
         if tag & _REFUSED and not listing.refused:
-            tag &= ~_KIND_MASK  # an expiry before it is wanted, it is not
+            tag &= ~_KIND_MASK  # show a preceding expiry, but not the record itself
         effects = [
             effect
             for effect in block.applied.effects_of_record(envelope, index)
@@ -365,7 +356,7 @@ class HistoryReads:
         return _ROW.pack(*head, envelope_id, signer, result, record, made), effects
 
     def _derived(self, signer: bytes, envelope_id: bytes, index: int) -> bytes:
-        """The id of what a record made (format.md section 4)."""
+        """Returns the id of the object that a record created (format.md section 4)."""
         key = self._kernel.row(Table.KEY, signer)
         if key is None:
             fatal("history", f"the key {signer.hex()} has signed, but is not known")
@@ -386,7 +377,7 @@ class HistoryReads:
 
 
 def shows_record(page: Page) -> bool:
-    """Whether the first record of a page is there, and more of it than an expiry."""
+    """Returns whether the page's first row exists and reveals its record."""
     return not _is_hidden(page.records[: _ROW.size])
 
 

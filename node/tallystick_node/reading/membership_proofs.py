@@ -1,20 +1,18 @@
-"""Collects what proves who the nodes of the ledger were, while those that can say so are there.
+"""Collects signed proofs of membership changes while the signers are still available.
 
-Theory of operation
--------------------
-Each MEMBERS and AUTHORITY gets a receipt whose checkpoint a majority of the voters *before* it has
-cosigned (format.md section 19). All nodes do the same work, each for itself:
+Each MEMBERS and AUTHORITY record gets a receipt whose checkpoint is cosigned by a majority of the
+*previous* voters (format.md section 19). Every node builds the proofs independently:
 
-1. The receipt comes from the own log, with the log tree as it was behind the record's block.
-2. The others are asked for their signature of this very tree. Who has the whole proof answers with
-   all its signatures, so a node that was away gets what it has missed, from whoever is left.
-3. The proof is kept once it is enough, and the next step's turn comes.
+1. It creates the receipt from its own log, with the log tree as of the record's block.
+2. It asks its peers to sign that same tree. A peer with the complete proof returns all of its
+   signatures, so a node that was offline can get them from any remaining node.
+3. Once a majority has signed, it stores the proof and moves on to the next change.
 
-A node that leaves goes on until a majority of those who stay has the proof of its removal
-(`LeaderEligibility`, `MembershipChangeRows.proved_until`): nobody else may be able to sign in its
-place.
+A removed node keeps running until a majority of the remaining voters has the proof of its removal
+(`LeaderEligibility`, `MembershipChangeRows.proved_until`), because its signature may be
+irreplaceable.
 
-Nothing here trusts a peer: a signature counts if the key of a voter of that time has made it.
+No peer is trusted: a signature counts only if it was made with the key of a voter at that time.
 """
 
 import asyncio
@@ -50,24 +48,24 @@ from tallystick_node.storage.membership_changes import MembershipChange
 _log = structlog.get_logger(__name__)
 
 _NO_ACCOUNT: Final = bytes(ID_BYTES)
-# A follower has what this node has applied after one more message of the leader.
+# A follower catches up with this node's applied index after one more leader message.
 _ASK_TIMES: Final = 5
 _ASK_AGAIN_S: Final = 0.1
 
 
 @dataclass(kw_only=True, eq=False)
 class MembershipProofs:
-    """Proves the steps of one node's log.
+    """Proves each membership change with signatures from the previous voters.
 
     Attributes:
-        directory: The node's; has the members file for people, and for a node made from a back-up.
-        genesis: Of the ledger.
-        authorities: The TLS authorities that this node trusts now, PEM.
-        store: Where steps and proofs are.
-        reads: Finds the records.
-        proofs: Signs for this node.
-        membership: Who the nodes are now.
-        ask: Asks one of them for a signed checkpoint of this size; nothing if it does not answer.
+        directory: The node's directory. Holds the members file, for users and restored nodes.
+        genesis: The ledger's genesis.
+        authorities: Returns the currently trusted CA certificates, in PEM format.
+        store: Stores the changes and their proofs.
+        reads: Looks up the records.
+        proofs: Signs checkpoints for this node.
+        membership: Returns the current membership.
+        ask: Requests a signed checkpoint, given a peer and a tree size. Returns None on failure.
     """
 
     directory: Path
@@ -79,14 +77,13 @@ class MembershipProofs:
     membership: Callable[[], Membership]
     ask: Callable[[int, int], Awaitable[bytes | None]]
     _known: tuple[int, History] = field(init=False)
-    _shown: Note | None = field(default=None, init=False)  # the newest `for_everybody`
+    _shown: Note | None = field(default=None, init=False)  # the latest result of `for_everybody`
 
     def __post_init__(self) -> None:
-        """Begins with the genesis."""
         self._known = 0, History.from_genesis(self.genesis)
 
     async def run(self) -> None:
-        """Looks about once a second whether a step lacks its proof."""
+        """Proves new membership changes and updates the members file, until cancelled."""
         await self._forget_former_keys()
         while True:
             is_new = False
@@ -103,7 +100,7 @@ class MembershipProofs:
         await self.proofs.run(None, lambda: previous_keys.forget(self.directory, proved))
 
     async def prove_next(self) -> bool:
-        """Proves the first step that has no proof; returns whether there are signatures enough."""
+        """Tries to prove the oldest unproved change and returns whether it succeeded."""
         step, before = self.store.steps[len(self.store.proved_steps)], self.history.newest
         membership = replace(before, members={each: before.members[each] for each in before.voters})
         try:
@@ -127,13 +124,13 @@ class MembershipProofs:
         return True
 
     async def signed(self, size: int) -> bytes:
-        """What a peer gets that asks for a signed checkpoint; nothing if this node has none."""
+        """Returns a signed checkpoint of `size` for a peer, or b"" if unavailable."""
         try:
             for step in self.store.proved_steps:
                 if step.size == size:
                     return self._proof_of(step).checkpoint.encode().encode()
             for step in self.store.steps[len(self.store.proved_steps) :][:1]:
-                if step.size == size:  # the peer may have taken new keys early, too
+                if step.size == size:  # the peer may also have switched keys early
                     before, receipt = self.history.newest, await self._receipt(step)
                     sign = partial(self._by_former_keys, receipt, before)
                     if notes := await self.proofs.run(None, sign):
@@ -143,10 +140,11 @@ class MembershipProofs:
             return b""
 
     async def for_everybody(self, note: Note) -> Note:
-        """Adds signatures of nodes of the genesis to one that this node has made.
+        """Adds genesis nodes' signatures to a checkpoint that has none, if possible.
 
-        Released SDKs know no other nodes and keys, and refuse what only a node signs that joined
-        later. The others may apply the end of the log a moment after this node.
+        Released SDKs know only the genesis keys, and reject a checkpoint signed only by a later
+        member. The request is retried, since peers may apply the latest block slightly after this
+        node.
         """
         genesis = Membership.from_genesis(self.genesis)
         own = checkpoints.without_strangers(note, self.genesis, genesis)
@@ -167,7 +165,7 @@ class MembershipProofs:
         return note
 
     def page(self, behind: int) -> list[str]:
-        """Receipts of the steps behind so many, as many as an answer may have."""
+        """Returns a page of encoded proofs, skipping the first `behind`."""
         found: list[str] = []
         room = STEP_PAGE_BYTES
         for step in self.store.proved_steps[behind:]:
@@ -180,19 +178,19 @@ class MembershipProofs:
 
     @property
     def file(self) -> MembersFile:
-        """All that is proved, and where the nodes are."""
+        """The members file with all proved changes."""
         steps = tuple(map(self._proof_of, self.store.proved_steps))
         return MembersFile(self.genesis, steps, self.addresses, self.certificates)
 
     @property
     def addresses(self) -> dict[int, str]:
-        """Where the nodes are that the ledger has now."""
+        """The addresses of the current members, by Raft id."""
         nodes = self.membership().members.values()
         return {node.raft_id: node.addresses for node in nodes if node.client_address}
 
     @property
     def certificates(self) -> tuple[bytes, ...]:
-        """Those of the TLS authorities that operators have named, as far as this node has them."""
+        """The DER certificates of the CAs that operators have approved."""
         history = self.history
         known = x509.load_pem_x509_certificates(self.authorities()) if history.authorities else []
         return history.named(each.public_bytes(Encoding.DER) for each in known)
@@ -203,7 +201,7 @@ class MembershipProofs:
 
     @cached_property
     def _kept(self) -> dict[int, bytes]:
-        """Signed checkpoints in the file that a back-up has left here, by size."""
+        """The signed checkpoints in a members file restored from a backup, by tree size."""
         if not self._path.exists():
             return {}
         try:
@@ -218,7 +216,7 @@ class MembershipProofs:
 
     @property
     def history(self) -> History:
-        """Who ran the ledger, as far as it is proved. This node's own log says so."""
+        """The membership history, up to the last proved change."""
         count, history = self._known
         for step in self.store.proved_steps[count:]:
             receipt = self._proof_of(step)
@@ -229,7 +227,7 @@ class MembershipProofs:
         return history
 
     def _by_former_keys(self, receipt: SignedReceipt, membership: Membership) -> list[Note]:
-        """The receipt's tree, signed with keys that this node had when these were the nodes."""
+        """Signs a receipt's checkpoint with this node's previous keys in `membership`."""
         tree = Checkpoint.parse(receipt.checkpoint.text)
         time_ns = self.store.tree_time_ns(tree.size) or receipt.timestamp_ns
         return [
@@ -247,7 +245,7 @@ class MembershipProofs:
         return await self.proofs.receipt(found, step.sequence, _NO_ACCOUNT, size=step.size)
 
     def _read(self, answer: bytes | None, own: Note, membership: Membership) -> Note | None:
-        """A peer's signatures of the same tree; None if it has no good ones."""
+        """Returns a peer's checkpoint if it matches `own` and is validly signed, else None."""
         if not answer:
             return None
         try:

@@ -1,20 +1,19 @@
-"""What a node proves: signed checkpoints of its own log tree, and receipts of single records.
+"""Builds signed checkpoints, consistency proofs and receipts.
 
-Theory of operation. The hashes of the log tree are on disk (storage/tree.py), so the tree at any
-size that it has had can be signed and proved from, at any time. The nodes need not talk to each
-other for that: whoever wants a checkpoint of all of them asks each for the same size, and gets the
-same text with another signature, unless one of them has another log.
+The log tree's hashes are on disk (storage/tree.py), so any past tree size can be signed and proved
+at any time. Nodes do not coordinate. A client that wants all signatures asks each node for the same
+size, and gets the same text with a different signature, unless a node's log has diverged.
 
-Everything runs on one thread of its own: a proof takes a millisecond, and the event loop has none.
+All work runs on one dedicated thread, because a proof takes about a millisecond.
 
 Invariants:
 
-1. Only what is applied is signed, at sizes that the tree had behind a block.
-2. Before a signature leaves, size and root of a tree that contains the signed one are on disk, and
-   synced. After a restart the tree must still have that root at that size, or the process ends: a
-   node that signs two logs is worse than none.
-3. A cosignature's time is that of the last block in the tree, by the log: then the tree had this
-   size. So it is the same whenever it is asked for.
+1. Only applied entries are signed, and only at block boundaries.
+2. Before a signature is released, the size and root of a tree that contains the signed one are
+   synced to disk. After a restart, the tree must still have that root at that size, or the process
+   terminates: a node that signs two conflicting logs is worse than one that is down.
+3. A cosignature's timestamp is the log time of the tree's last block, so it is the same whenever it
+   is requested.
 """
 
 import time
@@ -49,22 +48,22 @@ from tallystick_node.reading.reads import FoundEnvelope
 from tallystick_node.reading.shared_threads import SharedThreads
 from tallystick_node.storage import Store
 
-_CONT_COUNT: Final = slice(4, 6)  # of a record
-_EFFECT_INDEX: Final = slice(4, 8)  # of an effect
+_CONT_COUNT: Final = slice(4, 6)  # in a record
+_EFFECT_INDEX: Final = slice(4, 8)  # in an effect
 _EFFECT_ACCOUNTS: Final = (slice(8, 24), slice(24, 40))
 _Answer = TypeVar("_Answer")
 
 
 class NotReachedError(NodeError):
-    """The log is not that long here yet; a moment later, or on another node, it may be."""
+    """This node's log has not reached the requested size. Retry, or use another node."""
 
 
 class NoSuchTreeError(NodeError):
-    """No block ended with this size of the log, so no node signs it."""
+    """The requested tree size is not at a block boundary."""
 
 
 class Proofs:
-    """Makes them; one instance a node."""
+    """Signs checkpoints and builds Merkle proofs, on one dedicated thread."""
 
     def __init__(
         self,
@@ -74,14 +73,7 @@ class Proofs:
         monotonic_s: Callable[[], float] = time.monotonic,
         pause_s: Callable[[float], None] = time.sleep,
     ) -> None:
-        """Makes it, and its thread.
-
-        Args:
-            identity: Whose keys sign.
-            store: Where the log tree is.
-            monotonic_s: A clock that never goes back, in seconds.
-            pause_s: Returns after so many seconds.
-        """
+        """Starts the proof thread. `monotonic_s` and `pause_s` are replaceable for tests."""
         self._genesis = identity.genesis
         self._node = identity.member
         self._keys = (identity.ledger_key, identity.cosigner_key)
@@ -89,36 +81,32 @@ class Proofs:
         self._monotonic_s = monotonic_s
         self._pause_s = pause_s
         self._next_write_s = 0.0
-        self._signed_size: int | None = None  # as on disk; None before it was compared
-        self._notes: dict[int, Note] = {}  # by size, the oldest first
+        self._signed_size: int | None = None  # as stored; None until checked against the log
+        self._notes: dict[int, Note] = {}  # by size, oldest first
         self._newest_size = 0
         self._newest_at_s = 0.0
         self._turns = SharedThreads(1, "proofs")
 
     def close(self) -> None:
-        """Ends its thread."""
         self._turns.close()
 
     async def checkpoint(self, size: int, party: Hashable = None) -> Note:
-        """The log tree of this size, signed; 0 for the newest, made at most once a second.
+        """Returns a signed checkpoint for `size`, or a recent one if `size` is 0.
 
-        Args:
-            size: Envelopes in it.
-            party: Who asks, here and below: parties take turns.
+        A new latest checkpoint is created at most once per second. Here and below, `party`
+        identifies the caller for fair queuing.
 
         Raises:
-            NotReachedError: The log is not that long here yet.
-            NoSuchTreeError: It never had this size behind a block.
+            NotReachedError: This node's log is shorter than `size`.
+            NoSuchTreeError: `size` is not at a block boundary.
         """
         return await self.run(party, lambda: self._sign(size) if size else self._newest(0))
 
     async def consistency(self, old_size: int, size: int, party: Hashable = None) -> bytes:
-        """The proof that the tree of one size extends that of another, 32 bytes a step.
+        """Returns the Merkle consistency proof from `old_size` to `size`.
 
-        Args:
-            old_size: From 1 to `size`.
-            size: One that `checkpoint` has signed.
-            party: Who asks.
+        The proof is a series of 32-byte hashes. `size` must be one that `checkpoint` has signed,
+        and `old_size` must be from 1 to `size`.
         """
         read = self._store.tree_hashes
         proof = tiles.consistency_proof
@@ -132,28 +120,28 @@ class Proofs:
         party: Hashable = None,
         size: int = 0,
     ) -> SignedReceipt:
-        """Proves a record.
+        """Returns a signed receipt for a record and its effects on `account`.
 
         Args:
-            found: Its envelope.
-            sequence: Its own sequence number.
-            account: The effects that name it are shown, 16 bytes.
-            party: Who asks.
-            size: Of the log tree that it is proved by; 0 for the newest.
+            found: The record's envelope.
+            sequence: The record's sequence number.
+            account: The account (16 bytes) whose effects to include.
+            party: Identifies the caller for fair queuing.
+            size: The tree size to prove against, or 0 for the latest.
 
         Raises:
-            DamagedLogError: What is kept of it contradicts the log tree.
+            DamagedLogError: The stored envelope does not match the log tree.
         """
         return await self.run(party, lambda: self._receipt(found, sequence, account, size))
 
     async def run(self, party: Hashable, work: Callable[[], _Answer]) -> _Answer:
-        """Does what a proof needs on its thread, in turns."""
+        """Runs `work` on the proof thread, in the fair queue of `party`."""
         return await self._turns.run(party, work)
 
-    # -- on its thread ---------------------------------------------------------------------------
+    # -- proof thread ----------------------------------------------------------------------------
 
     def _newest(self, leaf_index: int) -> Note:
-        """A checkpoint that holds this leaf, and is a second old at most."""
+        """Returns a signed checkpoint, at most a second old, that covers `leaf_index`."""
         now_s = self._monotonic_s()
         is_fresh = now_s - self._newest_at_s < CHECKPOINT_INTERVAL_S
         if self._newest_size <= leaf_index or not is_fresh:
@@ -182,7 +170,7 @@ class Proofs:
         return note
 
     def _remember(self, size: int, leaf_count: int) -> None:
-        """Has a tree on disk that contains the one of this size, before that is signed."""
+        """Durably records the tree before signing, so the node never signs a fork."""
         read = self._store.tree_hashes
         if self._signed_size is None:
             signed_size, root = self._store.signed_tree()
@@ -199,7 +187,7 @@ class Proofs:
             self._pause_s(max(0.0, self._next_write_s - self._monotonic_s()))
             self._next_write_s = self._monotonic_s() + CHECKPOINT_WRITE_INTERVAL_S
             leaf_count = self._store.tree_leaf_count()
-            # All that there is: so one sync serves every size up to it.
+            # Record the whole tree, so that one sync covers every size up to it.
             self._store.write_signed_tree(leaf_count, tiles.root(read, leaf_count))
             self._signed_size = leaf_count
 
@@ -228,7 +216,7 @@ class Proofs:
         )
 
     def _leaf(self, found: FoundEnvelope) -> tuple[Leaf, int]:
-        """The leaf of an envelope and its place in the log tree, which must have it there."""
+        """Rebuilds an envelope's leaf, checks it against the tree and returns its index too."""
         header, signature = (
             found.envelope[:ENVELOPE_HEADER_BYTES],
             found.envelope[ENVELOPE_HEADER_BYTES:ENVELOPE_PREFIX_BYTES],
@@ -260,9 +248,9 @@ def _paths(data: bytes, leaf_bytes: int, indices: list[int]) -> list[Path]:
 
 
 def _effects(effects: bytes, record_index: int, account: bytes) -> tuple[ProvedEffect, ...]:
-    """Those of a record that name an account; the last, if they are more than a receipt may have.
+    """Returns inclusion proofs for a record's effects on `account`.
 
-    Holds that expired before the record stand first, and can be thousands.
+    Keeps only the last `MAX_PROVED_EFFECTS`. Hold expiries come first and can number thousands.
     """
     shown = {}
     for position, at in enumerate(range(0, len(effects), EFFECT_BYTES)):

@@ -1,14 +1,13 @@
-"""Reads: linearizable by ReadIndex, stale on request, and envelopes of the past by id or number.
+"""Linearizable and stale reads of the state, and envelope lookups.
 
-Theory of operation. A linearizable read asks the leader for its commit index, confirmed by a
-quorum (Raft thesis, section 6.4), waits until this node has applied that far, and then reads the
-kernel. There are no lease reads: a paused process cannot know that its lease is over. A stale read
-skips the first two steps. ``at_least_sequence`` waits for a sequence number instead, so that a
-client reads its own writes from any node.
+A linearizable read gets the leader's commit index, confirmed by a quorum (ReadIndex, Raft thesis,
+section 6.4), waits until this node has applied that index, and then reads the kernel. There are no
+lease reads, because a paused process cannot know that its lease has expired. A stale read skips the
+first two steps. ``at_least_sequence`` waits for a sequence number, which gives clients
+read-your-writes consistency on any node.
 
-A read of few rows is done on the event loop. One that may take longer than a millisecond runs on
-threads on which those who ask take turns (shared_threads.py), as the rows' owner is looked up
-there, too.
+Small reads run on the event loop. Reads that may exceed a millisecond, including their ownership
+checks, run on a fairly shared thread pool (shared_threads.py).
 """
 
 import asyncio
@@ -35,30 +34,30 @@ Rows = TypeVar("Rows")
 
 
 class ReadTimeoutError(NodeError):
-    """The state asked for was not reached in time; try again or another node."""
+    """The requested state was not reached in time. Retry, or use another node."""
 
 
 class ReadIndexSource(Protocol):
-    """The part of the replica that reads need."""
+    """A provider of Raft read indexes."""
 
     async def read_index(self) -> int:
-        """Index up to which a read has to wait."""
+        """Returns the log index that must be applied before a linearizable read."""
 
 
 @dataclass(frozen=True, slots=True)
 class FoundEnvelope:
-    """An envelope in the log, with what the kernel said of it.
+    """An envelope from the log, with its position, results and effects.
 
     Attributes:
-        envelope: Its bytes.
-        first_sequence: Sequence number of its first record.
-        timestamp_ns: Timestamp of its first record.
-        record_count: Its records.
-        position: Its place in its block, from 0.
-        rules_version: Of its block.
-        code: 0 executed, or 64 to 67.
-        results: 16 bytes a record, in full.
-        effects: 128 bytes each.
+        envelope: The encoded envelope.
+        first_sequence: The sequence number of its first record.
+        timestamp_ns: The timestamp of its first record.
+        record_count: Number of records.
+        position: Its 0-based position in the block.
+        rules_version: The block's rules version.
+        code: 0 if it was executed, otherwise a code from 64 to 67.
+        results: The results, 16 bytes for every record.
+        effects: The effects, 128 bytes each.
     """
 
     envelope: bytes
@@ -73,10 +72,10 @@ class FoundEnvelope:
 
 
 class Reads:
-    """Waits for state and looks up what the log and its derived rows hold.
+    """Tracks apply progress, lets reads wait for it, and looks up envelopes.
 
     Attributes:
-        on_wait: Called whenever a read begins to wait for a block.
+        on_wait: Called whenever a read starts waiting for a block.
     """
 
     def __init__(
@@ -106,26 +105,26 @@ class Reads:
 
     @property
     def next_sequence(self) -> int:
-        """Sequence number that the next record will take, as far as is applied and stored."""
+        """The sequence number after the last record that is applied and stored."""
         return self._next_sequence
 
     @property
     def applied_index(self) -> int:
-        """Raft index up to which state is applied and its derived rows are written."""
+        """The last log index that is applied and has its derived rows written."""
         return self._applied_index
 
     @property
     def log_time_ns(self) -> int:
-        """Smallest timestamp that the next block may have, as far as is applied and stored."""
+        """The earliest timestamp for the block after the last applied and stored one."""
         return self._log_time_ns
 
     @property
     def is_waiting(self) -> bool:
-        """Whether a read waits for a block."""
+        """Whether any read is waiting for an entry to be applied."""
         return self._waiting_count > 0
 
     def applied(self, index: int, next_sequence: int, log_time_ns: int) -> None:
-        """Wakes the reads that waited for this index or sequence number (event loop)."""
+        """Records apply progress and wakes the waiting reads. Call on the event loop."""
         self._applied_index = max(self._applied_index, index)
         self._next_sequence = max(self._next_sequence, next_sequence)
         self._log_time_ns = max(self._log_time_ns, log_time_ns)
@@ -139,20 +138,12 @@ class Reads:
                     future.set_result(None)
 
     async def wait_for_index(self, index: int, timeout_s: float) -> None:
-        """Returns once ``index`` is applied here.
-
-        Raises:
-            ReadTimeoutError: It did not happen within ``timeout_s`` seconds.
-        """
+        """Waits until the log entry `index` is applied, or raises ReadTimeoutError."""
         if index > self._applied_index:
             await self._wait(self._by_index, index, timeout_s)
 
     async def wait_for_sequence(self, sequence: int, timeout_s: float) -> None:
-        """Returns once the record with this sequence number is applied here.
-
-        Raises:
-            ReadTimeoutError: It did not happen within ``timeout_s`` seconds.
-        """
+        """Waits until the record `sequence` is applied, or raises ReadTimeoutError."""
         if sequence >= self._next_sequence:
             await self._wait(self._by_sequence, sequence, timeout_s)
 
@@ -169,17 +160,18 @@ class Reads:
             raise ReadTimeoutError(f"{until} is not applied here within {timeout_s} s") from error
         finally:
             self._waiting_count -= 1
-            if len(heap) > 2 * self._waiting_count:  # what some have waited for may never come
+            # prune timed-out waits, whose target may never come
+            if len(heap) > 2 * self._waiting_count:
                 heap[:] = sorted(each for each in heap if not each[2].done())
 
     async def wait_for_state(
         self, *, stale: bool, at_least_sequence: int, timeout_s: float
     ) -> None:
-        """Waits until the kernel may answer a read with these options.
+        """Waits until a read is linearizable (unless `stale`) and sees a given record.
 
         Raises:
             NotLeaderError, NoQuorumError: A linearizable read could not be confirmed.
-            ReadTimeoutError: It took longer than ``timeout_s`` seconds.
+            ReadTimeoutError: The wait exceeded ``timeout_s`` seconds.
         """
         if not stale:
             try:
@@ -193,15 +185,16 @@ class Reads:
     async def of_one_state(
         self, party: bytes, row_count: int, read: Callable[[], Rows]
     ) -> tuple[Rows, int]:
-        """Reads the kernel, and tells the sequence number that the state read is before.
+        """Runs `read` on one state, and returns its result and the next sequence number.
 
-        Another thread applies blocks; a read that one came into is made again, a few times. After
-        that the number is a little below that of the rows: who watches from it misses nothing.
+        Blocks are applied concurrently, so an overlapping read is retried a few times. After that,
+        the sequence number may be slightly older than the rows, so a watch from it still misses
+        nothing.
 
         Args:
-            party: The principal that asks, whose turn it takes.
-            row_count: How many rows it looks at, at most.
-            read: Takes from the kernel, in one or several calls, what an answer needs.
+            party: The calling principal, for fair queuing.
+            row_count: An upper bound on the number of rows read.
+            read: Reads from the kernel, in one or more calls.
         """
         for attempt in range(READS_OF_ONE_STATE):
             before = self._kernel.status().next_sequence
@@ -212,37 +205,34 @@ class Reads:
         return rows, before
 
     async def run(self, party: bytes, read: Callable[[], Rows]) -> Rows:
-        """Returns what `read` returns, from a thread, once the party's turn has come."""
+        """Runs `read` on a reader thread, in the fair queue of `party`."""
         return await self._turns.run(party, read)
 
     def close(self) -> None:
-        """Ends the threads."""
         self._turns.close()
 
-    # -- the past --------------------------------------------------------------------------------
+    # -- envelope lookups ------------------------------------------------------------------------
 
     @property
     def is_whole(self) -> bool:
-        """Whether what is not found here is in no block that was applied."""
+        """Whether this node has the whole log, so that a failed lookup is conclusive."""
         return self._store.is_whole
 
     def find_by_id(self, principal: bytes, envelope_id: bytes) -> FoundEnvelope | None:
-        """The envelope that consumed this id, if any is applied here.
+        """Returns the envelope of `principal` with this id, or None.
 
-        Args:
-            principal: 16 bytes.
-            envelope_id: 16 bytes as in the header.
+        Both ids have 16 bytes. `envelope_id` is in header byte order.
         """
         first = self._store.find_id(principal, envelope_id)
         return None if first is None else self.find(first)
 
     def find_first_by_id(self, envelope_id: bytes) -> FoundEnvelope | None:
-        """The first envelope with this id, whoever's it is, if any is applied here."""
+        """Returns the earliest envelope with this id, from any principal, or None."""
         first = self._store.find_first_id(envelope_id)
         return None if first is None else self.find(first)
 
     def find(self, sequence: int) -> FoundEnvelope | None:
-        """The applied envelope that holds the record with this sequence number, if any."""
+        """Returns the envelope that contains the record `sequence`, or None."""
         if not 0 < sequence < self._next_sequence:
             return None
         index = self._store.index_of_sequence(sequence)
@@ -251,14 +241,14 @@ class Reads:
         try:
             block = self._store.payload(index)
         except DamagedLogError as error:
-            fatal("reads", error)  # a node that lost what it acknowledged must not stay
+            fatal("reads", error)  # a node that lost acknowledged data must stop
         if block is None:
             return None
         return _cut_out(AppliedBlock(block, self._store.applied_rows(index)), sequence)
 
 
 def _cut_out(block: AppliedBlock, sequence: int) -> FoundEnvelope | None:
-    """The envelope that holds a sequence number inside the block."""
+    """Extracts the envelope that contains the record `sequence` from a block."""
     for position, (first, count, offset) in enumerate(block.envelopes()):
         if first <= sequence < first + count:
             size = ENVELOPE_PREFIX_BYTES + RECORD_BYTES * count

@@ -1,11 +1,11 @@
-"""What callers share that is not the write path: threads that take turns, and places.
+"""A thread pool and a slot counter that callers share fairly.
 
-Theory of operation. Reading the log takes milliseconds, so it happens on a few threads beside the
-event loop. Who asks a thousand times waits for itself: the parties that have asked are served in
-turn (`FairQueue`). Who keeps something open, such as a watch, may keep as much as is still free
-(dynamic thresholds, fair_queue.py), so that there is always some for the next.
+Reading the log takes milliseconds, so it runs on a few threads. Parties are served round-robin
+(`FairQueue`), so one that sends a thousand requests delays only itself. Long-lived resources, such
+as watches, use dynamic thresholds (fair_queue.py): a party may hold as many as remain free, which
+leaves some for the next party.
 
-A party is a principal, or the host of a caller whom nobody has asked who it is.
+A party is a principal, or the host of an unauthenticated caller.
 """
 
 import asyncio
@@ -21,32 +21,26 @@ _Answer = TypeVar("_Answer")
 
 
 class SharedThreads:
-    """Threads on which parties take turns. Belongs to the event loop."""
+    """A thread pool that serves callers round-robin.
+
+    Use only on the event loop.
+    """
 
     def __init__(self, threads: int, name: str) -> None:
-        """Make it.
-
-        Args:
-            threads: how many.
-            name: of the threads.
-        """
+        """Creates a pool of `threads` threads, named after `name`."""
         self._executor = ThreadPoolExecutor(threads, name)
         self._free = threads
         self._queue: FairQueue[tuple[Callable[[], Any], asyncio.Future[Any]]] = FairQueue(1)
 
     async def run(self, party: Hashable, work: Callable[[], _Answer]) -> _Answer:
-        """Returns what `work` returns, once the party's turn has come.
-
-        Raises:
-            Exception: Whatever `work` raises.
-        """
+        """Runs `work` on a thread when it is the turn of `party`, and returns the result."""
         future: asyncio.Future[_Answer] = asyncio.get_running_loop().create_future()
         self._queue.push(party, (work, future), 1)
         self._begin()
         return await future
 
     def close(self) -> None:
-        """Ends the threads once their work is done."""
+        """Cancels the queued jobs and waits for the running ones."""
         for _, future in self._queue.drain():
             future.cancel()
         self._executor.shutdown(wait=True, cancel_futures=True)
@@ -54,7 +48,7 @@ class SharedThreads:
     def _begin(self) -> None:
         while self._free and (found := self._queue.pop_fitting(1)) is not None:
             work, future = found[1]
-            if not future.done():  # else its caller has gone away
+            if not future.done():  # otherwise the caller was cancelled
                 self._free -= 1
                 task = asyncio.get_running_loop().run_in_executor(self._executor, work)
                 task.add_done_callback(partial(self._end, future))
@@ -74,20 +68,20 @@ class SharedThreads:
 
 
 class Places:
-    """Places that parties share."""
+    """A pool of slots in which no party can hold more than remain free."""
 
     def __init__(self) -> None:
         self._taken: Counter[Hashable] = Counter()
 
     def take(self, party: Hashable, count: int) -> bool:
-        """Takes one of so many places; False if the party has as many as are free."""
+        """Takes one of `count` slots and returns whether `party` was within its share."""
         if self._taken[party] >= count - self._taken.total():
             return False
         self._taken[party] += 1
         return True
 
     def give_back(self, party: Hashable) -> None:
-        """Gives one back."""
+        """Releases a slot."""
         self._taken[party] -= 1
         if not self._taken[party]:
             del self._taken[party]

@@ -1,13 +1,13 @@
-"""The status of a node with the digest of its state, for whoever compares nodes.
+"""Computes the state digest for GetStatus, with caching and rate limiting.
 
-Theory of operation. The digest is a hash over all state, so it takes longer the more there is. It
-must not hold up payments or reads: it is made of a snapshot, on a thread.
-Digests are made one at a time, with pauses of `DIGEST_PAUSES` times as long as one takes. Who asks
-while one is made shares the next.
+The digest lets operators compare nodes. It hashes the entire state, so its cost grows with the
+ledger. To avoid delaying payments or reads, it is computed from a snapshot on a thread, one at a
+time, with a pause of `DIGEST_PAUSES` times its duration in between. Requests that arrive during a
+computation share the next one.
 
-Keys that watch over the ledger, AUDIT and OPERATE, get the digest of a moment after they asked. Any
-other gets the last one, if it is not older than `DIGEST_VALID_S`. All fields that depend on the
-state are of the moment of the digest.
+AUDIT and OPERATE keys get a digest taken after their request. Other keys get the cached one, unless
+it is older than `DIGEST_VALID_S`. All state-dependent fields of the response match the digest's
+snapshot.
 """
 
 import asyncio
@@ -22,7 +22,7 @@ StatusSource = Callable[[], pb.GetStatusResponse]
 
 
 def set_state(response: pb.GetStatusResponse, state: KernelStatus) -> None:
-    """Sets the fields that depend on the state, but for the digest."""
+    """Copies the kernel's status fields into a GetStatus response."""
     response.next_sequence = state.next_sequence
     response.log_time_ns = state.min_next_timestamp_ns
     response.tree_size = state.tree_size
@@ -33,28 +33,22 @@ def set_state(response: pb.GetStatusResponse, state: KernelStatus) -> None:
 
 
 class StateDigests:
-    """Makes them; one instance a node. Belongs to the event loop."""
+    """Computes state digests one at a time and caches the latest.
+
+    Use only on the event loop.
+    """
 
     def __init__(self, kernel: Kernel, status: StatusSource) -> None:
-        """Make it.
-
-        Args:
-            kernel: whose state.
-            status: the node's status without the digest.
-        """
+        """Creates the cache. `status` returns the node's status without a digest."""
         self._kernel = kernel
         self._status = status
         self._turn = asyncio.Lock()
         self._last: pb.GetStatusResponse | None = None
-        self._begun_s = -float("inf")  # the making of the last one
-        self._next_s = 0.0  # not before that the next
+        self._begun_s = -float("inf")  # when the last digest was started
+        self._next_s = 0.0  # the earliest start of the next one
 
     async def status(self, *, is_new: bool) -> pb.GetStatusResponse:
-        """The node's status with the digest.
-
-        Args:
-            is_new: whether it has to be of a moment after this call.
-        """
+        """Returns the status with a state digest, freshly computed if `is_new` is set."""
         now_s = asyncio.get_running_loop().time
         oldest_s = now_s() - (0 if is_new else DIGEST_VALID_S)
         if self._last is None or self._begun_s < oldest_s:

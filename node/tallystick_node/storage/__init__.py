@@ -1,4 +1,4 @@
-"""What a node keeps on disk: the log, the vote, what applying made, checkpoints, pins of peers."""
+"""A node's durable storage: Raft log and vote, indexes, snapshots and peer pins."""
 
 from tallystick_node.storage.rows import HardState, LogEntry, Recovered
 from tallystick_node.storage.store import Store

@@ -1,9 +1,8 @@
-"""The file that says what was read with AUDIT keys on this node.
+"""The SQLite file that stores the audit log.
 
-SQLite, since it is written rarely, searched by people, and has to survive a crash in the middle. It
-never grows beyond its bound: then the oldest reads go, and `complete_since_ns` says so. Errors are
-those of `sqlite3`; the file is whole after each of them but `DatabaseError` itself, which stands
-for damage.
+SQLite suits a log that is written rarely, searched by people and must survive a crash. At the size
+limit, the oldest entries are deleted and `complete_since_ns` advances. Errors are those of
+`sqlite3`. A plain `DatabaseError` means corruption; after any other error, the file is intact.
 """
 
 import sqlite3
@@ -40,17 +39,17 @@ _MAX_INTEGER: Final = 2**63 - 1
 
 @dataclass(frozen=True, slots=True)
 class AuditRead:
-    """One call with an AUDIT key.
+    """An audit log entry: one call made with an AUDIT key.
 
     Attributes:
-        at_ns: When, by the node's clock.
-        key: Whose.
-        method: Name of the RPC.
-        asked: The request in words.
-        concerned: 16 bytes each: what was asked for, the accounts that it concerns, their owners.
-        concerns_more: Whether not all of these had room.
-        answered: Whether the key got what it asked for.
-        number: Its place in the trail; 0 for one that is not there yet.
+        at_ns: The time of the call, by the node's clock.
+        key: The caller's public key.
+        method: The RPC's name.
+        asked: A text description of the request.
+        concerned: The requested ids, related accounts and their owners, 16 bytes each.
+        concerns_more: Whether `concerned` was truncated.
+        answered: Whether the call succeeded.
+        number: The entry's position in the audit log, or 0 if not yet written.
     """
 
     at_ns: int
@@ -65,16 +64,16 @@ class AuditRead:
 
 @dataclass(frozen=True, slots=True)
 class Wanted:
-    """Which reads are asked for; all that is given has to hold.
+    """An audit log query. An entry must match all filters that are set.
 
     Attributes:
-        about: Only those that concern this id; empty for any.
-        key: Only those with this key; empty for any.
-        since_ns: Not older than that.
-        until_ns: Older than that; 0 for no end.
-        oldest_first: The order.
-        behind: Only what follows this number in that order; 0 for all.
-        limit: At most so many.
+        about: An id that the call touched. Empty matches any.
+        key: The caller's public key. Empty matches any.
+        since_ns: The earliest time, inclusive.
+        until_ns: The latest time, exclusive. 0 means no limit.
+        oldest_first: The sort order.
+        behind: The entry number to continue after, or 0 for the first page.
+        limit: Maximum number of entries.
     """
 
     about: bytes = b""
@@ -88,11 +87,11 @@ class Wanted:
 
 @dataclass(frozen=True, slots=True)
 class AuditLogPage:
-    """What was found.
+    """One page of audit log entries.
 
     Attributes:
-        reads: In the order that was asked for.
-        complete_since_ns: No read since then is missing.
+        reads: The entries, in the requested order.
+        complete_since_ns: The time from which the audit log has no missing entries.
     """
 
     reads: list[AuditRead]
@@ -100,16 +99,10 @@ class AuditLogPage:
 
 
 class AuditLogFile:
-    """The file. Belongs to one thread."""
+    """A size-limited audit log in SQLite. Use from one thread only."""
 
     def __init__(self, path: Path, now_ns: int, max_bytes: int = MAX_TRAIL_BYTES) -> None:
-        """Opens the file; a new one is complete from now on.
-
-        Args:
-            path: Where it is.
-            now_ns: The node's clock.
-            max_bytes: What it may have.
-        """
+        """Opens or creates the file. A new file is complete from `now_ns` on."""
         path.touch(mode=0o600)
         self._max_bytes = max_bytes
         self._db = sqlite3.connect(path)
@@ -127,7 +120,7 @@ class AuditLogFile:
             raise
 
     def append(self, reads: Sequence[AuditRead]) -> None:
-        """Writes reads, all or none; they are durable then."""
+        """Appends entries atomically and durably, deleting the oldest if over the limit."""
         rows = [
             (
                 each.at_ns,
@@ -146,7 +139,7 @@ class AuditLogFile:
                 pass
 
     def page(self, wanted: Wanted) -> AuditLogPage:
-        """Returns the reads that are wanted."""
+        """Returns the entries that match a query."""
         above, below = 0, _MAX_INTEGER
         if wanted.behind and wanted.oldest_first:
             above = wanted.behind
@@ -170,7 +163,6 @@ class AuditLogFile:
         return AuditLogPage(reads, self._one("SELECT since_ns FROM complete"))
 
     def close(self) -> None:
-        """Closes the file."""
         self._db.close()
 
     def _used_bytes(self) -> int:
@@ -178,7 +170,7 @@ class AuditLogFile:
         return used * self._one("PRAGMA page_size")
 
     def _drop_oldest(self) -> bool:
-        """Drops a share of the reads, at least one; False if only one is left."""
+        """Deletes the oldest entries and returns whether any could be deleted."""
         first, last = self._db.execute("SELECT min(number), max(number) FROM read").fetchone()
         if first is None or first == last:
             return False
@@ -189,6 +181,6 @@ class AuditLogFile:
         return True
 
     def _one(self, question: str, *values: int) -> int:
-        """The only value of an answer."""
+        """Runs a query that returns a single integer."""
         (value,) = self._db.execute(question, values).fetchone()
         return int(value)

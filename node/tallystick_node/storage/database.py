@@ -1,16 +1,16 @@
-"""RocksDB, opened the one way a node opens it.
+"""The RocksDB database under the store, with its column families and options.
 
-Families (all share one write-ahead log, so a batch over several is atomic):
+All column families share one write-ahead log (WAL), so a batch across several is atomic:
 
 | family | key | value |
 |---|---|---|
 | default | `owner`, `state`, `applied`, `signed`, `peer` ‖ Raft id | see rows.py, tree.py |
-|  | `history` | catalogue of the history index, see history.py |
-|  | `sealed`, `segment` ‖ first index | the old part of the log, see sealed_log.py |
-|  | `step`, `proof` ‖ sequence number | changes of who runs the ledger, see membership_changes.py |
+|  | `history` | the history index's catalogue, see history.py |
+|  | `sealed`, `segment` ‖ first index | the sealed log, see sealed_log.py |
+|  | `step`, `proof` ‖ sequence number | see membership_changes.py |
 | log | log index | payload |
 | meta | log index | term, length, SHA-256 of the payload |
-| applied | log index | what applying made, for blocks that were not plain |
+| applied | log index | results and effects, unless all records simply succeeded |
 | sequence | first sequence number of a block | log index, timestamp, index of its first leaf |
 | ids | largest id ‖ smallest id ‖ log index | run of consumed ids |
 | history | see history.py | page of postings |
@@ -18,21 +18,20 @@ Families (all share one write-ahead log, so a batch over several is atomic):
 | tree | see tree.py | hashes |
 | operators | see operator_index.py | operator of an envelope |
 
-Options, as measured: large write buffers and direct I/O for flushes (page-cache growth was a third
-of all CPU), and no compaction of payloads (they are written once and read by index). So there is a
-file for each write buffer of log, until segments have taken its place (`free_payloads`).
-`MAX_STORE_FILES` are open at a time.
+The options are based on measurements: large write buffers, direct I/O for flushes (page cache
+growth took a third of all CPU), and no compaction of payloads, which are written once and read by
+index. Each log write buffer thus becomes one file, until segments replace it (`free_payloads`). At
+most `MAX_STORE_FILES` are open at a time.
 
-Tables are compressed with LZ4, which halves a payment: signatures, nonces and digests do not
-compress, but ledger, signer, accounts and reserved fields repeat. Each block of a table says how it
-was written, so releases with and without compression read each other's tables. The write-ahead log
-is not compressed.
+Tables use LZ4, which halves the size of a payment: signatures, nonces and digests do not compress,
+but ledger ids, signers, accounts and reserved fields repeat. Each table block records its
+compression, so releases with and without it read each other's tables. The WAL is not compressed.
 
-The write-ahead log may end in an incomplete record, where a process died; other damage fails the
-open. But after a power cut any page of what was never synced may be missing, not only the last.
-Whether what is gone was synced, and may have been acknowledged, is not RocksDB's to say: the sync
-mark does (sync_mark.py). So `Store.open` first looks how far the log is whole, writing nothing
-(`peek`), and only then has the rest dropped.
+An incomplete last WAL record, as left by a crash, is tolerated; other corruption fails the open.
+After a power failure, however, any unsynced page may be missing, not only the last. RocksDB cannot
+tell whether the lost data was synced and possibly acknowledged, but the sync mark can
+(sync_mark.py). `Store.open` therefore first checks read-only how far the WAL is intact (`peek`),
+and only then discards the rest.
 
 rocksdict's `get`, `put` and `write` hold the GIL; `flush_wal` does not.
 """
@@ -79,26 +78,26 @@ from tallystick_node.storage.rows import index_key
 
 INDEXES: Final = ("applied", "sequence", "ids", "history", "names", "tree", "operators")
 FAMILIES: Final = ("log", "meta", *INDEXES)
-# Made where they are missing: their indexes are built at the next start.
+# Families that older stores lack. They are created on open and backfilled at startup.
 _ADDED: Final = frozenset({"history", "names", "tree", "operators"})
 _FREED: Final = "freed.sst"
 _CACHED_END_BYTES: Final = 64 * 1024
-# Without compaction, level 0 only grows: no number of files may slow a write down.
+# Without compaction, level 0 only grows, so its file count must never stall writes.
 _NO_TRIGGER: Final = 1 << 30
 
 
 class Database:
-    """RocksDB with its families. Usable from any thread.
+    """An open RocksDB database and its column families. Thread-safe.
 
     Attributes:
-        rows: the default family.
-        log, meta: those of the log.
-        applied, sequence, ids, history, names, tree, operators: the indexes, for reading.
-        handles: all but the default one for use in a batch, by name.
+        rows: The default column family.
+        log, meta: The Raft log's payloads and metadata.
+        applied, sequence, ids, history, names, tree, operators: The indexes, for reading.
+        handles: The handles of the non-default families, by name, for use in batches.
     """
 
     def __init__(self, rocks: Rdict, directory: Path) -> None:
-        """Made by `create` and `open`, in the directory of the store."""
+        """Wraps an open database. Use `create` or `open` instead."""
         self._directory = directory
         families = {name: rocks.get_column_family(name) for name in FAMILIES}
         self._families = [rocks, *families.values()]
@@ -118,30 +117,26 @@ class Database:
 
     @classmethod
     def create(cls, path: Path) -> Self:
-        """Make an empty database.
-
-        Raises:
-            AlreadyInitialisedError: `path` exists.
-        """
+        """Creates a database, raising AlreadyInitialisedError if `path` exists."""
         if path.exists():
             raise AlreadyInitialisedError(f"{path} exists: a store is never made over another")
         return cls(_open(path, create=True), path.parent)
 
     @classmethod
     def open(cls, path: Path, *, drop_torn_log: bool = False, turn: int = 0) -> Self:
-        """Open what `create` made; with empty indexes, if the last process found them damaged.
+        """Opens an existing database, and empties its indexes if a rebuild is scheduled.
 
         Args:
-            path: where it is.
-            drop_torn_log: drop the write-ahead log from its first damaged record on.
-            turn: of this node, below `WRITE_TURNS`.
+            path: The database directory.
+            drop_torn_log: Whether to discard the write-ahead log from its first corrupt record on.
+            turn: This node's slot for staggered writes, below `WRITE_TURNS`.
 
         Raises:
-            NotInitialisedError: no database here.
-            DamagedLogError: RocksDB finds its files damaged.
-            StartRefusedError: RocksDB cannot open it, for example because another process has.
+            NotInitialisedError: There is no database at `path`.
+            DamagedLogError: RocksDB reports corruption.
+            StartRefusedError: RocksDB cannot open it, for example because it is locked.
         """
-        # RocksDB would leave a directory behind where it finds none.
+        # Checked first, because RocksDB would create the directory.
         if not (path / "CURRENT").is_file():
             raise NotInitialisedError(
                 f"there is no store in {path}: a node whose directory was emptied has forgotten "
@@ -153,11 +148,11 @@ class Database:
 
     @staticmethod
     def peek(path: Path, key: bytes) -> bytes | None:
-        """A row of the default family as of the last whole record of the log. Writes nothing.
+        """Reads a default-family row as of the last intact WAL record, without writing.
 
         Raises:
-            DamagedLogError: more than the write-ahead log is damaged.
-            StartRefusedError: RocksDB cannot read it.
+            DamagedLogError: Files other than the write-ahead log are corrupt.
+            StartRefusedError: RocksDB cannot read the database.
         """
         options = _table_options()
         options.set_wal_recovery_mode(DBRecoveryMode.point_in_time())
@@ -168,66 +163,67 @@ class Database:
             return row
 
     def batch(self) -> WriteBatch:
-        """An empty batch for `write`."""
+        """Returns an empty write batch."""
         return WriteBatch(raw_mode=True)
 
     def write(self, batch: WriteBatch) -> None:
-        """Write a batch, not yet durable."""
+        """Writes a batch atomically, without syncing."""
         try:
             self.rows.write(batch)
         except Exception as error:
-            # RocksDB takes no more writes once it could not merge the files of an index.
+            # RocksDB rejects all writes after a failed compaction of a corrupt index.
             note_damage(self._directory, error)
             raise
 
     def let_history_flush(self) -> None:
-        """Return once RocksDB has room for some more of the history index.
+        """Waits while the history index has too many unflushed write buffers.
 
-        That comes in large pieces. Where it fills all buffers, RocksDB has every writer wait, and
-        that of the log with them.
+        That index is written in bursts. If it filled all its buffers, RocksDB would stall every
+        writer, including the Raft log's.
         """
         name, until_s = "rocksdb.num-immutable-mem-table", time.monotonic() + HISTORY_WAIT_S
         while (self._history.property_int_value(name) or 0) > HISTORY_WRITE_BUFFERS // 2:
             if time.monotonic() > until_s:
-                return  # what is wrong, the write will say
+                return  # the write will report any real problem
             time.sleep(HISTORY_PAUSE_S)
 
     def sync(self) -> None:
-        """One fsync of the write-ahead log: all that was written before is durable."""
+        """Syncs the write-ahead log, which makes all earlier writes durable."""
         self.rows.flush_wal(True)
 
     def uncache_wal(self) -> None:
-        """Has the system reuse the memory in which it keeps what is synced of the write-ahead log.
+        """Evicts the write-ahead log from the OS page cache, except for its tail.
 
-        Only a start reads that. Left alone, it displaces what is read, and memory that was never
-        used is dear on a virtual machine. The end stays: the next write would have to read it.
+        The WAL is read only at startup. Cached, it displaces useful pages, and touching fresh
+        memory is expensive on a virtual machine. The tail stays because the next write would have
+        to read it.
         """
         for path in Path(self.rows.path()).glob("*.log"):
-            with suppress(OSError), path.open("rb", buffering=0) as file:  # RocksDB removes them
+            with suppress(OSError), path.open("rb", buffering=0) as file:  # RocksDB may delete it
                 size = os.fstat(file.fileno()).st_size - _CACHED_END_BYTES
                 if size > 0:
                     os.posix_fadvise(file.fileno(), 0, size, os.POSIX_FADV_DONTNEED)
 
     def is_flushing(self) -> bool:
-        """Whether RocksDB is writing tables, so that a sync may have to wait for the disk."""
+        """Returns whether RocksDB is flushing a memtable, which may slow down a sync."""
         return bool(self.rows.property_int_value("rocksdb.num-running-flushes"))
 
     def unwritten_bytes(self) -> int:
-        """What is in memory, and on disk in the write-ahead log only."""
+        """Returns the size of the memtables, whose data is on disk only in the WAL."""
         name = "rocksdb.size-all-mem-tables"
         return sum(family.property_int_value(name) or 0 for family in self._families)
 
     def write_out(self) -> None:
-        """Write all of that into tables; RocksDB then removes the write-ahead log. Blocks."""
+        """Flushes all memtables, which lets RocksDB delete the WAL. Blocks until done."""
         for family in self._families:
             family.flush(True)
 
     def free_payloads(self, low: int, high: int) -> None:
-        """Remove the rows [low, high) of the log, and give their room back to the disk. Blocks.
+        """Deletes the payloads of entries [low, high) and reclaims their disk space.
 
-        RocksDB does not compact this family by itself. A `delete_range` would get into a file with
-        new rows, and RocksDB would merge that with all between. So the deletions come in a file of
-        their own, and RocksDB reads only files that have removed rows.
+        Blocks until done. This family has no automatic compaction. A `delete_range` would land in a
+        file with new rows, and compacting that would rewrite everything in between. The deletions
+        are therefore ingested as a separate file, so RocksDB reads only the affected files.
         """
         path = self._directory / _FREED
         writer = SstFileWriter(Options(raw_mode=True))
@@ -235,7 +231,7 @@ class Database:
         for index in range(low, high):
             del writer[index_key(index)]
         writer.finish()
-        self.log.flush(True)  # else writers would wait until RocksDB has done it
+        self.log.flush(True)  # otherwise the ingestion would stall writers to flush
         self.log.ingest_external_file([str(path)])
         path.unlink()
         options = CompactOptions()
@@ -243,8 +239,8 @@ class Database:
         self.log.compact_range(None, index_key(high - 1), options)
 
     def close(self) -> None:
-        """Release the database; another process may open it then."""
-        # Each of these keeps RocksDB's lock.
+        """Closes the database and releases its lock."""
+        # Each handle keeps RocksDB's lock held.
         self.handles.clear()
         for family in self._families[1:]:
             family.close()
@@ -253,7 +249,7 @@ class Database:
 
 @contextmanager
 def _explained(path: Path) -> Iterator[None]:
-    """Says what is wrong with the store in `path`; rocksdict raises nothing more precise."""
+    """Converts RocksDB errors into DamagedLogError or StartRefusedError."""
     try:
         yield
     except Exception as error:
@@ -275,13 +271,13 @@ def _open(path: Path, *, create: bool, drop_torn_log: bool = False, turn: int = 
         if drop_torn_log
         else DBRecoveryMode.tolerate_corrupted_tail_records()
     )
-    # Half of them where the system allows the process few.
+    # Use at most half of the process's open file limit.
     options.set_max_open_files(min(MAX_STORE_FILES, raise_file_limit() // 2))
     options.set_paranoid_checks(True)
     options.set_use_direct_io_for_flush_and_compaction(True)
     options.set_max_total_wal_size(MAX_WAL_BYTES)
     options.set_max_background_jobs(2)
-    # Whoever gives up the last cursor on old files would delete these itself: seconds with the GIL.
+    # Otherwise the last cursor's owner deletes obsolete files, holding the GIL for seconds.
     options.set_avoid_unnecessary_blocking_io(True)
     options.set_keep_log_file_num(4)
     rocks = Rdict(str(path), options, column_families=families)
@@ -293,7 +289,7 @@ def _open(path: Path, *, create: bool, drop_torn_log: bool = False, turn: int = 
 
 
 def _lacks_only_added(path: Path) -> bool:
-    """Whether the families that are missing are those that older stores have not."""
+    """Returns whether the only missing column families were added by later releases."""
     return set(FAMILIES) - set(Rdict.list_cf(str(path))) <= _ADDED
 
 
@@ -312,7 +308,7 @@ def _log_options(turn: int) -> Options:
     options.set_level_zero_file_num_compaction_trigger(_NO_TRIGGER)
     options.set_level_zero_slowdown_writes_trigger(_NO_TRIGGER)
     options.set_level_zero_stop_writes_trigger(_NO_TRIGGER)
-    # A payload is read once, by replay or for a lagging peer.
+    # No cache: a payload is read only once, by replay or for a lagging peer.
     table = BlockBasedOptions()
     table.disable_cache()
     options.set_block_based_table_factory(table)

@@ -1,15 +1,15 @@
-"""What applying blocks made: derived from the log, rebuilt by replay, never synced for itself.
+"""The rows derived from applying blocks: results and lookup indexes.
 
-Per block there is one small batch: its place by sequence number and in the log tree, the ids that
-it consumed as a sorted run, its leaves (tree.py), and, unless all its records were plain successes,
-one row of results and effects. Nothing is put per record or per envelope, but for the names that a
-block registers (names.py), envelopes of operators (operator_index.py), and changes of who runs the
-ledger (membership_changes.py).
+These rows are rebuilt by replay and never trigger a sync. Each block produces one small batch: its
+position by sequence number and in the log tree, a sorted run of the ids that it consumed, its
+leaves (tree.py) and, unless all records simply succeeded, one row of results and effects. The only
+per-record or per-envelope rows are for registered names (names.py), operators' envelopes
+(operator_index.py) and membership changes (membership_changes.py).
 
-The id index. A run's key begins with its largest and smallest id. Ids start with their time of
-making, and a run is split where that time crosses a multiple of 2^13 ms (8.2 s), so all runs that
-can hold an id have keys between the id and the end of its span. A lookup walks these keys only, and
-reads the value of a run only if the id lies between its ends.
+In the id index, a run's key starts with its largest and smallest id. Ids start with their creation
+time, and a run is split wherever that time crosses a multiple of 2^13 ms (8.2 s). All runs that can
+contain an id therefore have keys between the id and the end of its span. A lookup scans only those
+keys, and reads a run's value only if the id is within its range.
 """
 
 from bisect import bisect_left
@@ -36,7 +36,10 @@ _ID_TIME_SHIFT: Final = 80  # the upper 48 of 128 bits are milliseconds
 
 
 class DerivedRows(NameRows, OperatorRows, MembershipChangeRows, TreeRows):
-    """The applied side of a store. Writes belong to the apply thread; reads to any."""
+    """Writes and queries the derived rows, which replay can rebuild.
+
+    Only the apply thread may write. Any thread may read.
+    """
 
     def __init__(self, database: Database) -> None:
         NameRows.__init__(self, database)
@@ -58,18 +61,18 @@ class DerivedRows(NameRows, OperatorRows, MembershipChangeRows, TreeRows):
         leaves: Leaves | None = None,
         steps: Sequence[MembershipChange] = (),
     ) -> None:
-        """Write what applying one block made, not synced. Fatal if it fails.
+        """Writes one block's derived rows in a single unsynced batch. A failure is fatal.
 
         Args:
-            index: log index of the block.
-            first_sequence: sequence number of its first record.
-            timestamp_ns: timestamp of its first record.
-            rows: results and effects as the caller encodes them; empty for a plain block.
-            ids: 40 bytes per consumed id, sorted: envelope id (u128 big-endian), principal (16),
-                first sequence number (u64 big-endian).
-            names: those that the block registered, as `Applied.names` has them.
-            leaves: what the block adds to the log tree.
-            steps: by which it changed who runs the ledger.
+            index: The block's log index.
+            first_sequence: The sequence number of its first record.
+            timestamp_ns: The timestamp of its first record.
+            rows: The encoded results and effects. Empty if all records simply succeeded.
+            ids: The consumed ids, sorted, 40 bytes each: envelope id (u128 big-endian), principal
+                (16 bytes), first sequence number (u64 big-endian).
+            names: The names that the block registered, in the format of `Applied.names`.
+            leaves: The block's additions to the log tree.
+            steps: The block's membership changes.
         """
         try:
             database = self._database
@@ -94,28 +97,29 @@ class DerivedRows(NameRows, OperatorRows, MembershipChangeRows, TreeRows):
             fatal("apply: write", error)
 
     def put_applied_index(self, batch: WriteBatch, index: int) -> None:
-        """Note that everything up to `index` is committed and applied.
+        """Adds the applied index to a batch. The index never decreases.
 
-        A replay begins before what was applied once. That stays known: the hard state on disk may
-        have heard of less, and a checkpoint ahead of what is committed is refused.
+        Replay starts below the previously applied index, which must not be forgotten: the stored
+        hard state may have a lower commit index, and a snapshot ahead of the commit index is
+        rejected.
         """
         self._applied_index = max(self._applied_index, index)
         batch.put(APPLIED_KEY, index_key(self._applied_index))
 
     def applied_rows(self, index: int) -> bytes | None:
-        """What `write_applied` was given as `rows`; None if that was nothing."""
+        """Returns the encoded results of the block at `index`, or None if it has no row."""
         return self._database.applied.get(index_key(index))
 
     def index_of_sequence(self, sequence: int) -> int | None:
-        """Log index of the last block that begins at or before this sequence number."""
+        """Returns the log index of the last block that starts at or before `sequence`."""
         return self._placed(sequence, 0)
 
     def first_leaf_of(self, sequence: int) -> int | None:
-        """Index in the log tree of the first leaf of the block that `index_of_sequence` names."""
+        """Returns the first leaf index of the block that contains `sequence`."""
         return self._placed(sequence, 2)
 
     def _placed(self, sequence: int, number: int) -> int | None:
-        """One of the numbers that are kept of that block's place, from 0 (database.py)."""
+        """Returns field `number` of the index row for the block that contains `sequence`."""
         cursor = self._database.sequence.cursor()
         cursor.seek_for_prev(index_key(sequence))
         if not cursor.valid():
@@ -124,25 +128,21 @@ class DerivedRows(NameRows, OperatorRows, MembershipChangeRows, TreeRows):
         return index_of_key(cursor.value()[start : start + _INDEX_BYTES])
 
     def sequence_of_time(self, time_ns: int, end: int) -> int:
-        """Sequence number of the first record that is not older than `time_ns`.
+        """Returns the first sequence number at or after `time_ns`, at most `end`.
 
-        Timestamps grow with sequence numbers, by one within a block.
-
-        Args:
-            time_ns: nanoseconds since 1970.
-            end: answered if there is none before it.
+        Timestamps increase with sequence numbers, by 1 ns per record within a block.
         """
         cursor = self._database.sequence.cursor()
 
         def block_at(sequence: int) -> tuple[int, int] | None:
-            """(first sequence number, timestamp) of the block that begins at or before it."""
+            """Returns the first sequence number and timestamp of the block with `sequence`."""
             cursor.seek_for_prev(index_key(sequence))
             if not cursor.valid():
                 return None
             timestamp = cursor.value()[_INDEX_BYTES : 2 * _INDEX_BYTES]
             return index_of_key(cursor.key()), index_of_key(timestamp)
 
-        low, high = 0, end  # a block that begins at `low` or before is older, none at `high`
+        low, high = 0, end  # invariant: blocks starting at or before `low` are older; `high` is not
         while low + 1 < high:
             middle = (low + high) // 2
             block = block_at(middle)
@@ -154,11 +154,9 @@ class DerivedRows(NameRows, OperatorRows, MembershipChangeRows, TreeRows):
         return high if block is None else min(block[0] + time_ns - block[1], high)
 
     def find_id(self, principal: bytes, envelope_id: bytes) -> int | None:
-        """First sequence number of the envelope that consumed an id.
+        """Returns the first sequence number of a principal's envelope, or None.
 
-        Args:
-            principal: 16 bytes.
-            envelope_id: 16 bytes as in the envelope's header (little-endian).
+        Both ids have 16 bytes. `envelope_id` is in header byte order (little-endian).
         """
         owned = envelope_id[::-1] + principal
         return next(
@@ -166,12 +164,10 @@ class DerivedRows(NameRows, OperatorRows, MembershipChangeRows, TreeRows):
         )
 
     def find_first_id(self, envelope_id: bytes) -> int | None:
-        """First sequence number of the first envelope with an id, whoever's it is.
+        """Returns the first sequence number of the earliest envelope with this id, or None.
 
-        Ids are random, so there is one; but somebody may have repeated one that he has seen.
-
-        Args:
-            envelope_id: 16 bytes as in the envelope's header (little-endian).
+        Ids are random, but another principal may have copied one. `envelope_id` is in header byte
+        order (little-endian).
         """
         wanted = envelope_id[::-1]
         return min(
@@ -180,7 +176,7 @@ class DerivedRows(NameRows, OperatorRows, MembershipChangeRows, TreeRows):
         )
 
     def _runs_of(self, envelope_id: bytes) -> Iterator[bytes]:
-        """The runs between whose ends an id lies."""
+        """Yields the id index rows whose range includes `envelope_id`."""
         wanted = envelope_id[::-1]
         cursor = self._database.ids.cursor()
         cursor.seek(wanted)
@@ -195,12 +191,12 @@ class DerivedRows(NameRows, OperatorRows, MembershipChangeRows, TreeRows):
 
 
 def _span(big_endian_id: bytes) -> int:
-    """Ids with the same span may share a run."""
+    """Returns the time span of an id. Only ids in the same span can share a run."""
     return int.from_bytes(big_endian_id, "big") >> (_ID_TIME_SHIFT + ID_SPAN_BITS)
 
 
 def _runs(ids: bytes) -> Iterator[bytes]:
-    """Cut a sorted run where the time of its ids enters a new span; nearly always one piece."""
+    """Splits sorted id rows into runs that each lie within one time span."""
     while ids:
         last = _span(ids[-ID_ROW_BYTES:][:ID_BYTES])
         if _span(ids[:ID_BYTES]) == last:
@@ -218,7 +214,7 @@ def _run_key(run: bytes, index_bytes: bytes) -> bytes:
 
 
 def _find(run: bytes, owned: bytes) -> Iterator[int]:
-    """Sequence numbers of the rows of a run that begin with an id, or with an id and principal."""
+    """Yields the sequence numbers of the rows in `run` that start with `owned`."""
     starts = range(0, len(run), ID_ROW_BYTES)
     position = bisect_left(starts, owned, key=lambda at: run[at : at + _OWNED_ID_BYTES])
     for start in starts[position:]:

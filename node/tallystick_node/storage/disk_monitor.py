@@ -1,8 +1,8 @@
-"""Watches the disk of a running node, and says when it takes no more work.
+"""Monitors free disk space and stops accepting writes when the disk is full.
 
-A leader whose disk is full first frees what the write-ahead log holds twice, then refuses new work
-and hands leadership over: another node may have room. If none has, the ledger goes on answering
-reads, and takes work again by itself once there is room.
+A leader with a full disk first flushes its memtables to free the write-ahead log. It then rejects
+new writes and transfers leadership, since another node may have space. If none has, the cluster
+keeps serving reads and resumes writes automatically once space is available.
 """
 
 import asyncio
@@ -23,17 +23,17 @@ _EVENTS: Final = {
     Fill.OUT: "the disk has no room: the node falls behind its leader",
 }
 
-# Writing out may take as long as so many looks.
+# The number of check intervals that a flush may take.
 _LOOKS_AHEAD: Final = 4
 
 _log = structlog.get_logger(__name__)
 
 
 class DiskMonitor:
-    """The watch of one node. Belongs to the event loop.
+    """Monitors free disk space. Use only on the event loop.
 
     Attributes:
-        is_full: Whether the node takes no new work.
+        is_full: Whether the node is rejecting new writes for lack of space.
     """
 
     def __init__(
@@ -43,14 +43,7 @@ class DiskMonitor:
         hand_over: Callable[[], Awaitable[bool]],
         clock_s: Callable[[], float] = time.monotonic,
     ) -> None:
-        """Make it; `run` runs it.
-
-        Args:
-            store: whose disk it is.
-            metrics: of the node.
-            hand_over: hands leadership to another node; False if this one does not lead.
-            clock_s: seconds that never go back.
-        """
+        """Creates the monitor. `hand_over` transfers leadership and returns whether it tried."""
         self._store = store
         self._hand_over = hand_over
         self._clock_s = clock_s
@@ -65,13 +58,13 @@ class DiskMonitor:
         )
 
     async def run(self) -> None:
-        """Looks again and again, for as long as the node runs."""
+        """Checks the disk periodically, until cancelled."""
         while True:
             await self.look()
             await asyncio.sleep(DISK_CHECK_S)
 
     async def look(self) -> None:
-        """Measures once, and acts on it."""
+        """Measures free space, manages the reserve and transfers leadership if full."""
         room = self._store.room
         before_bytes = room.free_bytes
         fill = room.measure()
@@ -81,7 +74,7 @@ class DiskMonitor:
         self.is_full = fill >= Fill.FULL
         self._say(fill)
         if fill is Fill.OUT:
-            if lost_bytes < RESERVE_STEP_BYTES:  # else another program would take it, too
+            if lost_bytes < RESERVE_STEP_BYTES:  # otherwise another program would consume it too
                 room.release_reserve()
         elif not self.is_full:
             await asyncio.to_thread(room.keep_reserve)
@@ -89,13 +82,11 @@ class DiskMonitor:
             self._handed_over_s = self._clock_s()
 
     async def _write_out(self, lost_bytes: int) -> Fill:
-        """Frees room by writing out what is in memory, which needs as much room first.
+        """Flushes the memtables if there is room, and returns the new fill level.
 
-        A write that fails would end the node. So it waits while another program fills the disk, and
-        then has the reserve.
-
-        Args:
-            lost_bytes: what went since the last look, and may go on going.
+        A flush temporarily needs extra space, and a failed write is fatal. So it waits while
+        another program is filling the disk, and uses the reserve if necessary. `lost_bytes` is the
+        space consumed since the last check, a rate that is assumed to continue.
         """
         room = self._store.room
         needed_bytes = self._store.unwritten_bytes() + _LOOKS_AHEAD * lost_bytes
@@ -107,7 +98,7 @@ class DiskMonitor:
         return room.measure()
 
     def _say(self, fill: Fill) -> None:
-        """Logs each step once, until the disk is ample again."""
+        """Logs a change in the fill level."""
         free_mib = self._store.room.free_bytes >> 20
         if fill > self._said:
             (_log.error if self.is_full else _log.warning)(_EVENTS[fill], free_mib=free_mib)

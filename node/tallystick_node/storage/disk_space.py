@@ -1,20 +1,18 @@
-"""How much room the disk of a store has, and what a node keeps back of it.
+"""Free disk space thresholds, and a reserve file that lets a full node restart.
 
-Theory of operation
--------------------
-A write that fails for want of room ends the node, and RocksDB writes even to open: a full node
-would neither answer nor start. So a node stops taking work before. What has to stay free is the
-*margin*: a tenth of the disk, at most `MAX_MARGIN_BYTES`, and once more what the store has in
-memory, since that goes into files sooner or later.
+A write that fails for lack of space terminates the node, and RocksDB needs to write even to open. A
+node with a full disk could thus neither serve nor restart, so it stops accepting writes earlier.
+The *margin* to keep free is a tenth of the disk, at most `MAX_MARGIN_BYTES`, plus the size of the
+memtables, which will be flushed eventually.
 
-| free | the node |
+| free space | the node |
 |---|---|
-| less than three margins | warns |
-| less than one | takes no new work as leader, merges no indexes |
-| less than a quarter of one | takes no blocks from its leader either; votes and reads go on |
+| under three margins | warns |
+| under one margin | accepts no new writes as leader, and merges no indexes |
+| under a quarter margin | also accepts no blocks as follower, but still votes and serves reads |
 
-Other programs may fill the disk all the same. For that the file `RESERVE` holds room for one start:
-it grows with what the store has in memory, and goes when a start or a running node needs its room.
+Other programs may still fill the disk, so the `RESERVE` file holds the space for one start. It
+grows with the memtables, and is deleted when a starting or running node needs the space.
 """
 
 import contextlib
@@ -32,7 +30,7 @@ _OUT_SHARE: Final = 4
 
 
 class Fill(IntEnum):
-    """How full a disk is."""
+    """How full the disk is."""
 
     AMPLE = 0
     LOW = 1
@@ -41,29 +39,26 @@ class Fill(IntEnum):
 
 
 class DiskSpace:
-    """The room of one store. `measure` and the reserve belong to one task, the rest to any thread.
+    """Measures the free space for a node's directory and manages its reserve file.
+
+    Only one task may call `measure` and manage the reserve. The rest is thread-safe.
 
     Attributes:
-        fill: As of the last `measure`.
-        free_bytes: Likewise.
+        fill: The fill level at the last `measure`.
+        free_bytes: The free space at the last `measure`.
     """
 
     def __init__(self, directory: Path, unwritten_bytes: Callable[[], int]) -> None:
-        """Make it.
-
-        Args:
-            directory: of the store.
-            unwritten_bytes: what the store has in memory only, apart from its write-ahead log.
-        """
+        """Monitors the store's `directory`. `unwritten_bytes` returns the memtables' size."""
         self._directory = directory
-        self._name = str(directory)  # asked about for each write
+        self._name = str(directory)  # cached, as it is used on every write
         self._unwritten_bytes = unwritten_bytes
         self._margin_bytes = 0
         self.fill = Fill.AMPLE
         self.free_bytes = 0
 
     def measure(self) -> Fill:
-        """Looks how full the disk is now."""
+        """Updates `free_bytes` and `fill`, and returns the fill level."""
         disk = os.statvfs(self._directory)
         self.free_bytes = disk.f_bavail * disk.f_frsize
         share = disk.f_blocks * disk.f_frsize // MARGIN_SHARE
@@ -78,35 +73,33 @@ class DiskSpace:
         return self.fill
 
     def has_room(self, size_bytes: int) -> bool:
-        """Whether so much may be written now; looks at the disk itself."""
+        """Returns whether `size_bytes` can be written without reaching `Fill.OUT`."""
         return _free_bytes(self._name) - size_bytes >= self._margin_bytes // _OUT_SHARE
 
     def keep_reserve(self) -> None:
-        """Holds room for the next start, where the disk has it to spare."""
+        """Grows the reserve file to cover the unflushed data, if there is room."""
         wanted = (self._unwritten_bytes() // RESERVE_STEP_BYTES + 1) * RESERVE_STEP_BYTES
         path = self._directory / RESERVE_FILE
         if self.reserve_bytes() >= wanted or self.free_bytes - wanted < self._margin_bytes:
             return
-        # A file system that cannot reserve room has none to keep back.
+        # If the file system cannot preallocate, run without a reserve.
         with contextlib.suppress(OSError), path.open("ab") as file:
             os.posix_fallocate(file.fileno(), 0, wanted)
 
     def reserve_bytes(self) -> int:
-        """How much room is held."""
+        """Returns the size of the reserve file, or 0 if there is none."""
         path = self._directory / RESERVE_FILE
         return path.stat().st_size if path.exists() else 0
 
     def release_reserve(self) -> None:
-        """Gives the room back."""
+        """Deletes the reserve file, which frees its space."""
         (self._directory / RESERVE_FILE).unlink(missing_ok=True)
 
 
 def make_room_to_open(directory: Path, log_bytes: int) -> None:
-    """Gives the reserve up if the disk has no room for opening a store.
+    """Deletes the reserve file if its space is needed to open the database.
 
-    Args:
-        directory: of the store.
-        log_bytes: what its write-ahead log has: opening writes as much.
+    `log_bytes` is the size of the write-ahead log. Opening the database writes as much again.
     """
     if _free_bytes(directory) < log_bytes + RESERVE_STEP_BYTES:
         (directory / RESERVE_FILE).unlink(missing_ok=True)

@@ -1,8 +1,8 @@
-"""Directories of ledgers that follow a draft of version 3 of the rules.
+"""Prevents a node from running a ledger that uses a draft of rules version 3.
 
-The drafts decided otherwise than version 3, so the same log would give other results. Programs that
-knew a draft wrote a file `DRAFT` into each node's directory: the newest released version, and the
-number of the draft after it. A directory without that file never met a draft.
+The drafts differ from the final version, so the same log would produce different results. Releases
+that supported a draft wrote a `DRAFT` file into each node's directory, with the newest released
+version and the draft's number. A directory without that file never used a draft.
 """
 
 from pathlib import Path
@@ -16,14 +16,9 @@ DRAFT_FILE: Final = "DRAFT"
 
 
 def refuse_draft(directory: Path, in_force: int) -> None:
-    """Refuses a directory whose ledger follows a draft; else removes the file.
+    """Raises DraftRulesError if the ledger was upgraded to draft rules.
 
-    Args:
-        directory: The node's.
-        in_force: The version of the rules that its ledger follows.
-
-    Raises:
-        DraftRulesError: It follows a draft.
+    Otherwise deletes the `DRAFT` file. `in_force` is the ledger's current rules version.
     """
     mark = directory / DRAFT_FILE
     if not mark.exists():
@@ -35,5 +30,5 @@ def refuse_draft(directory: Path, in_force: int) -> None:
             f"this directory follows {draft} of rules version {in_force}; this release has the "
             "final version: run it with the release that it was made with, or begin a new ledger"
         )
-    mark.unlink()  # for good, before the ledger can change over to the final version
+    mark.unlink()  # durably, before the ledger can upgrade to the final version
     sync_directory(directory)

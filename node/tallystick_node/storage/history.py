@@ -1,16 +1,18 @@
-"""Rows of the history index by account: derived from the log, rebuilt by replay.
+"""On-disk storage of the history index: sorted runs and their catalogue.
 
-A *run* is the postings of some neighbouring records as pages, sorted by account (the core's
-`_history.pyi`). Family `history`:
+The index is derived from the log and can be rebuilt by replay. A *run* holds the postings of
+consecutive records, as pages sorted by account (see the core's `_history.pyi`). Column family
+`history`:
 
 | key | value |
 |---|---|
 | level (1) ‖ first sequence number (8) ‖ account (16) ‖ sequence number (8) | page |
 
-The numbers are big-endian; the last two are those of the page's first posting. The *catalogue*, a
-row of the default family, lists the runs that count, in the order of the log and without gaps. It
-changes in one batch with the removal of what it no longer lists, and only after all pages of a new
-run are there: what is not listed is rubbish of a crash, and cleared away before its key is used.
+Numbers are big-endian, and the last two fields are those of the page's first posting. The
+*catalogue*, a row in the default family, lists the live runs in log order, without gaps. It is
+updated only after all pages of a new run are written, in one batch with the deletion of the
+replaced runs. Unlisted pages are leftovers from a crash, and are deleted before their keys are
+reused.
 """
 
 import struct
@@ -34,18 +36,18 @@ _NUMBER: Final = struct.Struct(">Q")
 _IS_COMPLETE: Final = 1
 
 Page = tuple[bytes, bytes, int]
-"""Account and first sequence number as a key of 24 bytes, the page, its postings."""
+"""A page of a run: a 24-byte key (account, first sequence), its bytes, its postings."""
 
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """A sorted piece of the index.
+    """A sorted run of postings for the sequence numbers [first, end).
 
     Attributes:
-        level: 0 a part of a chunk; 1 a chunk; each higher one holds several of the one below.
-        first: Sequence number of its first record.
-        end: The one behind its last.
-        is_complete: Whether its chunk ends with it; always, from level 1 on.
+        level: 0 for a partial chunk, 1 for a chunk. Higher levels merge several lower runs.
+        first: The sequence number of the first record.
+        end: The sequence number after the last record.
+        is_complete: Whether the run ends at a chunk boundary. Always true from level 1 on.
     """
 
     level: int
@@ -55,32 +57,31 @@ class Run:
 
     @property
     def prefix(self) -> bytes:
-        """What the keys of its pages begin with."""
+        """The key prefix of the run's pages."""
         return _PREFIX.pack(self.level, self.first)
 
 
 @dataclass(frozen=True, slots=True)
 class Catalogue:
-    """The runs that count.
+    """The list of runs that make up the history index, in sequence order.
 
     Attributes:
-        chunk_records: What the chunks were cut by.
-        runs: In the order of the log.
+        chunk_records: The chunk size that the index was built with.
+        runs: The runs, in log order.
     """
 
     chunk_records: int
     runs: tuple[Run, ...] = ()
 
     def end(self, first: int) -> int:
-        """The sequence number behind the last indexed record; `first` if there is none."""
+        """Returns the first sequence number not covered, or `first` if there are no runs."""
         return self.runs[-1].end if self.runs else first
 
     def chunk_first(self, first: int) -> int:
-        """Where the chunk begins that the next record belongs to; `first` for the very first."""
+        """Returns the start of the incomplete chunk, or `first` if no chunk is complete."""
         return next((run.end for run in reversed(self.runs) if run.is_complete), first)
 
     def encode(self) -> bytes:
-        """The row."""
         head = _HEAD.pack(_VERSION, 0, self.chunk_records)
         return head + b"".join(
             _RUN.pack(run.level, run.is_complete * _IS_COMPLETE, run.first, run.end)
@@ -89,7 +90,7 @@ class Catalogue:
 
     @classmethod
     def decode(cls, row: bytes) -> Self | None:
-        """Reads a row; None if it is none, or not of this version: then the index is rebuilt."""
+        """Parses a catalogue, or returns None if it is malformed or of another version."""
         if len(row) < _HEAD.size or (len(row) - _HEAD.size) % _RUN.size:
             return None
         version, _, chunk_records = _HEAD.unpack_from(row)
@@ -106,18 +107,21 @@ class Catalogue:
 
 
 class HistoryRows:
-    """The index's side of a store. Writes belong to the history thread, reads to any."""
+    """Reads and writes the history index's rows.
+
+    Only the history thread may write, and a failed write is fatal. Any thread may read.
+    """
 
     def __init__(self, database: Database) -> None:
         self._database = database
 
     def read_catalogue(self) -> Catalogue | None:
-        """What the store has of an index; None for none, or none that can be used."""
+        """Returns the stored catalogue, or None if it is missing or unusable."""
         row: bytes | None = self._database.rows.get(CATALOGUE_KEY)
         return None if row is None else Catalogue.decode(row)
 
     def reset_history(self) -> None:
-        """Remove the whole index. Fatal if it fails."""
+        """Deletes the whole history index."""
         try:
             batch = self._database.batch()
             batch.delete(CATALOGUE_KEY)
@@ -127,16 +131,16 @@ class HistoryRows:
             fatal("history: write", error)
 
     def clear_history_behind(self, end: int) -> None:
-        """Remove what no catalogue lists from sequence number `end` on. Fatal if it fails."""
+        """Deletes the pages of unpublished runs that start at or after `end`."""
         levels = range(MAX_HISTORY_LEVEL + 1)
         self._delete([(_PREFIX.pack(level, end), bytes([level + 1])) for level in levels])
 
     def clear_run(self, run: Run) -> None:
-        """Remove what a crash may have left under a run's key. Fatal if it fails."""
+        """Deletes a run's pages."""
         self._delete([_range_of(run)])
 
     def write_pages(self, run: Run, pages: Sequence[Page]) -> None:
-        """Write pages of a run that is not listed yet. Fatal if it fails."""
+        """Writes pages of a run, which searches ignore until it is published."""
         try:
             for start in range(0, len(pages), HISTORY_PAGES_A_WRITE):
                 self._database.let_history_flush()
@@ -148,20 +152,20 @@ class HistoryRows:
             fatal("history: write", error)
 
     def publish(self, catalogue: Catalogue, removed: Sequence[Run] = ()) -> None:
-        """Write a catalogue, and remove what it no longer lists. Fatal if it fails."""
+        """Atomically stores a catalogue and deletes the runs that it replaces."""
         self._delete([_range_of(run) for run in removed], catalogue)
 
     def forget_catalogue(self) -> None:
-        """Remove the catalogue durably, so that the next start builds the index anew."""
+        """Durably deletes the catalogue, so that the next start rebuilds the index."""
         self._database.rows.delete(CATALOGUE_KEY)
         self._database.sync()
 
     def history_cursor(self) -> Cursor:
-        """The pages as they are now, whatever is removed meanwhile."""
+        """Returns a cursor over a consistent snapshot of the history index."""
         return self._database.history.cursor()
 
     def run_pages(self, run: Run) -> Iterator[bytes]:
-        """All pages of a run, ascending."""
+        """Yields a run's pages in key order."""
         cursor = self.history_cursor()
         cursor.seek(run.prefix)
         while cursor.valid() and cursor.key().startswith(run.prefix):
@@ -171,7 +175,7 @@ class HistoryRows:
     def _delete(
         self, ranges: Iterable[tuple[bytes, bytes]], catalogue: Catalogue | None = None
     ) -> None:
-        """Remove ranges; with the catalogue that says so, or all of it."""
+        """Deletes key ranges, atomically with storing `catalogue` if one is given."""
         try:
             batch = self._database.batch()
             for low, high in ranges:
@@ -190,17 +194,13 @@ def _range_of(run: Run) -> tuple[bytes, bytes]:
 def search_run(
     cursor: Cursor, run: Run, search: HistorySearch, *, account: bytes, newest_first: bool
 ) -> None:
-    """Search the pages of a run.
+    """Feeds `search` the pages of a run that may contain the account's postings.
 
-    Args:
-        cursor: From a moment at which the run was listed.
-        run: Which.
-        search: What is looked for.
-        account: 16 bytes, that of the search.
-        newest_first: The order of the search.
+    `cursor` must date from a time when the run was in the catalogue. `account` (16 bytes) and
+    `newest_first` must match `search`.
 
     Raises:
-        HistoryPageError: A page is damaged.
+        HistoryPageError: A page is corrupt.
     """
     prefix = run.prefix
     own = prefix + account
@@ -210,7 +210,7 @@ def search_run(
         cursor.seek(prefix)
     while cursor.valid() and not search.is_full:
         key = cursor.key()
-        # The page that `place` leads to may begin with a smaller account; all others must not.
+        # Only the first page found for `place` may start with a smaller account.
         if not key.startswith(prefix) or (key > own and not key.startswith(own)):
             break
         search.page(cursor.value())

@@ -1,14 +1,12 @@
-"""Reads of the indexes, which are derived from the log and can be built from it again.
+"""Read access to derived indexes that treats any read error as fatal.
 
-Theory of operation
--------------------
-RocksDB's cursor looks the same at its end and at a block that it cannot read: only `status` tells
-them apart. An index that answers "not there" for "not readable" would have clients pay twice. So
-indexes are read through `Index` and its `Cursor` alone, which ask each time: a read that fails ends
-the process.
+A RocksDB iterator looks the same at the end of the data and at an unreadable block; only `status`
+distinguishes them. Reporting "not found" for "unreadable" could make clients pay twice. Indexes are
+therefore read only through `Index` and `Cursor`, which always check the status and terminate the
+process on an error.
 
-Where the disk has damaged the index, another start would end the same way. So the file `REBUILD` is
-left beside the database first, and the next start throws all indexes away and applies the log anew.
+If the index is corrupt, a restart would fail the same way. So a `REBUILD` file is created first,
+and the next start discards all indexes and replays the log.
 """
 
 from pathlib import Path
@@ -21,15 +19,15 @@ from tallystick_node.directory_sync import sync_directory
 from tallystick_node.fatal_errors import fatal
 
 REBUILD_FILE: Final = "REBUILD"
-# What RocksDB says of content that is wrong, and of a sector that cannot be read. Anything else,
-# such as too many open files, leaves the index as good as it was.
+# RocksDB's messages for corrupt data and unreadable sectors. Other errors, such as too many open
+# files, leave the index intact.
 _DAMAGE: Final = ("Corruption", "Input/output error")
 
 _log = structlog.get_logger(__name__)
 
 
 class Cursor:
-    """A place in an index as it was when the cursor was made, whatever is written meanwhile."""
+    """An iterator over a snapshot of an index, which treats read errors as fatal."""
 
     def __init__(self, index: "Index", rocks: Rdict) -> None:
         self._index = index
@@ -40,7 +38,7 @@ class Cursor:
         self.prev = self._rows.prev
 
     def valid(self) -> bool:
-        """Whether there is a row here. Fatal if that cannot be read."""
+        """Returns whether the cursor is on a row. Terminates the process on a read error."""
         if self._rows.valid():
             return True
         try:
@@ -50,37 +48,29 @@ class Cursor:
         return False
 
     def key(self) -> bytes:
-        """Of the row here."""
         key: bytes = self._rows.key()
         return key
 
     def value(self) -> bytes:
-        """Of the row here."""
         value: bytes = self._rows.value()
         return value
 
 
 class Index:
-    """One family of derived rows, for reading. Usable from any thread."""
+    """Thread-safe read access to one column family of derived rows."""
 
     def __init__(self, name: str, rocks: Rdict, directory: Path) -> None:
-        """Make it.
-
-        Args:
-            name: of the family.
-            rocks: the family.
-            directory: where the file `REBUILD` belongs.
-        """
+        """Wraps the column family `rocks`. `directory` is where `REBUILD` is created."""
         self._name = name
         self._rocks = rocks
         self._directory = directory
 
     def cursor(self) -> Cursor:
-        """A new cursor; it stands nowhere yet."""
+        """Returns a new cursor, which is unpositioned until its first seek."""
         return Cursor(self, self._rocks)
 
     def get(self, key: bytes) -> bytes | None:
-        """The value of a key; None if there is none. Fatal if that cannot be read."""
+        """Returns the value for `key`, or None. Terminates the process on a read error."""
         try:
             value: bytes | None = self._rocks.get(key)
         except Exception as error:  # noqa: BLE001 - rocksdict raises nothing more precise
@@ -88,18 +78,13 @@ class Index:
         return value
 
     def unreadable(self, error: Exception) -> NoReturn:
-        """End the process; the next start builds the indexes anew if this one is damaged."""
+        """Terminates the process, after scheduling a rebuild if the index is corrupt."""
         note_damage(self._directory, error)
         fatal(f"index {self._name}", error)
 
 
 def note_damage(directory: Path, error: Exception) -> None:
-    """Have the next start build the indexes anew, if this error says that one is damaged.
-
-    Args:
-        directory: of the store.
-        error: what RocksDB raised.
-    """
+    """Schedules an index rebuild for the next start if `error` indicates corruption."""
     if not any(word in str(error) for word in _DAMAGE):
         return
     _log.error("an index is damaged; the next start builds all indexes anew", why=str(error))
@@ -108,11 +93,11 @@ def note_damage(directory: Path, error: Exception) -> None:
 
 
 def must_rebuild(directory: Path) -> bool:
-    """Whether the indexes of the store in this directory are to be thrown away."""
+    """Returns whether an index rebuild is scheduled."""
     return (directory / REBUILD_FILE).exists()
 
 
 def rebuild_began(directory: Path) -> None:
-    """The indexes are empty, durably: from now on any start continues."""
+    """Removes the rebuild marker. Call once the indexes are durably empty."""
     (directory / REBUILD_FILE).unlink()
     sync_directory(directory)

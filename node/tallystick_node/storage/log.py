@@ -1,26 +1,24 @@
-"""The Raft log and the hard state on disk.
+"""The durable Raft log and hard state, with a digest for every entry.
 
-Theory of operation
--------------------
-`write` puts any number of Raft's outputs into one batch, in order: for each, what its entries
-conflict with is deleted, then the entries and their meta rows are put; the state row comes last.
-The batch is atomic, so the log never has a hole, and an uncommitted suffix disappears in the very
-write that replaces it. `sync` makes it durable, once for the group, then moves the sync mark. Only
-after `sync` returns may anything be acknowledged.
+`write` puts any number of Raft outputs into one batch, in order. For each, it deletes the
+conflicting entries and then adds the new entries and their meta rows. The state row comes last. The
+batch is atomic, so the log never has a gap, and an uncommitted suffix is truncated by the same
+write that replaces it. `sync` makes the whole group durable and then advances the sync mark.
+Nothing may be acknowledged before `sync` returns.
 
-Old entries leave their rows: the seal thread writes them into a segment file (sealed_log.py), and
-one batch then names the file and drops their meta rows. Nobody reads their payload rows after that;
-`free_rows` removes many at a time.
+The sealer thread copies old entries into a segment file (sealed_log.py). One batch then registers
+the file and deletes their meta rows. Their payload rows are never read again, and `free_rows`
+deletes them in bulk.
 
 Invariants:
 
-1. Each entry from `whole_from` to last_index has its place in a segment, or else a meta row and a
-   payload that matches it.
-2. A committed entry is never deleted, nor rewritten with other bytes (`put_back`).
+1. Every entry from `whole_from` to last_index is in a segment, or has a meta row and a matching
+   payload.
+2. A committed entry is never deleted or rewritten with different bytes (see `put_back`).
 3. The state row's group number is never below the sync mark.
 
-`write` and `sync` belong to one thread (persist). A failed one ends the process: the pages may be
-gone, so trying again would prove nothing. Reads may come from any thread.
+Only the persist thread may call `write` and `sync`. A failure terminates the process, because the
+OS may have dropped the dirty pages and a retry would prove nothing. Any thread may read.
 """
 
 import threading
@@ -46,15 +44,15 @@ from tallystick_node.storage.segments import Segment
 from tallystick_node.storage.sync_mark import SyncMark
 
 STATE_KEY: Final = b"state"
-# Meta rows looked up at a time: 45 bytes each at most.
+# Meta rows to fetch per lookup, at most 45 bytes each.
 _METAS_PER_READ: Final = 256
 
 LogWrite = tuple[Sequence[LogEntry], HardState | None]
-"""Entries to append (replacing what they conflict with) and the hard state, if it changed."""
+"""Entries to append, replacing conflicting ones, and the hard state if it changed."""
 
 
 class LogRows:
-    """The log side of a store."""
+    """Reads and writes the Raft log and hard state."""
 
     def __init__(
         self, database: Database, mark: SyncMark, state: StateRow, sealed: SealedLog
@@ -64,16 +62,15 @@ class LogRows:
         self._state = state
         self._sealed = sealed
         self._sync_count = 0
-        # Held by a write, and by a reader that has to know whether one is under way.
+        # Held during a write, and by a reader that must rule out a concurrent write.
         self._write_lock = threading.Lock()
 
     # -- writing ---------------------------------------------------------------------------------
 
     def write(self, group: Sequence[LogWrite]) -> None:
-        """Write a group of Raft's outputs in one batch, not yet durable. Fatal if it fails.
+        """Writes a group of entries and hard states atomically, without syncing.
 
-        Args:
-            group: in the order in which Raft made them.
+        `group` must be in the order in which Raft produced it. A failure is fatal.
         """
         try:
             batch = self._database.batch()
@@ -90,7 +87,7 @@ class LogRows:
             fatal("persist: write", error)
 
     def sync(self) -> None:
-        """Make all that was written durable and move the sync mark. Fatal if it fails."""
+        """Makes all earlier writes durable and advances the sync mark. A failure is fatal."""
         try:
             group = self._state.group
             self._database.sync()
@@ -100,27 +97,27 @@ class LogRows:
             fatal("persist: sync", error)
 
     def sync_mark(self) -> None:
-        """Make the sync mark itself durable. Fatal if it fails."""
+        """Makes the sync mark itself durable. A failure is fatal."""
         try:
             self._mark.sync()
         except OSError as error:
             fatal("persist: sync mark", error)
 
     def lost_with(self, index: int) -> list[int]:
-        """Which entries have to be put back together with a damaged one, itself among them."""
+        """Returns the indexes that must be fetched to repair the corrupt entry `index`."""
         return self._sealed.lost_with(index) if index < self.open_from else [index]
 
     def put_back(self, payloads: Mapping[int, bytes]) -> bool:
-        """Write the payloads of damaged entries again, durably. Fatal if it fails.
+        """Durably restores corrupt payloads, if they match their digests.
 
-        Args:
-            payloads: from anywhere, by index, of all that `lost_with` named.
+        `payloads` must cover all indexes from `lost_with`, and need not be trusted. A write failure
+        is fatal.
 
         Returns:
-            False, and nothing is written, if this is not what the entries had.
+            False if the payloads do not match, in which case nothing is written.
 
         Raises:
-            DamagedLogError: the meta row of an entry is damaged, too.
+            DamagedLogError: An entry's meta row is corrupt too.
         """
         index = min(payloads)
         if index >= self.open_from:
@@ -144,12 +141,10 @@ class LogRows:
         return True
 
     def seal(self, segment: Segment) -> None:
-        """Rely on a segment for its entries from now on, durably. Fatal if it fails.
+        """Durably switches a range of the log from database rows to a segment file.
 
-        Belongs to the seal thread.
-
-        Args:
-            segment: follows the sealed part; all its entries are applied.
+        Call only on the sealer thread. `segment` must continue the sealed log and contain only
+        applied entries. A failure is fatal.
         """
         try:
             self._mark.require_segments()
@@ -165,12 +160,9 @@ class LogRows:
             fatal("seal", error)
 
     def free_rows(self, min_bytes: int = SEALED_ROWS_BYTES) -> None:
-        """Give the room of sealed payloads back to the disk, once there are enough of them.
+        """Deletes the rows of sealed entries once their segments total `min_bytes`.
 
-        Belongs to the seal thread. Fatal if it fails.
-
-        Args:
-            min_bytes: size of their segments from which on it is worth the work.
+        Call only on the sealer thread. A failure is fatal.
         """
         cursor = self._database.log.iter()
         cursor.seek_to_first()
@@ -208,38 +200,36 @@ class LogRows:
 
     @property
     def sync_count(self) -> int:
-        """Groups made durable since the store was opened."""
+        """The number of log syncs since the store was opened."""
         return self._sync_count
 
     @property
     def last_index(self) -> int:
-        """Last entry of the log as written."""
         return self._state.last_index
 
     @property
     def is_whole(self) -> bool:
-        """Whether the log is here from its first entry on.
+        """Whether this node has the log from its first entry.
 
-        If not, what this node does not find may still stand in the ledger: it must never answer
-        that something did not happen.
+        If not, a failed lookup is inconclusive, and must never be reported as "did not happen".
         """
         return self._sealed.row.whole_from == 1
 
     @property
     def open_from(self) -> int:
-        """First entry that is not in a segment."""
+        """The index of the first entry that is not sealed in a segment."""
         return self._sealed.row.last + 1
 
     @property
     def segments(self) -> SealedLog:
-        """The part before."""
+        """The sealed part of the log."""
         return self._sealed
 
     def payload(self, index: int) -> bytes | None:
-        """The payload of one entry, checked; None where the log does not reach.
+        """Returns the verified payload at `index`, or None if the log lacks that entry.
 
         Raises:
-            DamagedLogError: it is missing or does not match its digest.
+            DamagedLogError: The entry is missing or does not match its digest.
         """
         if not self._sealed.row.whole_from <= index <= self._state.last_index:
             return None
@@ -247,18 +237,13 @@ class LogRows:
         return found[0].payload if found else None
 
     def entries(self, low: int, high: int, max_bytes: int = READ_CHUNK_BYTES) -> list[LogEntry]:
-        """Entries from `low` on, up to `high` (exclusive), each checked.
+        """Returns verified entries from [low, high), up to `max_bytes` but at least one.
 
-        At least one where the log reaches `low`, none if this node lacks so old log. Fewer, too, if
-        a suffix is replaced meanwhile.
-
-        Args:
-            low: first index.
-            high: first index not wanted; may be behind the end of the log.
-            max_bytes: the second and later entries are left out above this sum of payloads.
+        Returns none if this node lacks the entry `low`, and fewer if the log is truncated
+        concurrently. `high` may be past the end of the log.
 
         Raises:
-            DamagedLogError: an entry is missing or does not match its digest.
+            DamagedLogError: An entry is missing or does not match its digest.
         """
         if low < self.open_from:
             is_here = low >= self._sealed.row.whole_from
@@ -279,10 +264,10 @@ class LogRows:
         return found
 
     def payloads(self, low: int, high: int) -> Iterator[tuple[int, bytes]]:
-        """(index, payload) of each entry in [low, high), in order, read in bounded pieces.
+        """Yields (index, payload) for the entries in [low, high), read in bounded chunks.
 
         Raises:
-            DamagedLogError: an entry is missing or does not match its digest.
+            DamagedLogError: An entry is missing or does not match its digest.
         """
         while low < high and (found := self.entries(low, high)):
             for entry in found:
@@ -292,12 +277,15 @@ class LogRows:
     def _checked(
         self, index: int, meta: EntryMeta | None, payload: bytes | None
     ) -> LogEntry | None:
-        """The entry, if both fit; None if it was replaced while it was being read."""
+        """Verifies an entry, rereading it under the write lock if it does not match.
+
+        Returns None if the entry was truncated during the read.
+        """
         entry = _match(index, meta, payload)
         if entry is not None:
             return entry
         with self._write_lock:
-            # No write is under way now: what does not fit is damaged, unless it is gone.
+            # No write is in progress, so a mismatch is corruption, unless the entry was moved.
             if index > self._state.last_index:
                 return None
             if index < self.open_from:
@@ -329,13 +317,13 @@ class LogRows:
 def check_log(
     database: Database, state: StateRow, sealed: SealedRow
 ) -> tuple[tuple[int, int], ...]:
-    """Check that the log is contiguous from its sealed part up to the state row's last index.
+    """Checks that the unsealed log is contiguous up to the state row's last index.
 
     Returns:
-        Its terms as runs: (first index, term), ascending.
+        The (first index, term) of each run of entries with the same term, ascending.
 
     Raises:
-        DamagedLogError: a meta row is missing, damaged or too many, or terms go back.
+        DamagedLogError: A meta row is missing, corrupt or unexpected, or a term decreases.
     """
     runs = list(sealed.runs)
     expected = sealed.last + 1
@@ -347,7 +335,7 @@ def check_log(
             expected += 1
     except DamagedLogError:
         raise
-    except Exception as error:  # rocksdict raises nothing more precise
+    except Exception as error:  # rocksdict has no specific exception types
         raise _damaged(expected, f"meta row ({error})") from error
     if expected != state.last_index + 1:
         raise DamagedLogError(
@@ -369,11 +357,11 @@ def _meta_rows(database: Database, first: int) -> Iterator[tuple[int, bytes]]:
     while cursor.valid():
         yield index_of_key(cursor.key()), cursor.value()
         cursor.next()
-    cursor.status()  # raises if the cursor stopped because it could not read on
+    cursor.status()  # raises if the cursor stopped on a read error
 
 
 def _check_meta(expected: int, index: int, row: bytes, term_before: int) -> int:
-    """The term of the entry at `index`, which must be the expected one."""
+    """Validates one entry's metadata and returns its term."""
     if index != expected:
         raise _damaged(expected, "meta row")
     meta = _decode_meta(index, row)

@@ -1,13 +1,13 @@
-"""The steps by which nodes and TLS authorities of the ledger changed, and what proves them.
+"""Stores the positions of membership changes and their signed proofs.
 
-A step is a MEMBERS or AUTHORITY that took effect. Applying a block notes its steps; the
-cosignatures that prove one come later (reading/membership_proofs.py), and cannot be made again once
-the nodes that gave them have gone. In the default family:
+A change (a *step*) is a successful MEMBERS or AUTHORITY record, and is stored when its block is
+applied. The cosignatures that prove it come later (reading/membership_proofs.py), and cannot be
+recreated once the signing nodes are gone. In the default column family:
 
 | key | value |
 |---|---|
-| `step` ‖ sequence number | log index of the block, size of the log tree behind it |
-| `proof` ‖ sequence number | the receipt of the step |
+| `step` ‖ sequence number | log index of the block, size of the log tree after it |
+| `proof` ‖ sequence number | the signed receipt for the change |
 """
 
 from collections.abc import Iterator, Sequence
@@ -26,12 +26,12 @@ _PROOF: Final = b"proof"
 
 @dataclass(frozen=True, slots=True)
 class MembershipChange:
-    """A change of who runs the ledger.
+    """The position of a MEMBERS or AUTHORITY record in the log.
 
     Attributes:
-        sequence: of its record.
-        index: log index of its block.
-        size: envelopes in the log behind that block.
+        sequence: The record's sequence number.
+        index: The log index of its block.
+        size: The tree size after that block.
     """
 
     sequence: int
@@ -40,7 +40,10 @@ class MembershipChange:
 
 
 class MembershipChangeRows:
-    """Those of a store. `put_steps` belongs to the apply thread, `write_proof` to one other."""
+    """Reads and writes membership changes and their proofs.
+
+    Call `put_steps` only on the apply thread, and `write_proof` on a single other thread.
+    """
 
     def __init__(self, database: Database) -> None:
         self._database = database
@@ -49,21 +52,21 @@ class MembershipChangeRows:
 
     @property
     def steps(self) -> Sequence[MembershipChange]:
-        """All that were applied, in order."""
+        """All applied membership changes, oldest first."""
         return self._steps
 
     @property
     def proved_steps(self) -> Sequence[MembershipChange]:
-        """Those that have a proof; they are proved in order."""
+        """The membership changes that have a proof. Changes are proved in order."""
         return self._steps[: self._proved_count]
 
     def proved_until(self, index: int) -> int:
-        """Up to which log index, at most this one, it can be proved who the nodes are."""
+        """Returns `index`, capped at the entry before the first unproved change."""
         unproved = self._steps[self._proved_count :]
         return min(index, unproved[0].index - 1) if unproved else index
 
     def put_steps(self, batch: WriteBatch, steps: Sequence[MembershipChange]) -> None:
-        """Adds the steps of a block to a batch; a replay brings those again that are there."""
+        """Adds a block's changes to a batch, skipping those that replay repeats."""
         last = self._steps[-1].sequence if self._steps else 0
         for step in steps:
             if step.sequence > last:
@@ -73,12 +76,12 @@ class MembershipChangeRows:
                 self._steps.append(step)
 
     def proof_of(self, step: MembershipChange) -> str | None:
-        """The receipt of a step; None if there is none yet."""
+        """Returns the encoded receipt that proves a change, or None."""
         text: bytes | None = self._database.rows.get(_PROOF + index_key(step.sequence))
         return None if text is None else text.decode()
 
     def write_proof(self, receipt: str) -> None:
-        """Keeps the receipt of the first step that has none, durably. Fatal if that fails."""
+        """Durably stores the proof of the oldest unproved change. A failure is fatal."""
         key = _PROOF + index_key(self._steps[self._proved_count].sequence)
         try:
             batch = self._database.batch()

@@ -1,16 +1,16 @@
-"""The texts of registered names: derived from the log, rebuilt by replay.
+"""The index of registered names, by id and by text.
 
-The state keeps the hash of a name's text, so that it stays small. Whoever reads a card wants words:
-what a block registered is written with its other derived rows, in one batch. A name is never
-changed nor forgotten, so this index only grows, with the state's table of names. Family `names`:
+To stay small, the state holds only the hash of each name. The texts, which clients need to display
+rate cards, are written with a block's other derived rows and are rebuilt by replay. Names are never
+changed or deleted, so the index only grows. Column family `names`:
 
 | key | value |
 |---|---|
-| 0 ‖ id (16) | owner (16), u16 kind, u16 bytes of the text, text |
-| 1 ‖ u16 kind, big-endian ‖ text ‖ 0 ‖ id (16) | nothing |
-| 2 | nothing; no name is missing before the last applied block |
+| 0 ‖ id (16) | owner (16), u16 kind, u16 length of the text, text |
+| 1 ‖ u16 kind, big-endian ‖ text ‖ 0 ‖ id (16) | empty |
+| 2 | empty; marks the index as complete up to the last applied block |
 
-No text holds a zero byte, so the second kind of key is in the order of the texts' bytes.
+Texts contain no zero bytes, so keys of the second form sort by text.
 """
 
 import struct
@@ -26,31 +26,29 @@ from tallystick_node.storage.database import Database
 _BY_ID: Final = b"\x00"
 _BY_TEXT: Final = b"\x01"
 _COMPLETE: Final = b"\x02"
-# id, owner, kind, bytes of the text; as `Applied.names` has it.
+# id, owner, kind and text length, as in `Applied.names`.
 _HEAD: Final = struct.Struct("<16s16sHH")
 _KIND: Final = struct.Struct(">H")
 
 
 class NameRows:
-    """The names of a store. Writes belong to the apply thread; reads to any."""
+    """Reads and writes the name index.
+
+    Only the apply thread may write. Any thread may read.
+    """
 
     def __init__(self, database: Database) -> None:
         self._database = database
 
     def put_names(self, batch: WriteBatch, names: bytes) -> None:
-        """Adds names to a batch.
-
-        Args:
-            batch: What is written for their block.
-            names: As `Applied.names` has them.
-        """
+        """Adds a block's new names, in the format of `Applied.names`, to its batch."""
         family = self._database.handles["names"]
         for name, kind, text, entry in _each(names):
             batch.put(_BY_ID + name, entry[ID_BYTES:], family)
             batch.put(_text_key(kind, text) + b"\x00" + name, b"", family)
 
     def name_count(self) -> int:
-        """How many names there are; reads them all."""
+        """Counts the names in the index by scanning it."""
         cursor = self._database.names.cursor()
         cursor.seek(_BY_ID)
         count = 0
@@ -60,10 +58,10 @@ class NameRows:
         return count
 
     def names_known(self, wanted: int) -> int:
-        """How many of the state's names there are. Counts them once: none is ever removed.
+        """Returns the number of indexed names, or `wanted` if known to be complete.
 
-        Args:
-            wanted: How many the state has.
+        `wanted` is the number of names in the state. A complete index is counted only once, since
+        names are never deleted.
         """
         if self._database.names.get(_COMPLETE) is not None:
             return wanted
@@ -78,13 +76,9 @@ class NameRows:
         return count
 
     def names_by_id(self, ids: bytes) -> bytes:
-        """Those names, of the ids that are there.
+        """Returns the encoded names with these ids, omitting unknown ones.
 
-        Args:
-            ids: 16 bytes each.
-
-        Returns:
-            As `Applied.names` has them.
+        `ids` are concatenated 16-byte ids. The result has the format of `Applied.names`.
         """
         parts = []
         for start in range(0, len(ids), ID_BYTES):
@@ -97,16 +91,10 @@ class NameRows:
     def names_by_text(
         self, kind: int, prefix: bytes, after: bytes, limit: int
     ) -> tuple[bytes, bytes]:
-        """The names of a kind whose text begins so, by text and then by id.
+        """Returns a page of names with a prefix, and the next page's token or b"".
 
-        Args:
-            kind: Of the names.
-            prefix: How they begin.
-            after: What the page before returned; empty for the first one.
-            limit: At most so many.
-
-        Returns:
-            As `names_by_id`; and what the next page is asked for with, empty behind the last.
+        Names are sorted by text and then by id, in the format of `names_by_id`. `after` is the
+        previous page's token, or empty for the first page.
         """
         first = _text_key(kind, prefix)
         place = _text_key(kind, after) if after else first
@@ -131,7 +119,7 @@ def _text_key(kind: int, text: bytes) -> bytes:
 
 
 def _each(names: bytes) -> Iterator[tuple[bytes, int, bytes, bytes]]:
-    """Id, kind, text and the whole of each name."""
+    """Yields the id, kind, text and encoded entry of each name."""
     at = 0
     while at < len(names):
         name, _, kind, length = _HEAD.unpack_from(names, at)

@@ -1,13 +1,12 @@
-"""Which envelopes the operators have signed: an index, since they are few among all others.
+"""The index of envelopes signed by operators.
 
-Applying a block looks for the operators' principals among the ids that it consumed. A store that
-was written before there was this index gets it from its index of ids, at its next start. Family
-`operators`:
+When a block is applied, its consumed ids are searched for the operators' principals. A store that
+predates this index backfills it from the id index at the next start. Column family `operators`:
 
 | key | value |
 |---|---|
-| 0 ‖ first sequence number of an envelope | place of its operator in the genesis, from 1; else 0 |
-| 1 | nothing; all that was applied is in the index |
+| 0 ‖ first sequence number of an envelope | the operator's 1-based genesis position, or 0 |
+| 1 | empty; marks the index as complete |
 """
 
 from collections.abc import Iterator, Sequence
@@ -29,17 +28,19 @@ _SEQUENCE: Final = slice(32, 40)
 
 
 class OperatorRows:
-    """The index of a store. Writes belong to the apply thread; reads to any."""
+    """Reads and writes the index of operators' envelopes.
+
+    Only the apply thread may write. Any thread may read.
+    """
 
     def __init__(self, database: Database) -> None:
         self._database = database
-        self._operators: dict[bytes, int] = {}  # their places, by principal
+        self._operators: dict[bytes, int] = {}  # genesis positions, by principal
 
     def index_operators(self, principals: Sequence[bytes]) -> None:
-        """Has the index kept from now on, and made where there is none. Fatal if that fails.
+        """Sets the genesis operators, and backfills the index if it is incomplete.
 
-        Args:
-            principals: Of the operators, in the order of the genesis.
+        `principals` must be in genesis order. A write failure is fatal.
         """
         self._operators = {each: place for place, each in enumerate(principals, start=1)}
         if self._database.operators.get(_COMPLETE) is not None:
@@ -57,21 +58,18 @@ class OperatorRows:
             fatal("operators: index", error)
 
     def operators_are(self, principals: bytes) -> None:
-        """Has the index kept for those, too, that joined after the genesis.
+        """Registers the operators that were added after the genesis.
 
-        Args:
-            principals: 16 bytes for each operator.
+        `principals` are the concatenated 16-byte ids of all operators.
         """
         if len(principals) != ID_BYTES * len(self._operators):
             for start in range(0, len(principals), ID_BYTES):
                 self._operators.setdefault(principals[start : start + ID_BYTES], 0)
 
     def put_operators(self, batch: WriteBatch, ids: bytes) -> None:
-        """Adds the operators' envelopes to a batch.
+        """Adds the operators' envelopes among the id rows `ids` to a batch.
 
-        Args:
-            batch: What is written for their block.
-            ids: As `write_applied` takes them.
+        `ids` has the same format as in `write_applied`.
         """
         for principal, place in self._operators.items():
             for row in _rows_of(ids, principal):
@@ -81,7 +79,7 @@ class OperatorRows:
     def operators_envelopes(
         self, low: int, high: int, limit: int, *, newest_first: bool
     ) -> list[tuple[int, int]]:
-        """First sequence number and operator's place of envelopes within [low, high)."""
+        """Returns (first sequence, operator's genesis position) for envelopes in [low, high)."""
         cursor = self._database.operators.cursor()
         if newest_first:
             cursor.seek_for_prev(_ENVELOPE + index_key(high - 1))
@@ -98,7 +96,7 @@ class OperatorRows:
 
 
 def _rows_of(ids: bytes, principal: bytes) -> Iterator[bytes]:
-    """The rows of a principal."""
+    """Yields the id rows that belong to `principal`."""
     at = ids.find(principal)
     while at >= 0:
         if at % _ID_ROW_BYTES == _PRINCIPAL:

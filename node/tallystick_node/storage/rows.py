@@ -1,7 +1,7 @@
-"""Values that go into the store and come out of it, and their bytes.
+"""The binary encodings of the Raft log's database rows.
 
-All integers in values are little-endian; those in keys are big-endian, so that RocksDB's byte order
-is their order. Nothing here touches a disk.
+Integers are little-endian in values and big-endian in keys, so that RocksDB sorts keys numerically.
+This module performs no I/O.
 """
 
 import hashlib
@@ -16,9 +16,9 @@ from tallystick_core import short_sha256, tree_lanes, tree_root_of_cut
 _STATE: Final = struct.Struct("<4sQQQQQ")
 _STATE_MAGIC: Final = b"TSH1"
 _META: Final = struct.Struct("<QI32s")
-# Leaves of a tree digest: long, so that inner nodes cost little.
+# The leaf size of a tree digest. Large, so that inner nodes cost little.
 _TREE_LEAF_BYTES: Final = 2_048
-# A payload with fewer leaves leaves lanes empty; its SHA-256 costs no more.
+# A smaller payload would leave SIMD lanes idle, so plain SHA-256 is just as fast.
 _MIN_TREE_BYTES: Final = 16 * _TREE_LEAF_BYTES
 _SHORT_BYTES: Final = 2_048
 _HAS_LANES: Final = tree_lanes() > 1
@@ -29,23 +29,23 @@ KEY_BYTES: Final = _KEY.size
 _CHECK_BYTES: Final = 8
 
 index_key: Final[Callable[[int], bytes]] = _KEY.pack
-"""The key of anything that stands under one log index, sequence number or Raft id."""
+"""Encodes a number as a big-endian key, so that keys sort numerically."""
 
 
 def index_of_key(key: bytes) -> int:
-    """The number that `index_key` wrote."""
+    """Decodes a key that `index_key` created."""
     number: int = _KEY.unpack(key)[0]
     return number
 
 
 @dataclass(slots=True, unsafe_hash=True)
 class HardState:
-    """What Raft must never forget.
+    """Raft's persistent state: current term, vote and commit index.
 
     Attributes:
-        term: the latest term this node has seen.
-        vote: the Raft id it voted for in `term`, 0 for none.
-        commit: an index known to be committed.
+        term: The latest term that this node has seen.
+        vote: The Raft id that it voted for in `term`, or 0.
+        commit: An index known to be committed.
     """
 
     term: int
@@ -55,12 +55,12 @@ class HardState:
 
 @dataclass(slots=True, unsafe_hash=True)
 class LogEntry:
-    """One entry of the Raft log.
+    """A Raft log entry. The payload is a block, or empty for a no-op entry.
 
     Attributes:
-        index: its position, from 1.
-        term: the term of the leader that made it.
-        payload: a block (format.md section 8), or nothing for Raft's own entries.
+        index: The 1-based log index.
+        term: The term of the leader that created the entry.
+        payload: A block (format.md section 8), or empty for Raft's internal entries.
     """
 
     index: int
@@ -70,13 +70,12 @@ class LogEntry:
 
 @dataclass(frozen=True, slots=True)
 class Recovered:
-    """What the log on disk says at start, checked (see `Store.open`).
+    """The Raft state that `Store.open` found on disk and validated.
 
     Attributes:
-        hard_state: with `commit` raised to what is known to be applied.
-        runs: (first index, term) of each run of entries with one term, ascending; empty for an
-            empty log.
-        last_index: 0 for an empty log.
+        hard_state: The hard state, with `commit` raised to the applied index.
+        runs: The (first index, term) of each run of entries with the same term, ascending.
+        last_index: The last log index, or 0 for an empty log.
     """
 
     hard_state: HardState
@@ -86,12 +85,12 @@ class Recovered:
 
 @dataclass(slots=True)
 class StateRow:
-    """The row that each group of log writes ends with.
+    """The row that ends each group of log writes.
 
     Attributes:
-        hard_state: as of this group.
-        last_index: last entry of the log after this group.
-        group: how many groups were written before; the sync mark is compared with it.
+        hard_state: The hard state as of this group.
+        last_index: The last log index after this group.
+        group: The number of earlier groups, which is compared with the sync mark.
     """
 
     hard_state: HardState
@@ -99,7 +98,7 @@ class StateRow:
     group: int
 
     def encode(self) -> bytes:
-        """44 bytes and the first 8 of their SHA-256."""
+        """Encodes the row as 44 bytes plus an 8-byte checksum."""
         state = self.hard_state
         row = _STATE.pack(
             _STATE_MAGIC, state.term, state.vote, state.commit, self.last_index, self.group
@@ -108,11 +107,7 @@ class StateRow:
 
     @classmethod
     def decode(cls, row: bytes) -> Self:
-        """Read what `encode` wrote.
-
-        Raises:
-            ValueError: the row is damaged.
-        """
+        """Parses the row, raising ValueError if it is corrupt."""
         magic, term, vote, commit, last, group = _STATE.unpack(checked(row, _STATE.size))
         if magic != _STATE_MAGIC:
             raise ValueError("the hard state has an unknown version")
@@ -120,16 +115,17 @@ class StateRow:
 
 
 class DigestKind(IntEnum):
-    """How the digest of a payload is made. Each node reads all of them."""
+    """The hash function for an entry's payload. Every node can verify all kinds."""
 
     SHA_256 = 0
-    """Over the payload as it is."""
+    """SHA-256 of the whole payload."""
     TREE = 1
-    """The RFC 6962 root over leaves of 2,048 bytes, of which the last may be shorter. Processors
-    without SHA instructions hash the leaves side by side, several times as fast."""
+    """The RFC 6962 root over 2,048-byte leaves, of which the last may be shorter. CPUs without SHA
+    instructions hash the leaves in parallel, several times faster.
+    """
 
     def digest(self, payload: bytes) -> bytes:
-        """The digest of a payload. Hashing much releases the GIL."""
+        """Returns the digest of `payload`. Releases the GIL for large payloads."""
         if self is DigestKind.TREE:
             return tree_root_of_cut(payload, _TREE_LEAF_BYTES)
         is_short = len(payload) <= _SHORT_BYTES
@@ -138,13 +134,13 @@ class DigestKind(IntEnum):
 
 @dataclass(slots=True)
 class EntryMeta:
-    """What is kept of an entry apart from its payload, so that damage is told from absence.
+    """An entry's metadata, stored separately to distinguish corruption from absence.
 
     Attributes:
-        term: term of the entry.
-        length: bytes of payload.
-        digest: of the payload (of nothing, for an empty entry).
-        kind: of the digest.
+        term: The entry's term.
+        length: The payload's size in bytes.
+        digest: The payload's digest, also for an empty payload.
+        kind: The hash function used.
     """
 
     term: int
@@ -154,27 +150,23 @@ class EntryMeta:
 
     @classmethod
     def of(cls, entry: LogEntry) -> Self:
-        """The meta row of an entry, with the digest that this machine makes fastest."""
+        """Computes an entry's metadata, using the digest that is fastest on this machine."""
         is_tree = _HAS_LANES and len(entry.payload) >= _MIN_TREE_BYTES
         kind = DigestKind.TREE if is_tree else DigestKind.SHA_256
         return cls(entry.term, len(entry.payload), kind.digest(entry.payload), kind)
 
     def matches(self, payload: bytes) -> bool:
-        """Whether this is the payload that was written."""
+        """Returns whether `payload` has the recorded length and digest."""
         return len(payload) == self.length and self.kind.digest(payload) == self.digest
 
     def encode(self) -> bytes:
-        """44 bytes, and the kind of the digest in one more unless it is SHA_256."""
+        """Encodes the row as 44 bytes, plus one for the digest kind unless it is SHA_256."""
         row = _META.pack(self.term, self.length, self.digest)
         return row + bytes([self.kind]) if self.kind else row
 
     @classmethod
     def decode(cls, row: bytes) -> Self:
-        """Read what `encode` wrote.
-
-        Raises:
-            ValueError: the row has the wrong size, or a digest of unknown kind.
-        """
+        """Parses the row, raising ValueError if it is malformed."""
         if len(row) not in {_META.size, _META.size + 1}:
             raise ValueError("an entry's meta row has the wrong size")
         kind = DigestKind(row[_META.size]) if len(row) > _META.size else DigestKind.SHA_256
@@ -184,24 +176,20 @@ class EntryMeta:
 
 @dataclass(frozen=True, slots=True)
 class OwnerRow:
-    """Whose store this is: a store of another ledger, node or incarnation is never opened."""
+    """The ledger, Raft id and incarnation of a store, which must match to open it."""
 
     ledger_id: bytes
     raft_id: int
     incarnation: bytes
 
     def encode(self) -> bytes:
-        """60 bytes and the first 8 of their SHA-256."""
+        """Encodes the row as 60 bytes plus an 8-byte checksum."""
         row = _OWNER.pack(_OWNER_MAGIC, self.ledger_id, self.raft_id, self.incarnation)
         return row + checksum(row)
 
     @classmethod
     def decode(cls, row: bytes) -> Self:
-        """Read what `encode` wrote.
-
-        Raises:
-            ValueError: the row is damaged or of another version.
-        """
+        """Parses the row, raising ValueError if it is corrupt."""
         magic, ledger_id, raft_id, incarnation = _OWNER.unpack(checked(row, _OWNER.size))
         if magic != _OWNER_MAGIC:
             raise ValueError("the owner row has an unknown version")
@@ -209,15 +197,15 @@ class OwnerRow:
 
 
 def checksum(row: bytes) -> bytes:
-    """The 8 bytes that end a row that must not be misread."""
+    """Returns a row's checksum: the first 8 bytes of its SHA-256."""
     return short_sha256(row)[:_CHECK_BYTES]
 
 
 def checked(row: bytes, size: int) -> bytes:
-    """The first `size` bytes of a row, whose checksum follows them.
+    """Verifies a row's size and checksum, and returns it without the checksum.
 
     Raises:
-        ValueError: wrong size or checksum.
+        ValueError: The size or checksum is wrong.
     """
     if len(row) != size + _CHECK_BYTES or checksum(row[:size]) != row[size:]:
         raise ValueError("a row does not match its checksum")

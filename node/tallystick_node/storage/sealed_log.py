@@ -1,17 +1,15 @@
-"""Which segments hold the old part of a store's log, and reading from them.
+"""The sealed part of the log: a hash chain of segment files.
 
-Theory of operation
--------------------
-Entries 1 … `last` lie in segment files (segments.py), and those behind it, the *open part*, in rows
-of RocksDB (log.py). A segment counts from the batch on that names it; until then its entries are
-read from their rows. Files that no row names are left over from a crash.
+Entries 1 … `last` are in segment files (segments.py). Later entries, the *open part*, are in
+RocksDB rows (log.py). A segment takes effect with the batch that registers it; until then, its
+entries are read from their rows. Unregistered files are leftovers from a crash.
 
-A start reads the row `sealed` alone, however many segments there are. Default family:
+Startup reads only the `sealed` row, however many segments exist. In the default column family:
 
 | key | value |
 |---|---|
-| `sealed` | as `SealedRow` writes it |
-| `segment` ‖ first index (8, big-endian) | name (32) |
+| `sealed` | an encoded `SealedRow` |
+| `segment` ‖ first index (8, big-endian) | the segment's hash (32) |
 """
 
 import struct
@@ -42,19 +40,19 @@ SEGMENTS_DIRECTORY: Final = "segments"
 _SEALED: Final = struct.Struct("<4sIQQ32s")
 _MAGIC: Final = b"TSL1"
 _RUN: Final = struct.Struct("<QQ")
-# Open tables: some 10 KiB each.
+# Segment tables to cache, about 10 KiB each.
 _TABLES_KEPT: Final = 16
 
 
 @dataclass(frozen=True, slots=True)
 class SealedRow:
-    """What a start has to know of the sealed part.
+    """The database's record of how far the log is sealed.
 
     Attributes:
-        whole_from: Index from which on the log is here; 1 unless the node began without old log.
-        last: Index of the last sealed entry, `whole_from` - 1 if there is none.
-        name: Of the last segment, or `NO_SEGMENT`.
-        runs: Terms of the sealed entries.
+        whole_from: The first index that this node has. 1, unless it started without the old log.
+        last: The last sealed index, or `whole_from` - 1 if nothing is sealed.
+        name: The hash of the last segment, or `NO_SEGMENT`.
+        runs: The terms of the sealed entries.
     """
 
     whole_from: int = 1
@@ -63,11 +61,7 @@ class SealedRow:
     runs: Runs = ()
 
     def followed_by(self, segment: Segment) -> Self:
-        """The row once this segment counts, too.
-
-        Raises:
-            ValueError: It does not follow the last one.
-        """
+        """Returns the row with `segment` appended. Raises ValueError if it does not follow."""
         table, term = segment.table, self.runs[-1][1] if self.runs else 0
         if table.first != self.last + 1 or table.previous != self.name or table.runs[0][1] < term:
             raise ValueError(f"{segment.path} does not follow entry {self.last}")
@@ -75,18 +69,13 @@ class SealedRow:
         return type(self)(self.whole_from, table.last, table.name, self.runs + runs)
 
     def encode(self) -> bytes:
-        """The row, with a checksum."""
         head = _SEALED.pack(_MAGIC, len(self.runs), self.whole_from, self.last, self.name)
         row = head + b"".join(_RUN.pack(*run) for run in self.runs)
         return row + checksum(row)
 
     @classmethod
     def decode(cls, row: bytes) -> Self:
-        """Reads what `encode` wrote.
-
-        Raises:
-            ValueError: The row is damaged.
-        """
+        """Parses the row, raising ValueError if it is corrupt."""
         content = checked(row, len(row) - len(checksum(b"")))
         magic, runs, whole_from, last, name = _SEALED.unpack_from(content)
         if magic != _MAGIC or len(content) != _SEALED.size + runs * _RUN.size:
@@ -95,31 +84,24 @@ class SealedRow:
 
 
 class _Named(NamedTuple):
-    """A segment that counts."""
+    """A segment's first log index and its hash."""
 
     first: int
     name: bytes
 
 
 class SealedLog:
-    """The sealed part of one log. `put` and `mend` belong to one thread, reads to any.
+    """Locates, reads and repairs the segment files of one store.
+
+    Only one thread may call `put` and `mend`. Any thread may read.
 
     Attributes:
-        row: What counts now.
-        directory: Of the segment files.
+        row: The current extent of the sealed log.
+        directory: The directory of the segment files.
     """
 
     def __init__(self, database: Database, directory: Path, ledger_id: bytes) -> None:
-        """Reads the row.
-
-        Args:
-            database: Of the store.
-            directory: Of the store.
-            ledger_id: Whose log it is.
-
-        Raises:
-            DamagedLogError: The row is damaged.
-        """
+        """Loads the sealed log's row, raising DamagedLogError if it is corrupt."""
         self._database = database
         self._ledger_id = ledger_id
         self.directory = directory / SEGMENTS_DIRECTORY
@@ -131,19 +113,17 @@ class SealedLog:
             raise DamagedLogError(f"the row of the sealed log is damaged: {error}") from error
 
     def begin(self) -> SegmentWriter:
-        """Begins the next segment.
+        """Returns a writer for the next segment.
 
         Raises:
-            OSError: It cannot be written.
+            OSError: The file cannot be created.
         """
         return SegmentWriter(self.directory, self._ledger_id, self.row.name, self.row.last + 1)
 
     def put(self, batch: WriteBatch, segment: Segment) -> SealedRow:
-        """Has a segment count once a batch is written; returns what `row` is then.
+        """Adds the rows that register `segment` to a batch and returns the new row.
 
-        Args:
-            batch: Drops the rows of its entries.
-            segment: Follows the last one.
+        `segment` must continue the sealed log, and `batch` must also delete its entries' rows.
         """
         row = self.row.followed_by(segment)
         batch.put(SEGMENT_PREFIX + index_key(segment.first), row.name)
@@ -151,15 +131,12 @@ class SealedLog:
         return row
 
     def entries(self, low: int, high: int, max_bytes: int) -> list[LogEntry]:
-        """Entries of one segment, as `Segment.entries` gives them.
+        """Returns entries from [low, high), all from the segment that contains `low`.
 
-        Args:
-            low: A sealed index.
-            high: First index not wanted; may be behind the end of the segment.
-            max_bytes: Bound for all but the first.
+        `low` must be a sealed index. The limits work as in `Segment.entries`.
 
         Raises:
-            DamagedLogError: Its file is missing or damaged; names the first entry concerned.
+            DamagedLogError: The file is missing or corrupt. The error has the first affected index.
         """
         try:
             return self._open(self._path(self._named(low))).entries(low, high, max_bytes)
@@ -167,7 +144,7 @@ class SealedLog:
             raise DamagedLogError(str(error), max(low, error.index)) from error
 
     def paths(self, low: int = 1) -> list[Path]:
-        """The files that count, from that of entry `low` on, in the order of the log."""
+        """Returns the paths of the segments from the one that contains `low`, in order."""
         found, index = list[Path](), self.row.last
         while index >= max(low, self.row.whole_from):
             named = self._named(index)
@@ -176,23 +153,19 @@ class SealedLog:
         return found[::-1]
 
     def lost_with(self, index: int) -> list[int]:
-        """The entries that the segment of a damaged entry has lost; at least that one."""
+        """Returns the unreadable indexes in the segment that contains `index`."""
         named = self._named(index)
         known = self._salvage(named)
         return [each for each in self._indexes(named) if each not in known]
 
     def mend(self, index: int, payloads: Mapping[int, bytes]) -> bool:
-        """Writes the segment of a damaged entry again, durably.
+        """Rewrites a corrupt segment with `payloads` and returns whether its hash matches.
 
-        Args:
-            index: Of the entry.
-            payloads: Of all entries that `lost_with` named, from anywhere.
-
-        Returns:
-            False, and the file stays as it is, if this is not what it had.
+        `payloads` must cover all indexes from `lost_with`, and need not be trusted. If the hash
+        does not match, the existing file is left unchanged.
 
         Raises:
-            OSError: It cannot be written.
+            OSError: The segment cannot be written.
         """
         named, runs = self._named(index), self.row.runs
         payload_of = {**self._salvage(named), **payloads}
@@ -208,7 +181,7 @@ class SealedLog:
         return mended.name == named.name
 
     def _salvage(self, named: _Named) -> dict[int, bytes]:
-        """Payloads by index, as far as they can be read."""
+        """Returns the payloads that can still be read from a segment, by index."""
         try:
             return Segment.open(self._path(named)).salvage()
         except DamagedLogError:
@@ -225,7 +198,7 @@ class SealedLog:
         return range(named.first, end)
 
     def _named(self, index: int) -> _Named:
-        """The segment that has a sealed entry."""
+        """Returns the first index and hash of the segment that contains `index`."""
         cursor = self._database.rows.iter()
         cursor.seek_for_prev(SEGMENT_PREFIX + index_key(index))
         if not cursor.valid() or not cursor.key().startswith(SEGMENT_PREFIX):

@@ -1,27 +1,25 @@
-"""Segment files: pieces of the old log, compressed, that never change and check themselves.
+"""Segment files: immutable, compressed, content-addressed ranges of the log.
 
-Theory of operation
--------------------
-A segment holds consecutive entries of the log: index, term and payload. Its *chunks* have the
-payloads, and its *table* has everything else, with a SHA-256 of each chunk. A segment is named by
-the SHA-256 of its table, so the name covers all content. The table also has the name of the segment
-before: one name vouches for the whole log up to there.
+A segment holds consecutive log entries: index, term and payload. Its *chunks* contain the payloads.
+Its *table* contains everything else, including each chunk's SHA-256. The segment's *name* is the
+SHA-256 of the table, and so covers all content. The table also contains the previous segment's
+name, so one name authenticates the whole log up to that point.
 
 | part | bytes, integers little-endian |
 |---|---|
 | each chunk | zlib of: u32 length of each payload, then the payloads |
 | table | `TSG1`, u32 runs, u32 chunks, u32 0, u64 first index, u64 last index, ledger id (32), |
-| | name of the segment before (32; zeros for the first one), |
+| | name of the previous segment (32; zeros for the first one), |
 | | for each run of entries with one term: u64 first index, u64 term, |
-| | for each chunk: u64 first index, SHA-256 of it before compression |
-| places | u32 compressed size of each chunk |
-| foot | u32 bytes of the table, u32 chunks, `TSG1` |
+| | for each chunk: u64 first index, SHA-256 of the uncompressed chunk |
+| sizes | u32 compressed size of each chunk |
+| footer | u32 bytes of the table, u32 chunks, `TSG1` |
 
-A name does not cover how the chunks were compressed: another library may give other bytes
-for the same content, and the segment is the same.
+The name does not cover the compressed bytes, so different compression libraries produce the same
+segment.
 
-A file is written as `unfinished`, synced and renamed, so under its own name it is whole. Nothing
-here knows RocksDB: sealed_log.py says which segments a store relies on.
+A file is written as `unfinished`, synced and then renamed, so a file with its final name is
+complete. This module is independent of RocksDB; sealed_log.py tracks which segments a store uses.
 """
 
 import hashlib
@@ -42,13 +40,13 @@ from tallystick_node.errors import DamagedLogError
 from tallystick_node.limits import CHECKPOINT_SYNC_BYTES, READ_CHUNK_BYTES, SEGMENT_CHUNK_BYTES
 from tallystick_node.storage.rows import LogEntry
 
-try:  # writes zlib's format in a sixth of the time, but has no wheels for rare processors
+try:  # isal compresses six times faster than zlib, but has no wheels for rare CPUs
     from isal.isal_zlib import compress
 except ImportError:
     from zlib import compress
 
 NO_SEGMENT: Final = bytes(32)
-"""Stands for the name of the segment before the first one."""
+"""The predecessor hash of the first segment."""
 
 _MAGIC: Final = b"TSG1"
 _HEAD: Final = struct.Struct("<4sIIIQQ32s32s")
@@ -58,25 +56,25 @@ _FOOT: Final = struct.Struct("<II4s")
 _SIZE: Final = struct.Struct("<I")
 _SUFFIX: Final = ".segment"
 _UNFINISHED: Final = "unfinished"
-# Higher levels take several times as long for some hundredths of the size.
+# Higher levels take several times as long and save only a few percent.
 _ZLIB_LEVEL: Final = 1
 _MAX_CHUNK_BYTES: Final = SEGMENT_CHUNK_BYTES + BLOCK_HEADER_BYTES + MAX_BLOCK_BODY_BYTES
 
 Runs = tuple[tuple[int, int], ...]
-"""(first index, term) of each run of entries with one term, ascending."""
+"""The (first index, term) of each run of entries with the same term."""
 
 
 @dataclass(frozen=True, slots=True)
 class Table:
-    """What a segment has apart from the payloads.
+    """A segment's table of contents, whose hash is the segment's name.
 
     Attributes:
-        first: Index of its first entry.
-        last: Index of its last entry.
-        ledger_id: 32 bytes.
-        previous: Name of the segment before, or `NO_SEGMENT`.
-        runs: Terms of its entries; the first run begins at `first`.
-        chunks: (first index, SHA-256) of each chunk, ascending.
+        first: The log index of the first entry.
+        last: The log index of the last entry.
+        ledger_id: The ledger's id (32 bytes).
+        previous: The previous segment's name, or `NO_SEGMENT`.
+        runs: The entries' terms. The first run starts at `first`.
+        chunks: The (first index, SHA-256) of each chunk, ascending.
     """
 
     first: int
@@ -88,11 +86,10 @@ class Table:
 
     @property
     def name(self) -> bytes:
-        """The name of the segment, 32 bytes."""
+        """The segment's name: the SHA-256 of the encoded table."""
         return hashlib.sha256(self.encode()).digest()
 
     def encode(self) -> bytes:
-        """The bytes that the name is the digest of."""
         counts = len(self.runs), len(self.chunks), 0
         return b"".join(
             (
@@ -104,11 +101,7 @@ class Table:
 
     @classmethod
     def decode(cls, content: bytes) -> Self:
-        """Reads what `encode` wrote.
-
-        Raises:
-            ValueError: It is no table, whoever made it.
-        """
+        """Parses a table, raising ValueError if it is malformed."""
         if len(content) < _HEAD.size:
             raise ValueError("the table is cut off")
         magic, runs, chunks, _, first, last, ledger_id, previous = _HEAD.unpack_from(content)
@@ -132,21 +125,15 @@ class Table:
 
 
 class Segment:
-    """One segment file, for reading from any thread. It keeps no file open.
+    """A thread-safe reader for one segment file. It does not keep the file open.
 
     Attributes:
-        path: Where it is.
-        table: Its table, which matches its name.
+        path: The file's path.
+        table: The segment's table, verified against the file name.
     """
 
     def __init__(self, path: Path, table: Table, sizes: tuple[int, ...]) -> None:
-        """Made by `open`.
-
-        Args:
-            path: Of the file.
-            table: What it has.
-            sizes: Compressed bytes of each chunk.
-        """
+        """Wraps a parsed table and the compressed chunk sizes. Use `open` instead."""
         self.path = path
         self.table = table
         self._starts = [start for start, _ in table.chunks]
@@ -154,10 +141,10 @@ class Segment:
 
     @classmethod
     def open(cls, path: Path) -> Self:
-        """Reads the table of a segment and checks it against the name of the file.
+        """Reads a segment's table and verifies it against the hash in the file name.
 
         Raises:
-            DamagedLogError: The file is missing, damaged or no segment.
+            DamagedLogError: The file is missing, corrupt or not a segment.
         """
         first, name = _parse(path)
         try:
@@ -181,29 +168,26 @@ class Segment:
 
     @property
     def first(self) -> int:
-        """Index of its first entry."""
+        """The log index of the first entry."""
         return self.table.first
 
     @property
     def last(self) -> int:
-        """Index of its last entry."""
+        """The log index of the last entry."""
         return self.table.last
 
     @property
     def name(self) -> bytes:
-        """32 bytes that no other content has."""
+        """The segment's hash, which covers its entries and all earlier segments."""
         return self.table.name
 
     def entries(self, low: int, high: int, max_bytes: int = READ_CHUNK_BYTES) -> list[LogEntry]:
-        """Entries from `low` on, which is one of the segment, up to `high` (exclusive).
+        """Returns verified entries from [low, high), up to `max_bytes` but at least one.
 
-        Args:
-            low: First index.
-            high: First index not wanted; may be behind the end of the segment.
-            max_bytes: The second and later entries are left out above this sum of payloads.
+        `low` must be in this segment. `high` may be past its end.
 
         Raises:
-            DamagedLogError: A chunk is damaged; names its first entry.
+            DamagedLogError: A chunk is corrupt. The error has the chunk's first index.
         """
         found: list[LogEntry] = []
         size = 0
@@ -220,7 +204,7 @@ class Segment:
         return found
 
     def salvage(self) -> dict[int, bytes]:
-        """Reads everything; returns the payloads by index, without those of damaged chunks."""
+        """Returns the payloads of all intact chunks, by index."""
         found: dict[int, bytes] = {}
         for at in range(len(self._starts)):
             with suppress(DamagedLogError):
@@ -228,11 +212,7 @@ class Segment:
         return found
 
     def verify(self) -> None:
-        """Reads and checks everything.
-
-        Raises:
-            DamagedLogError: A chunk is damaged; names its first entry.
-        """
+        """Reads every chunk and raises DamagedLogError if one is corrupt."""
         for at in range(len(self._starts)):
             self._read(at)
 
@@ -252,7 +232,7 @@ class Segment:
             place += length
 
     def _read(self, at: int) -> bytes:
-        """A chunk as it was before compression, checked."""
+        """Reads, decompresses and verifies the chunk numbered `at`."""
         first, digest = self.table.chunks[at]
         try:
             with self.path.open("rb") as file:
@@ -271,19 +251,18 @@ class Segment:
 
 
 class SegmentWriter:
-    """Writes one segment, entry by entry. A folder has one writer at a time."""
+    """Writes one segment file, which gets its final name only when finished.
+
+    Only one writer per directory may be active at a time.
+    """
 
     def __init__(self, directory: Path, ledger_id: bytes, previous: bytes, first: int) -> None:
-        """Begins a file; makes the folder if it is missing.
+        """Starts a segment at log index `first`, after the segment hashed `previous`.
 
-        Args:
-            directory: Of the segments.
-            ledger_id: 32 bytes.
-            previous: Name of the segment before, or `NO_SEGMENT`.
-            first: Index of the first entry.
+        Creates `directory` if necessary. `previous` is `NO_SEGMENT` for the first segment.
 
         Raises:
-            OSError: It cannot be written.
+            OSError: The file cannot be created.
         """
         if not directory.exists():
             directory.mkdir(mode=0o700)
@@ -301,11 +280,11 @@ class SegmentWriter:
         self._sizes: list[int] = []
 
     def add(self, entry: LogEntry) -> None:
-        """Adds the next entry.
+        """Appends the next entry.
 
         Raises:
-            ValueError: It does not continue the segment.
-            OSError: It cannot be written.
+            ValueError: The entry does not continue the segment.
+            OSError: The file cannot be written.
         """
         term = self._runs[-1][1] if self._runs else 0
         if entry.index != self.next_index or entry.term < term:
@@ -320,11 +299,11 @@ class SegmentWriter:
             self._write_chunk()
 
     def finish(self) -> Segment:
-        """Writes the rest durably and gives the file its name.
+        """Writes the table, syncs and renames the file, and returns the segment.
 
         Raises:
-            ValueError: Nothing was added.
-            OSError: It cannot be written.
+            ValueError: No entry was added.
+            OSError: The file cannot be written.
         """
         if self._lengths:
             self._write_chunk()
@@ -351,7 +330,7 @@ class SegmentWriter:
         return Segment(path, table, tuple(self._sizes))
 
     def close(self) -> None:
-        """Gives up what was not finished."""
+        """Abandons the unfinished segment."""
         self._file.close()
 
     def _write_chunk(self) -> None:
@@ -363,7 +342,8 @@ class SegmentWriter:
         self._file.write(packed)
         self._lengths, self._payloads, self._waiting_bytes = [], [], 0
         self._unsynced_bytes += len(packed)
-        if self._unsynced_bytes >= CHECKPOINT_SYNC_BYTES:  # a sync of the log waits for all of it
+        # limits the dirty data that a log sync may wait for
+        if self._unsynced_bytes >= CHECKPOINT_SYNC_BYTES:
             self._file.flush()
             os.fsync(self._file.fileno())
             self._unsynced_bytes = 0
@@ -372,17 +352,13 @@ class SegmentWriter:
 def write_segment(
     directory: Path, ledger_id: bytes, previous: bytes, entries: Iterable[LogEntry]
 ) -> Segment:
-    """Writes a segment of some entries, durably.
+    """Writes consecutive entries as one segment and returns it.
 
-    Args:
-        directory: Of the segments.
-        ledger_id: 32 bytes.
-        previous: Name of the segment before, or `NO_SEGMENT`.
-        entries: At least one, in their order.
+    `previous` is the previous segment's name, or `NO_SEGMENT`.
 
     Raises:
-        ValueError: They do not follow each other, or there is none.
-        OSError: It cannot be written.
+        ValueError: `entries` is empty or not consecutive.
+        OSError: The file cannot be written.
     """
     writer: SegmentWriter | None = None
     for entry in entries:
@@ -394,17 +370,12 @@ def write_segment(
 
 
 def file_name(first: int, name: bytes) -> str:
-    """What the file of a segment is called.
-
-    Args:
-        first: Index of its first entry.
-        name: 32 bytes.
-    """
+    """Returns the file name for a segment's first index and hash."""
     return f"{first:020}-{name.hex()}{_SUFFIX}"
 
 
 def _parse(path: Path) -> tuple[int, bytes]:
-    """First index and name of a segment, as the name of its file has them."""
+    """Returns the first index and hash in a segment's file name."""
     first, _, name = path.name.removesuffix(_SUFFIX).partition("-")
     try:
         return int(first), bytes.fromhex(name)

@@ -1,18 +1,18 @@
-"""Checkpoints of the kernel's state: one file each, the newest two kept.
+"""State snapshot files, written atomically and protected by SHA-256.
 
-A file is written under a temporary name in bounded pieces, synced, and renamed: under its own name
-it is whole. It ends with a SHA-256 over all of it, so one that rotted since is passed over for the
-older one. It is a file and not a row, because it may have a gigabyte, is written and read once from
-end to end, and plain file writes do not hold the GIL.
+The newest two are kept. Each is written in chunks under a temporary name, synced and renamed, so a
+file with its final name is complete. If the trailing SHA-256 reveals later corruption, the older
+snapshot is used. Snapshots are files rather than rows because they can reach a gigabyte, are
+written and read once sequentially, and plain file writes release the GIL.
 
 | offset | size | field |
 |---|---|---|
 | 0 | 4 | magic `TSK1` |
 | 4 | 4 | reserved |
-| 8 | 8 | log index up to which the state is applied |
-| 16 | 8 | bytes of state |
+| 8 | 8 | applied log index |
+| 16 | 8 | size of the state in bytes |
 | 24 | … | state |
-| … | 32 | SHA-256 of all before |
+| … | 32 | SHA-256 of all preceding bytes |
 """
 
 import hashlib
@@ -35,16 +35,16 @@ _UNFINISHED: Final = "unfinished"
 
 
 class Snapshots:
-    """The checkpoint files of one store. One writer at a time."""
+    """A node's directory of state snapshots. Supports one writer at a time."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
 
     def write(self, index: int, state: bytes | Checkpoint) -> None:
-        """Write one, then remove all but the newest two.
+        """Durably writes the snapshot for log index `index` and deletes old ones.
 
         Raises:
-            OSError: it could not be written or synced.
+            OSError: The file cannot be written or synced.
         """
         if not self._directory.exists():
             self._directory.mkdir(mode=0o700)
@@ -57,7 +57,8 @@ class Snapshots:
                 digest.update(piece)
                 _write_all(file.fileno(), piece)
                 unsynced_bytes += len(piece)
-                if unsynced_bytes >= CHECKPOINT_SYNC_BYTES:  # a sync of the log waits for all of it
+                # limits the dirty data that a log sync may wait for
+                if unsynced_bytes >= CHECKPOINT_SYNC_BYTES:
                     os.fsync(file.fileno())
                     unsynced_bytes = 0
             _write_all(file.fileno(), memoryview(digest.digest()))
@@ -68,7 +69,7 @@ class Snapshots:
             path.unlink()
 
     def newest(self) -> tuple[int, bytes] | None:
-        """(index, state) of the newest whole checkpoint; damaged ones are passed over."""
+        """Returns the index and state of the newest intact snapshot, or None."""
         for path in self._paths():
             found = _read(path)
             if found is not None:
@@ -76,15 +77,15 @@ class Snapshots:
         return None
 
     def newest_bytes(self) -> int:
-        """Size of the newest file, 0 if there is none."""
+        """Returns the size of the newest snapshot file, or 0 if there is none."""
         return next((path.stat().st_size for path in self._paths()), 0)
 
     def damaged(self) -> list[Path]:
-        """Files that are no whole checkpoint, for the operator."""
+        """Returns the paths of the corrupt snapshot files."""
         return [path for path in self._paths() if _read(path) is None]
 
     def _paths(self) -> list[Path]:
-        """Newest first."""
+        """Returns the snapshot files, newest first."""
         return sorted(self._directory.glob(f"*{_SUFFIX}"), reverse=True)
 
 

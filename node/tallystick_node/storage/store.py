@@ -1,20 +1,20 @@
-"""The durable half of a node: one directory, opened only if it is whole and this node's own.
+"""The store: a node's Raft log, derived indexes, snapshots and peer pins.
 
-| in the directory | what |
+| path | contents |
 |---|---|
-| rocks/ | log, hard state, derived rows, pins (database.py) |
-| segments/ | the old part of the log (sealed_log.py) |
-| checkpoints/ | kernel state (snapshots.py) |
-| SYNCED | lower bound of what is durable (sync_mark.py) |
-| RESERVE | keeps room for a start (disk_space.py) |
-| REBUILD | there if the next start must build the indexes anew (indexes.py) |
+| rocks/ | the log, hard state, derived rows and pins (database.py) |
+| segments/ | the sealed part of the log (sealed_log.py) |
+| checkpoints/ | state snapshots (snapshots.py) |
+| SYNCED | a lower bound on what is durable (sync_mark.py) |
+| RESERVE | disk space reserved for a start (disk_space.py) |
+| REBUILD | present if the next start must rebuild the indexes (indexes.py) |
 
-What `open` proves before it returns, in this order: the store exists, belongs to this ledger, node
-and incarnation; RocksDB recovered all that was synced (state row against sync mark); the log is
-contiguous from its sealed part to its end and reaches the commit index; every entry behind the
-commit index matches its digest. Entries up to the commit index are checked when they are replayed,
-before the node votes, and segments whenever they are read.
-Whatever fails is a refusal to start, never a truncation.
+`open` verifies, in this order, that the store exists and belongs to this ledger, node and
+incarnation; that RocksDB recovered every synced write (state row against sync mark); that the log
+is contiguous from its sealed part to its end and reaches the commit index; and that every entry
+after the commit index matches its digest. Committed entries are verified during replay, before the
+node votes, and segments whenever they are read. A failed check prevents the start. It never
+truncates the log.
 """
 
 from collections.abc import Collection, Mapping
@@ -61,31 +61,31 @@ _log = structlog.get_logger(__name__)
 
 
 class Owner(Protocol):
-    """Who a store belongs to; a `NodeIdentity` is one."""
+    """The identity that a store belongs to, such as a `NodeIdentity`."""
 
     @property
     def ledger_id(self) -> bytes:
-        """32 bytes."""
+        """The ledger's id (32 bytes)."""
 
     @property
     def raft_id(self) -> int:
-        """1 to 65,535."""
+        """The node's Raft id, from 1 to 65,535."""
 
     @property
     def incarnation(self) -> bytes:
-        """16 bytes."""
+        """The node's incarnation (16 bytes)."""
 
 
 class Store(LogRows, DerivedRows, HistoryRows):
-    """One node's store.
+    """All durable state of one node.
+
+    Log writes and syncs run on the persist thread, `write_applied` on the apply thread, and
+    `write_checkpoint` and the history index on one thread each. Any thread may read. A failed write
+    or sync terminates the process.
 
     Attributes:
-        room: how full its disk is.
-        turn: when it does large writes, below `WRITE_TURNS`.
-
-    Threads: log writes and syncs belong to the persist thread, `write_applied` to the apply thread,
-    `write_checkpoint` and the history index to one of their own each, reads to any. A failed write
-    or sync ends the process.
+        room: Tracks the free disk space.
+        turn: This node's slot for staggered large writes, below `WRITE_TURNS`.
     """
 
     def __init__(
@@ -117,18 +117,18 @@ class Store(LogRows, DerivedRows, HistoryRows):
         recovery: bytes = b"",
         database: type[Database] = Database,
     ) -> None:
-        """Make an empty store; only `node init` and `node recover` do that.
+        """Creates an empty store in a new or empty directory.
 
         Args:
-            directory: where.
-            owner: whose it is.
-            term: for a node that starts anew, one that it may have known.
-            recovery: for such a node, the operators' word (peers/node_recovery.py).
-            database: what keeps the rows.
+            directory: The store's directory.
+            owner: The node that the store belongs to.
+            term: The initial term. A recovered node passes the highest one it may have seen.
+            recovery: For a recovered node, the signed recovery (peers/node_recovery.py).
+            database: The database backend.
 
         Raises:
-            AlreadyInitialisedError: the directory holds anything at all.
-            OSError: it cannot be written.
+            AlreadyInitialisedError: The directory is not empty.
+            OSError: The store cannot be written.
         """
         if directory.exists() and any(directory.iterdir()):
             raise AlreadyInitialisedError(
@@ -160,19 +160,15 @@ class Store(LogRows, DerivedRows, HistoryRows):
         for_repair: bool = False,
         database: type[Database] = Database,
     ) -> Self:
-        """Open what `create` made, after the checks named above.
+        """Opens a store after verifying its owner and that no synced data is missing.
 
-        Args:
-            directory: where it is.
-            owner: whose it must be.
-            for_repair: leave the payloads unchecked, for repair.py. No node may run on that.
-            database: what keeps the rows.
+        `for_repair` skips the payload checks, for repair.py. A node must not run on such a store.
 
         Raises:
-            NotInitialisedError: no store here (an empty or wiped directory).
-            WrongStoreError: the store belongs to another ledger, node or incarnation.
-            DamagedLogError: acknowledged data is missing or damaged; names the index.
-            StartRefusedError: RocksDB cannot open it, for example because another process has.
+            NotInitialisedError: There is no store, as in an empty or wiped directory.
+            WrongStoreError: The store belongs to a different ledger, node or incarnation.
+            DamagedLogError: Acknowledged data is missing or corrupt. The error has the index.
+            StartRefusedError: RocksDB cannot open it, for example because it is locked.
         """
         mark = SyncMark.open(directory)
         logs = (directory / _DATABASE).glob("*.log")
@@ -193,7 +189,7 @@ class Store(LogRows, DerivedRows, HistoryRows):
                 rebuild_began(directory)
             if not for_repair:
                 for _ in store.payloads(state.hard_state.commit + 1, state.last_index + 1):
-                    pass  # reading checks
+                    pass  # reading verifies the digests
         except BaseException:
             rows.close()
             mark.close()
@@ -201,26 +197,26 @@ class Store(LogRows, DerivedRows, HistoryRows):
         return store
 
     def uncache_wal(self) -> None:
-        """Gives back the memory that holds what was synced."""
+        """Evicts the synced write-ahead log from the OS page cache."""
         self._database.uncache_wal()
 
     def is_flushing(self) -> bool:
-        """Whether tables are being written, so that a sync may have to wait for the disk."""
+        """Returns whether RocksDB is flushing a memtable, which may slow down a sync."""
         return self._database.is_flushing()
 
     def unwritten_bytes(self) -> int:
-        """What is in memory, and on disk in the write-ahead log only."""
+        """Returns the size of the memtables, whose data is on disk only in the WAL."""
         return self._database.unwritten_bytes()
 
     def write_out(self) -> None:
-        """Write that into tables and free the room of the log. Blocks; fatal if it fails."""
+        """Flushes all memtables to free the WAL. Blocks until done; a failure is fatal."""
         try:
             self._database.write_out()
         except Exception as error:  # noqa: BLE001 - rocksdict raises nothing more precise
             fatal("store: write out", error)
 
     def close(self) -> None:
-        """Make everything durable and release the directory. Fatal if it fails."""
+        """Syncs and closes the store. A failure is fatal."""
         self.sync()
         self.sync_mark()
         self._mark.close()
@@ -228,20 +224,20 @@ class Store(LogRows, DerivedRows, HistoryRows):
 
     @property
     def recovered(self) -> Recovered:
-        """What `open` found."""
+        """The Raft state that was found when the store was opened."""
         return self._recovered
 
     @property
     def commit_index(self) -> int:
-        """The index that was known to be committed when the store was opened."""
+        """The commit index that was found when the store was opened."""
         return self._recovered.hard_state.commit
 
-    # -- checkpoints -----------------------------------------------------------------------------
+    # -- snapshots -------------------------------------------------------------------------------
 
     def note_applied(self, index: int) -> None:
-        """Write that everything up to `index` is applied, not synced. Fatal if it fails.
+        """Records, without syncing, that the entries up to `index` are applied.
 
-        Belongs to the apply thread, before it writes another block.
+        Call on the apply thread, before it writes another block. A failure is fatal.
         """
         try:
             batch = self._database.batch()
@@ -251,16 +247,11 @@ class Store(LogRows, DerivedRows, HistoryRows):
             fatal("apply: write", error)
 
     def write_checkpoint(self, applied_index: int, state: bytes | Checkpoint) -> None:
-        """Write a checkpoint of the kernel; a crash on the way leaves the older ones.
+        """Syncs the database and writes a state snapshot, unless the disk is full.
 
-        Call `note_applied` for it first. A failure is fatal. Without room there is none: the next
-        start replays more.
-        Everything written before is synced first: replay starts behind the checkpoint and does not
-        write the derived rows before it again.
-
-        Args:
-            applied_index: log index up to which the state is applied.
-            state: what `Kernel.checkpoint` gave.
+        Call `note_applied` first. The sync is needed because replay starts after the snapshot and
+        does not rewrite earlier derived rows. A crash leaves the older snapshots intact, and a
+        skipped snapshot only lengthens the next replay. A write failure is fatal.
         """
         if not self.room.has_room(len(state)):
             _log.warning("no checkpoint: the disk is full", needs_bytes=len(state))
@@ -274,11 +265,11 @@ class Store(LogRows, DerivedRows, HistoryRows):
 
     @property
     def checkpoint_bytes(self) -> int:
-        """Size of the newest checkpoint, 0 if there is none."""
+        """The size of the newest snapshot file, or 0 if there is none."""
         return self._checkpoints.newest_bytes()
 
     def load_checkpoint(self) -> tuple[int, bytes] | None:
-        """(applied index, state) of the newest whole checkpoint, None if there is none."""
+        """Returns the index and state of the newest intact snapshot, or None."""
         for path in self._checkpoints.damaged():
             _log.warning("damaged checkpoint passed over", path=str(path))
         return self._checkpoints.newest()
@@ -286,10 +277,9 @@ class Store(LogRows, DerivedRows, HistoryRows):
     # -- peers -----------------------------------------------------------------------------------
 
     def pin_incarnation(self, raft_id: int, incarnation: bytes) -> bytes:
-        """Pin a peer's incarnation at the first contact, durably. Blocks for a sync then.
+        """Durably pins a peer's incarnation unless one is pinned, and returns the pin.
 
-        Returns:
-            What is pinned: `incarnation`, or another that was pinned before.
+        Blocks for an fsync on first contact.
         """
         pinned = self.pinned_incarnation(raft_id)
         if pinned is not None:
@@ -298,22 +288,20 @@ class Store(LogRows, DerivedRows, HistoryRows):
         return incarnation
 
     def pinned_incarnation(self, raft_id: int) -> bytes | None:
-        """What is pinned for a peer."""
+        """Returns a peer's pinned incarnation, or None."""
         pinned: bytes | None = self._database.rows.get(PEER_PREFIX + index_key(raft_id))
         return pinned
 
     @property
     def recovery(self) -> bytes | None:
-        """What `keep_recovery` wrote last."""
+        """The latest signed node recovery that this node accepted, or None."""
         kept: bytes | None = self._database.rows.get(RECOVERY_KEY)
         return kept
 
     def keep_recovery(self, recovery: bytes, gone: Collection[int]) -> None:
-        """Keep the operators' word that a node starts anew, durably. Blocks for a sync.
+        """Durably stores a signed recovery and unpins the peers in `gone`.
 
-        Args:
-            recovery: their word.
-            gone: peers whose pins do not count any more.
+        Blocks for an fsync.
         """
         pins = {PEER_PREFIX + index_key(raft_id): None for raft_id in gone}
         self._write_pins({RECOVERY_KEY: recovery, **pins})
@@ -333,7 +321,7 @@ class Store(LogRows, DerivedRows, HistoryRows):
 
 
 def _open_database(database: type[Database], path: Path, mark: SyncMark, turn: int) -> Database:
-    """Opens RocksDB; without what a power cut has torn of its log, if none of it was synced."""
+    """Opens the database, discarding a torn write-ahead log only if it was unsynced."""
     try:
         return database.open(path, turn=turn)
     except DamagedLogError:
@@ -359,7 +347,7 @@ def _check_owner(database: Database, owner: Owner) -> None:
 
 
 def _read_state(database: Database, mark: SyncMark, sealed: SealedRow) -> StateRow:
-    """The hard state with `commit` raised to what is known to be applied."""
+    """Reads the state row, raising its commit index to cover applied and sealed entries."""
     state = _check_state(database.rows.get(STATE_KEY), mark)
     applied: bytes | None = database.rows.get(APPLIED_KEY)
     known = index_of_key(applied) if applied else 0
@@ -369,7 +357,7 @@ def _read_state(database: Database, mark: SyncMark, sealed: SealedRow) -> StateR
 
 
 def _check_state(row: bytes | None, mark: SyncMark) -> StateRow:
-    """The hard state as written, if nothing is missing that was synced."""
+    """Parses the state row, raising DamagedLogError if it is behind the sync mark."""
     if row is None:
         raise DamagedLogError("the hard state is missing: this node may have voted, and not again")
     try:

@@ -1,19 +1,17 @@
-"""The sync mark: a lower bound, kept outside RocksDB, of what was made durable.
+"""The sync mark, a file that detects the loss of synced log writes.
 
-Theory of operation
--------------------
-RocksDB's write-ahead log cannot tell a torn tail (writes that were never synced when the power
-went, acknowledged to nobody) from a tail that somebody cut off or that the disk lost after it was
-synced: the store just ends early. So each group of log writes carries a running number inside its
-batch, and after the sync of group *n*, but before anything is acknowledged, *n* is written to this
-file. On start the store must hold at least that group; if not, acknowledged data is missing.
+RocksDB's write-ahead log cannot distinguish a torn tail (unsynced, unacknowledged writes at a power
+failure) from a synced tail that was truncated or lost. In both cases, the store just ends early.
+Each group of log writes therefore includes a group number in its batch. After group *n* is synced,
+and before anything is acknowledged, *n* is written to this file. At startup, the store must contain
+at least that group, or acknowledged data is missing.
 
-The file itself is synced about once a second (consensus/persist.py), since one fsync per group is
-enough: after a power cut it may lag behind so much, never lead. It is a lower bound; that suffices
-to refuse, never to accept.
+To keep to one fsync per group, the file itself is synced only about once per second
+(consensus/persist.py). After a power failure it may lag by that much, but is never ahead. As a
+lower bound, it can prove that data is missing, but not that none is.
 
-The file also says who can read the store. Releases that know nothing of segments (sealed_log.py)
-refuse a mark of version 2, before they look for rows that are no longer there.
+The file also carries a format version. Releases without segment support (sealed_log.py) reject
+version 2 before they look for rows that no longer exist.
 """
 
 import errno
@@ -33,7 +31,10 @@ _HAS_SEGMENTS: Final = b"TSM2"
 
 
 class SyncMark:
-    """The open mark file of one store. `advance` and `sync` belong to one thread."""
+    """The number of the last synced write group, stored outside RocksDB.
+
+    Only one thread may call `advance` and `sync`.
+    """
 
     def __init__(self, descriptor: int, magic: bytes, group: int) -> None:
         self._descriptor = descriptor
@@ -43,10 +44,10 @@ class SyncMark:
 
     @classmethod
     def create(cls, directory: Path) -> None:
-        """Write the mark of a store in which nothing was synced yet.
+        """Creates the file, with group number 0.
 
         Raises:
-            FileExistsError: there is a mark already.
+            FileExistsError: The file already exists.
         """
         flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL
         descriptor = os.open(directory / MARK_FILE, flags, 0o600)
@@ -58,11 +59,11 @@ class SyncMark:
 
     @classmethod
     def open(cls, directory: Path) -> Self:
-        """Open the mark of a store.
+        """Opens and validates the file.
 
         Raises:
-            NotInitialisedError: there is none.
-            DamagedLogError: it cannot be read.
+            NotInitialisedError: The file is missing.
+            DamagedLogError: The file is corrupt or has an unknown version.
         """
         path = directory / MARK_FILE
         try:
@@ -82,23 +83,25 @@ class SyncMark:
 
     @property
     def group(self) -> int:
-        """The group that is known to be durable."""
+        """The number of the last write group known to be synced."""
         return self._group
 
     def advance(self, group: int) -> None:
-        """Note that this group and all before it are durable. No fsync.
+        """Records that `group` is synced, without syncing the mark itself.
 
         Raises:
-            OSError: the file cannot be written.
+            OSError: The file cannot be written.
         """
         with self._lock:
             self._write(group)
 
     def require_segments(self) -> None:
-        """Have releases that cannot read segments refuse the store, durably. From any thread.
+        """Durably marks the store as having segments, so older releases refuse it.
+
+        Safe to call from any thread.
 
         Raises:
-            OSError: the file cannot be written.
+            OSError: The file cannot be written.
         """
         if self._magic != _HAS_SEGMENTS:
             with self._lock:
@@ -107,15 +110,14 @@ class SyncMark:
             self.sync()
 
     def sync(self) -> None:
-        """Make the mark itself durable.
+        """Makes the mark durable.
 
         Raises:
-            OSError: the sync failed.
+            OSError: The fsync failed.
         """
         os.fsync(self._descriptor)
 
     def close(self) -> None:
-        """Close the file."""
         os.close(self._descriptor)
 
     def _write(self, group: int) -> None:

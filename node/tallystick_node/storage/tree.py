@@ -1,8 +1,9 @@
-"""The hashes of the log tree: derived from the log, rebuilt by replay, so that proofs need no pass.
+"""On-disk storage of the log's Merkle tree hashes.
 
-Level 0 has the hash of each leaf, level L one for each full subtree of 256^L leaves. A block
-adds one row to level 0 and one for each subtree that it completes; none is ever changed. Family
-`tree`:
+The hashes are derived from the log and rebuilt by replay. They let proofs be built without scanning
+the log. Level 0 has each leaf's hash, and level L has one hash per complete subtree of 256^L
+leaves. A block adds one row to level 0 and one for each subtree that it completes. Rows are
+immutable. Column family `tree`:
 
 | key | value |
 |---|---|
@@ -22,19 +23,19 @@ from tallystick_node.fatal_errors import fatal
 from tallystick_node.storage.database import Database
 from tallystick_node.storage.rows import checked, checksum, index_key, index_of_key
 
-_SUBTREE_BYTES: Final = 9 + HASH_BYTES  # a key, and the hash that stands under it
+_SUBTREE_BYTES: Final = 9 + HASH_BYTES  # a key followed by its hash
 _SIGNED_KEY: Final = b"signed"
 _SIGNED: Final = struct.Struct("<Q32s")
-_BLOCK_ENDS: Final = 255  # above every level: 2^64 leaves have eight
+_BLOCK_ENDS: Final = 255  # above any real level: 2^64 leaves need only eight
 
 
 class Leaves(NamedTuple):
-    """What a block adds to the log tree.
+    """A block's additions to the log tree.
 
     Attributes:
-        first: Index of its first leaf.
-        hashes: 32 bytes for each envelope, at least one.
-        subtrees: What these complete, as `Applied.subtrees` has it.
+        first: The index of the block's first leaf.
+        hashes: The leaf hashes, 32 bytes per envelope. Never empty.
+        subtrees: The subtrees that these leaves complete, as in `Applied.subtrees`.
     """
 
     first: int
@@ -43,19 +44,16 @@ class Leaves(NamedTuple):
 
 
 class TreeRows:
-    """The log tree of a store. Writes belong to the apply thread; reads to any."""
+    """Reads and writes the log tree's hashes.
+
+    Only the apply thread may write. Any thread may read.
+    """
 
     def __init__(self, database: Database) -> None:
         self._database = database
 
     def put_leaves(self, batch: WriteBatch, leaves: Leaves, timestamp_ns: int) -> None:
-        """Adds a block's leaves, and the subtrees that they complete, to a batch.
-
-        Args:
-            batch: What is written for their block.
-            leaves: As the kernel gave them.
-            timestamp_ns: Of the block.
-        """
+        """Adds a block's leaves, completed subtrees and timestamp to a batch."""
         family = self._database.handles["tree"]
         end = leaves.first + len(leaves.hashes) // HASH_BYTES
         batch.put(_key(0, leaves.first), leaves.hashes, family)
@@ -65,15 +63,13 @@ class TreeRows:
             batch.put(subtree[:-HASH_BYTES], subtree[-HASH_BYTES:], family)
 
     def tree_hashes(self, level: int, first: int, count: int) -> bytes:
-        """Hashes of a level, as `tallystick_ledger.proofs.tiles` reads them.
+        """Returns `count` concatenated hashes of one tree level, starting at `first`.
 
-        Args:
-            level: 0 for leaves.
-            first: Index of the first.
-            count: How many, at least one; all of them were written.
+        This is the reader for `tallystick_ledger.proofs.tiles`. Level 0 has the leaves. `count`
+        must be at least 1, and all requested hashes must have been written.
 
         Raises:
-            DamagedLogError: One is missing.
+            DamagedLogError: A hash is missing.
         """
         cursor = self._database.tree.cursor()
         cursor.seek_for_prev(_key(level, first))
@@ -92,10 +88,12 @@ class TreeRows:
         return b"".join(parts)
 
     def signed_tree(self) -> tuple[int, bytes]:
-        """Size and root of the largest tree that `write_signed_tree` was given; first the empty.
+        """Returns the size and root of the largest tree recorded for signing.
+
+        Initially, this is the empty tree.
 
         Raises:
-            DamagedLogError: They cannot be read.
+            DamagedLogError: The row is corrupt.
         """
         row: bytes | None = self._database.rows.get(_SIGNED_KEY)
         if row is None:
@@ -107,11 +105,9 @@ class TreeRows:
         return size, root
 
     def write_signed_tree(self, size: int, root: bytes) -> None:
-        """Notes durably which tree may be signed from now on. Blocks for a sync; fatal if it fails.
+        """Durably records a tree before it is signed. A failure is fatal.
 
-        Args:
-            size: Its leaves.
-            root: 32 bytes.
+        Blocks for an fsync.
         """
         row = _SIGNED.pack(size, root)
         try:
@@ -123,12 +119,12 @@ class TreeRows:
             fatal("proofs: write", error)
 
     def tree_time_ns(self, leaf_count: int) -> int | None:
-        """Timestamp of the block behind which the tree had this size; None if it never had."""
+        """Returns the time of the block that ends at `leaf_count` leaves, or None."""
         value = self._database.tree.get(_key(_BLOCK_ENDS, leaf_count))
         return None if value is None else index_of_key(value)
 
     def tree_leaf_count(self) -> int:
-        """How many leaves were written."""
+        """Returns the number of stored leaves."""
         cursor = self._database.tree.cursor()
         cursor.seek_for_prev(_key(1, 0))
         if cursor.valid() and cursor.key() == _key(1, 0):

@@ -1,1 +1,1 @@
-"""From a client's message to a block, and back to its answer."""
+"""The leader's write path: admission, verification, batching and responses."""

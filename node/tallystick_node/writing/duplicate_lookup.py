@@ -1,21 +1,22 @@
-"""How envelopes were answered when they were first ordered: looked up on a thread, within bounds.
+"""Looks up the original results of resubmitted envelopes.
 
-Theory of operation. A client that did not hear an answer sends the same bytes again and is told
-what it would have been told then. Anybody may send anything again, so what that costs is bounded:
+A client that missed a response resends the same bytes and gets the original result. Anyone can
+resend anything, so the cost is bounded:
 
-- by first sequence number (the kernel still knows the id): a block is read and cut up once for all
-  envelopes of the message that stand in it, and a message gets `MAX_ORIGINAL_BYTES` of blocks;
-- by header (its time has passed, so only the durable index may know the id): a look-up reads all
-  runs of ids of its time, so it is made only for who holds the key, and for `MAX_ID_LOOKUP_S`.
+- By first sequence number, while the kernel still knows the id: each block is read and parsed once
+  per message, up to `MAX_ORIGINAL_BYTES` of blocks.
+- By header, once the envelope has expired and only the on-disk index may know the id: a lookup
+  reads all id runs of that time span, so it requires a valid signature and is limited to
+  `MAX_ID_LOOKUP_S`.
 
-What is beyond is left out; its client is told to come back and finds fewer left each time. One
-thread does it all, message by message, so that the event loop goes on.
+Envelopes beyond the budget get OVERLOADED, and each retry has fewer left. One thread does all
+lookups, message by message, which keeps the event loop free.
 
-TOO_LATE is said for ever: whoever hears it makes a new envelope. So it is not said by the clock
-alone. A copy that came before may still be in flight, here or, if this node only believes to lead,
-under another; it counts if its block is not later than `valid_until`. Once *log time* has passed
-that, every such block is applied here and no other can come. Until then the client is told to come
-back, and `undecided_until_ns` tells the ticker what it waits for.
+TOO_LATE is final: the client responds by creating a new envelope. It must therefore never rest on
+the wall clock alone. An earlier copy may still be in flight, here or under a newer leader, and
+takes effect if its block is dated no later than `valid_until`. Only once *log time* has passed that
+point is every such block applied here, with no other possible. Until then, the client is told to
+retry, and `undecided_until_ns` tells the ticker how far log time must advance.
 """
 
 import time
@@ -47,7 +48,7 @@ from tallystick_node.writing.responses import Original
 from tallystick_node.writing.verify import header_signature_holds
 
 WaitForSequence = Callable[[int, float], Awaitable[None]]
-"""Returns once a sequence number is applied and its rows are written; within so many seconds."""
+"""Waits for a sequence number to be applied, with a timeout in seconds."""
 
 _KEY: Final = HEADER.slice_of("signer")
 _ID: Final = HEADER.slice_of("envelope_id")
@@ -57,15 +58,16 @@ _KEY_PRINCIPAL: Final = KeyRow.LAYOUT.slice_of("principal")
 
 @dataclass(kw_only=True, eq=False)
 class DuplicateLookup:
-    """The look-ups of one node. Its methods are called on the event loop.
+    """Reads the original results of duplicate and expired envelopes on a thread.
+
+    Call its methods on the event loop.
 
     Attributes:
-        kernel: Where keys are looked up.
-        store: The log, its derived rows and the index of ids.
+        kernel: The state, used to look up keys.
+        store: Holds the log, the derived rows and the id index.
         wait: `Reads.wait_for_sequence`.
-        monotonic_s: A clock that nobody sets.
-        undecided_until_ns: Largest `valid_until` of all envelopes that could not be told TOO_LATE
-            yet.
+        monotonic_s: A monotonic clock.
+        undecided_until_ns: The latest `valid_until` of any envelope whose TOO_LATE was deferred.
     """
 
     kernel: Kernel
@@ -75,32 +77,31 @@ class DuplicateLookup:
     undecided_until_ns: int = 0
 
     def __post_init__(self) -> None:
-        """Makes its thread."""
         self._thread = SharedThreads(1, "earlier answers")
         self.close = self._thread.close
 
     async def by_sequence(self, first_sequences: Sequence[int]) -> Mapping[int, Original]:
-        """Outcomes by first sequence number; what would cost too much now is left out.
+        """Returns the original results for these first sequence numbers, within a budget.
 
         Raises:
-            ReadTimeoutError: The rows of the newest did not appear in time.
+            ReadTimeoutError: The newest block's rows were not written in time.
         """
         await self.wait(max(first_sequences), ORIGINAL_WAIT_S)
         return await self._thread.run(None, lambda: self._read(sorted(set(first_sequences))))
 
     async def by_header(self, envelopes: Sequence[bytes]) -> Sequence[Original | Code]:
-        """For each envelope whose time has passed its outcome, or why there is none.
+        """Returns each expired envelope's original result, or a rejection code.
 
-        The reason is TOO_LATE (it is not in the ledger and never will be), BAD_SIGNATURE,
-        OVERLOADED (that is not decided yet, or would cost too much now), or UNAVAILABLE (this node
-        lacks old log, so another one has to say).
+        The code is TOO_LATE (it is not in the ledger and never will be), BAD_SIGNATURE, OVERLOADED
+        (still undecided, or over budget) or UNAVAILABLE (this node lacks the old log, so try
+        another).
         """
         return await self._thread.run(None, lambda: self._find(envelopes))
 
-    # -- on the thread ---------------------------------------------------------------------------
+    # -- lookup thread ---------------------------------------------------------------------------
 
     def _read(self, wanted: Sequence[int]) -> dict[int, Original]:
-        """The originals that start at these ascending sequence numbers, block by block."""
+        """Reads the originals for sorted sequence numbers, until the budget runs out."""
         found: dict[int, Original] = {}
         budget = MAX_ORIGINAL_BYTES
         at = 0
@@ -122,7 +123,7 @@ class DuplicateLookup:
 
     def _find(self, envelopes: Sequence[bytes]) -> list[Original | Code]:
         until_s = self.monotonic_s() + MAX_ID_LOOKUP_S
-        # Before the look-ups: what is ordered up to here, they find.
+        # Read before the lookups, so they find everything ordered up to this time.
         log_time_ns = self.kernel.status().min_next_timestamp_ns
         return [
             self._find_one(envelope, log_time_ns)
@@ -143,20 +144,20 @@ class DuplicateLookup:
             self.undecided_until_ns = max(self.undecided_until_ns, valid_until_ns)
             return Code.OVERLOADED
         if self.kernel.live_id(principal, envelope_id) is not None:
-            return Code.OVERLOADED  # ordered since it was admitted: next time it is a DUPLICATE
+            return Code.OVERLOADED  # ordered since admission, so a retry gets DUPLICATE
         sequence = self.store.find_id(principal, envelope_id)
         found = None if sequence is None else self._original_at(sequence, envelope)
         return found or (Code.TOO_LATE if self.store.is_whole else Code.UNAVAILABLE)
 
     def _original_at(self, sequence: int, envelope: bytes) -> Original | None:
-        """The outcome of the envelope that was ordered there, if it is this one."""
+        """Returns the results at `sequence` if that envelope has the same content."""
         block = self._block_of(sequence)
         if block is None:
             return None
         for first, count, offset in block.envelopes():
             if first == sequence:
                 known = block.content[offset : offset + len(envelope)]
-                # One header can have many good signatures.
+                # One header can have many valid signatures.
                 same = _without_signature(known) == _without_signature(envelope)
                 return _original(block, first, count) if same else None
         return None
@@ -168,7 +169,7 @@ class DuplicateLookup:
         try:
             content = self.store.payload(index)
         except DamagedLogError as error:
-            fatal("originals", error)  # a node that lost what it acknowledged must not stay
+            fatal("originals", error)  # a node that lost acknowledged data must stop
         if not content:
             return None
         return AppliedBlock(content, self.store.applied_rows(index))
@@ -179,5 +180,5 @@ def _without_signature(envelope: bytes) -> tuple[bytes, bytes]:
 
 
 def _original(block: AppliedBlock, first: int, count: int) -> Original:
-    """The outcome of the envelope whose first record has this number."""
+    """Extracts one envelope's results from an applied block."""
     return Original(first, block.timestamp_ns(first), count, block.results_of(first, count))

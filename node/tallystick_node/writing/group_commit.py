@@ -1,15 +1,15 @@
-"""How long small messages wait for company, so that a block carries many of them.
+"""Group commit: decides how long the leader waits to batch more messages.
 
-Theory of operation. A block costs the leader the same work whether it holds one transfer or
-hundreds: frames to and from each peer, a sync, a turn of the kernel. A lone message must not wait
-for anybody; but of many, each that travels alone takes time from all others. So nothing waits as
-long as groups are small. After one of more than ``GROUP_WAIT_ABOVE`` messages the next is complete
+A block has the same fixed cost whether it holds one transfer or hundreds: frames to and from each
+peer, an fsync and a kernel call. A single message must not wait, but under load, every message that
+travels alone delays all others. So there is no wait while groups are small. After a group of more
+than ``GROUP_WAIT_ABOVE`` messages, the next one waits until either:
 
-- when it is as large as the last: callers that were answered together come back together;
-- or once ``GROUP_WAIT_COMMITS`` times what a commit takes has passed since the last one. Commits
-  take longer on a busy machine: a time that suits a fast one halves the throughput of a slow one.
+- It is as large as the previous group. Clients that got their responses together return together.
+- ``GROUP_WAIT_COMMITS`` times the commit latency has passed since the last commit. The wait adapts
+  because a fixed one that suits a fast machine halves the throughput of a slow one.
 
-Until then messages need not be verified either: together they cost a tenth of one by one.
+Verification is deferred too, because a batch costs a tenth as much as separate checks.
 """
 
 from collections.abc import Callable
@@ -23,31 +23,26 @@ from tallystick_node.limits import (
     UNCOMMITTED_WAIT_S,
 )
 
-# Each commit counts an eighth in the mean of what they take.
+# Each commit has a weight of 1/8 in the moving average of the commit latency.
 SMOOTHING: Final = 8
 
 
 class Timer(Protocol):
-    """What `asyncio.loop.call_later` returns."""
+    """A cancellable timer, such as `asyncio.TimerHandle`."""
 
     def cancel(self) -> None:
-        """It will not ring."""
+        """Cancels the timer."""
 
 
 class GroupCommit:
-    """Says when the next group is complete."""
+    """Delays the next block under load, so that more messages share one commit."""
 
     def __init__(
         self,
         call_later: Callable[[float, Callable[[], None]], Timer],
         on_complete: Callable[[], None],
     ) -> None:
-        """Starts with nobody to wait for.
-
-        Args:
-            call_later: Calls back after so many seconds.
-            on_complete: Called when a wait is over.
-        """
+        """Calls `on_complete` when a wait ends. `call_later` schedules the timers."""
         self._call_later = call_later
         self._on_complete = on_complete
         self._timer: Timer | None = None
@@ -57,23 +52,23 @@ class GroupCommit:
 
     @property
     def is_awaited(self) -> bool:
-        """Whether small messages should wait."""
+        """Whether the next group is waiting for more messages."""
         return self._timer is not None
 
     @property
     def expects_company(self) -> bool:
-        """Whether the last group had several messages, or Raft took none."""
+        """Whether the last group had several messages, or a wait is in progress."""
         return self._last_group > 1 or self.is_awaited
 
     def proposed(self, messages: int) -> None:
-        """A group left; what comes now cannot leave before its commit."""
+        """Records that a group with this many messages was proposed."""
         self._last_group = messages
         self._may_leave = False
         if messages > GROUP_WAIT_ABOVE:
             self._wait(UNCOMMITTED_WAIT_S)
 
     def committed(self, took_s: float) -> None:
-        """Nothing is uncommitted any more; the latest block took so long."""
+        """Records that all proposals have committed, the last after `took_s` seconds."""
         self._may_leave = True
         self._commit_s += (took_s - self._commit_s) / SMOOTHING
         if self._last_group > GROUP_WAIT_ABOVE:
@@ -81,17 +76,17 @@ class GroupCommit:
             self._wait(min(max(wait_s, GROUP_WAIT_S), GROUP_WAIT_LONGEST_S))
 
     def arrived(self, messages: int) -> None:
-        """One more came; with it there are so many."""
+        """Ends the wait early if as many messages are queued as the last group had."""
         if self.is_awaited and self._may_leave and messages >= self._last_group:
             self._complete()
 
     def refused(self) -> None:
-        """Raft took no group just now: it is tried again a little later."""
+        """Starts a short backoff after Raft dropped a proposal."""
         self._may_leave = False
         self._wait(GROUP_WAIT_S)
 
     def forget(self) -> None:
-        """Leadership is lost, and every message with it."""
+        """Cancels the wait and resets the load estimate, after a loss of leadership."""
         self._end_wait()
         self._last_group = 0
 

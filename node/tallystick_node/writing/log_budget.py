@@ -1,16 +1,16 @@
-"""How much each principal may write to the log in a day.
+"""Per-principal daily quotas on the bytes written to the log.
 
-Theory of operation. The log stays on the disks of all nodes for ever, whatever its records came to.
-So what a principal writes is counted, and above its budget nothing more of it is ordered for a
-while; everybody else goes on. What was written counts less and less, evenly over a day (a leaky
-bucket): a principal may use its whole budget at once, or the same amount each day. Keys that revoke
-others may write a little more than that: a thief who has used it up cannot keep the owner from
-ending the stolen key.
+The log stays on every node's disk forever, even for records that failed. Each principal's writes
+are therefore counted, and one that exceeds its quota is rejected for a while without affecting
+others. Usage drains evenly over a day (a leaky bucket), so a principal may use its whole quota at
+once, or the same amount each day. Keys that can revoke others get a small extra allowance, so a
+thief who exhausts the quota cannot stop the owner from revoking the stolen key.
 
-Every node counts what is committed, so a new leader goes on where the last one was. A restart
-forgets the count; only what is in the log now and then matters.
+Every node counts committed blocks, so the counts survive a leader change. They are not persisted
+across restarts.
 
-`charge` runs on the apply thread, `wait_s` on the event loop: each entry is replaced as a whole.
+`charge` runs on the apply thread and `wait_s` on the event loop. This is safe because each entry is
+replaced atomically.
 """
 
 import time
@@ -28,28 +28,28 @@ from tallystick_node.limits import MAX_BUDGETS
 _DAY_S: Final = 86_400
 _PRINCIPAL: Final = KeyRow.LAYOUT.slice_of("principal")
 _CHIEFS: Final = frozenset({Scope.OWNER, Scope.OPERATE, Scope.NODE})
-# One part of the budget in so many is on top of it for them.
+# Keys with these scopes get an extra 1/16 of the quota.
 _CHIEFS_SHARE: Final = 16
 
 
 @dataclass(eq=False)
 class LogBudget:
-    """The count of one node.
+    """A leaky bucket of log bytes for each principal.
 
     Attributes:
-        kernel: Where keys are looked up.
-        daily_bytes: What each principal may write in a day.
-        clock_s: Seconds that never go back.
+        kernel: The state, used to look up keys.
+        daily_bytes: Each principal's daily quota.
+        clock_s: A monotonic clock.
     """
 
     kernel: Kernel
     daily_bytes: int
     clock_s: Callable[[], float] = time.monotonic
-    # Bytes, as of when.
+    # By principal: (bytes used, time of that value).
     _used: OrderedDict[bytes, tuple[float, float]] = field(default_factory=OrderedDict)
 
     def charge(self, block: bytes) -> None:
-        """Counts a block that was applied."""
+        """Charges each envelope in an applied block to its signer's principal."""
         for key, size in bytes_by_signer(block):
             row = self.kernel.row(Table.KEY, key)
             if row is None:
@@ -61,12 +61,9 @@ class LogBudget:
             self._used.popitem(last=False)
 
     def wait_s(self, principal: bytes, size_bytes: int, key: bytes = b"") -> float:
-        """In how many seconds a principal may write so much; 0 for now.
+        """Returns the seconds until `principal` may write `size_bytes`, or 0 if it may now.
 
-        Args:
-            principal: Whose budget it is.
-            size_bytes: What is to be written.
-            key: Who signed all of it; empty for several.
+        `key` is the key that signed all of the data, or empty if there are several.
         """
         above = self._left_over(principal) + size_bytes - self.daily_bytes
         if above > 0 and key and self._is_chief(key):
@@ -78,6 +75,6 @@ class LogBudget:
         return row is not None and KeyRow.decode(row).scope in _CHIEFS
 
     def _left_over(self, principal: bytes) -> float:
-        """What still counts of what it has written."""
+        """Returns the principal's current usage, after the bucket has drained."""
         used, at_s = self._used.get(principal, (0.0, 0.0))
         return max(0.0, used - (self.clock_s() - at_s) * self.daily_bytes / _DAY_S)

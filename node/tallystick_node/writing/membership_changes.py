@@ -1,15 +1,14 @@
-"""Who the nodes of a ledger are changes step by step: the leader writes each step, as MEMBERS.
+"""Proposes approved membership changes, one at a time and only when safe.
 
-Theory of operation
--------------------
-Operators order what they wish; the kernel says which steps can come next (`Membership.steps`). The
-leader writes one of them as soon as that costs the ledger nothing:
+Operators approve the target membership, and the kernel lists the possible next single-server
+changes (`Membership.steps`). The leader proposes one as a MEMBERS record once it cannot hurt
+availability:
 
-1. An invited node learns at once: nobody waits for it.
-2. A learner votes once it keeps up with the log. Before, each commit might have to wait for it.
-3. A voter leaves while a majority of those who stay answers.
+1. An invited node becomes a learner immediately, since no commit waits for it.
+2. A learner is promoted once it keeps up with the log. Before that, commits could wait for it.
+3. A voter is removed only while a majority of the remaining voters is responding.
 
-One step at a time: the next one is written when this node has applied the one before.
+The next change is proposed only after this node has applied the previous one.
 """
 
 import asyncio
@@ -28,33 +27,33 @@ _log = structlog.get_logger(__name__)
 
 
 class Proposer(Protocol):
-    """The part of the replica that decides when."""
+    """The part of the replica that says when membership may change."""
 
     @property
     def may_change_members(self) -> bool:
-        """Whether this node leads, and no step is under way."""
+        """Whether this node may propose and no membership change is pending."""
 
 
 class Witness(Protocol):
-    """What this node knows of the others; `LeaderEligibility` does."""
+    """Reports the health of peers. Implemented by `LeaderEligibility`."""
 
     def keeps_up(self, peer: int) -> bool:
-        """Whether a peer has had the newest log for some time."""
+        """Returns whether `peer` has kept up with the log for a while."""
 
     def answers(self, peer: int) -> bool:
-        """Whether a peer has answered lately."""
+        """Returns whether `peer` has recently responded to a health probe."""
 
 
 @dataclass(kw_only=True)
 class MembershipChanger:
-    """Writes the steps while its node leads.
+    """Submits the next MEMBERS record while this node is the leader.
 
     Attributes:
-        raft_id: This node.
-        membership: Who the nodes are now.
-        proposer: Of this node.
-        witness: Knows the others.
-        submit: Takes a step through the pipeline, like any record.
+        raft_id: This node's Raft id.
+        membership: Returns the current membership.
+        proposer: This node's replica.
+        witness: Reports the health of peers.
+        submit: Submits a MEMBERS record through the write pipeline.
     """
 
     raft_id: int
@@ -64,7 +63,7 @@ class MembershipChanger:
     submit: Callable[[Members], Awaitable[SubmitResponse]]
 
     async def run(self) -> None:
-        """Looks about once a second whether a step is due."""
+        """Checks for a pending change periodically and submits it, until cancelled."""
         while True:
             await asyncio.sleep(MEMBERS_CHECK_S)
             step = self.next_step() if self.proposer.may_change_members else None
@@ -73,9 +72,9 @@ class MembershipChanger:
                 await self.submit(step)
 
     def next_step(self) -> Members | None:
-        """The step to write now; None if there is none, or each has to wait.
+        """Returns the next change that keeps a quorum available, or None.
 
-        Newcomers come first, so that a node leaves after the one in its place has come.
+        Additions come before removals, so a node leaves only after its replacement has joined.
         """
         steps = sorted(
             self.membership().steps, key=lambda step: (step.role is NodeRole.GONE, step.role)

@@ -1,4 +1,4 @@
-"""Who a message is charged to, and whose envelopes are turned away for a while."""
+"""Attributes a message to a principal and enforces disk and log quotas."""
 
 import math
 from typing import Final, Protocol
@@ -15,24 +15,27 @@ _SIGNER: Final = HEADER.slice_of("signer")
 
 
 class Budget(Protocol):
-    """Who may write how much to the log."""
+    """A per-principal quota on log bytes."""
 
     def wait_s(self, principal: bytes, size_bytes: int, key: bytes = b"") -> float:
-        """In how many seconds a principal may write so much; 0 for now. `key` signed all of it."""
+        """Returns the seconds until `principal` may write `size_bytes`, or 0 if it may now.
+
+        `key`, if given, is the key that signed all of the data.
+        """
 
 
 def find_payer(
     submission: Submission, admission: Admission, position: int, budget: Budget | None
 ) -> None:
-    """Charges a message to who signed it; turns those away that have written enough.
+    """Sets a submission's payer, and rejects envelopes of principals over quota.
 
-    On a full disk it turns all clients away; what was ordered before still gets its answer.
+    On a full disk, all new client envelopes are rejected. Duplicates still get their results.
     """
     for principal, size in admission.payers(position):
         wait_ms = FULL_RETRY_MS if submission.storage_full else 0
         if not wait_ms and budget is not None and submission.connection:
             wait_s = budget.wait_s(principal, size)
-            if wait_s and len(admission.codes(position)) == _CODE_BYTES:  # of one envelope
+            if wait_s and len(admission.codes(position)) == _CODE_BYTES:  # a single envelope
                 key = admission.envelope(position, 0)[_SIGNER]
                 wait_s = budget.wait_s(principal, size, key)
             wait_ms = min(math.ceil(1000 * wait_s), _MAX_WAIT_MS)

@@ -1,31 +1,32 @@
-"""The leader's write path: from a client's message to its answer.
+"""The leader's write pipeline, from a submitted message to its response.
 
-Theory of operation. A *message* is one or more envelopes back to back (at most 1 MiB). It passes
+A *message* is one or more concatenated envelopes, up to 1 MiB. Its stages are:
 
-    submit ─▶ waiting ─▶ verify (worker thread, true batches over all waiting messages)
-           ─▶ ready ─▶ order (one block = one Raft entry) ─▶ committed ─▶ applied ─▶ answer
+    submit ─▶ waiting ─▶ verify (worker thread, batched across all waiting messages)
+           ─▶ ready ─▶ order (one block = one Raft entry) ─▶ committed ─▶ applied ─▶ respond
 
-Everything but verification runs on the event loop; nothing here loops over records or envelopes.
-Answers that are not plain are put together in responses.py.
+Everything except verification runs on the event loop, and nothing here loops over records or
+envelopes. Responses with mixed outcomes are built in responses.py.
 
-Group commit (findings on small traffic: without it each message becomes its own fsync):
+Group commit keeps each small message from costing its own fsync:
 
-- bulk: once half an entry is ready, up to ``BULK_ENTRIES_IN_FLIGHT`` blocks may be uncommitted;
-- small: at most one uncommitted block, and after a group of some the next one waits for company
-  (group_commit.py), unverified. A lone request never waits; one that comes by a link skips the
-  queue, and is verified and ordered as it is read.
+- Bulk load: once half a block is ready, up to ``BULK_ENTRIES_IN_FLIGHT`` blocks may be uncommitted.
+- Small messages: at most one block is uncommitted. After a larger group, the next one waits,
+  unverified, for more messages (group_commit.py). A single request never waits. On a direct
+  connection it takes the fast path, and is verified and proposed as it is read.
 
 Invariants:
 
-1. A message is answered exactly once: with the outcomes of its block, or with one refusal.
-2. Nothing is answered as ordered before the kernel has applied it on this node, which is after a
-   majority has it on disk.
-3. When leadership ends, every message in flight is answered UNAVAILABLE: its outcome is unknown to
-   this node, and resending the same bytes is always safe.
-4. Parties take turns: connections before verification, signers after it (fair_queue.py).
-   Records that a block cites are few, so they count as bytes: nobody uses them up for others.
-5. The bytes of all messages in here stay within ``MAX_IN_FLIGHT_BYTES``, also of those whose
-   clients have gone away: the charge ends when the message leaves.
+1. Each message gets exactly one response: the outcomes from its block, or a rejection.
+2. No envelope is reported as ordered before this node has applied it, which is after a majority has
+   persisted it.
+3. When leadership is lost, every in-flight message gets UNAVAILABLE: its outcome is unknown to this
+   node, and resending the same bytes is always safe.
+4. Scheduling is fair by connection before verification, and by signer after it (fair_queue.py). A
+   block can cite only a few records, so citations are charged as bytes and no party can exhaust
+   them.
+5. The messages in the pipeline total at most ``MAX_IN_FLIGHT_BYTES``. This includes those of
+   disconnected clients: a message is charged until it leaves the pipeline.
 """
 
 import asyncio
@@ -79,39 +80,39 @@ ENVELOPE_ID: Final = HEADER.slice_of("envelope_id")
 
 
 class Proposer(Protocol):
-    """The part of the replica that the pipeline drives."""
+    """The part of the replica that the pipeline uses."""
 
     @property
     def may_propose(self) -> bool:
-        """Leader, and the first entry of its own term is applied."""
+        """Whether this node is the leader and has applied its term's first entry."""
 
     @property
     def tip(self) -> ChainTip:
-        """Where the next block continues."""
+        """The chain tip after the last log entry."""
 
     def propose(self, block: bytes, tip: ChainTip) -> tuple[int, int]:
-        """Appends a block. Returns (term, index)."""
+        """Appends a block to the leader's log and returns its term and index."""
 
 
 @dataclass(kw_only=True, eq=False)
 class Pipeline:
-    """Admission, ordering and answers of one node; idle unless the node leads.
+    """Admits, verifies, batches and proposes envelopes, and builds the responses.
 
-    All methods are called on the event loop.
+    Idle unless the node is the leader. Call all methods on the event loop.
 
     Attributes:
-        proposer: Takes blocks.
-        verifier: Checks messages.
-        originals: Finds former answers.
-        metrics: Of the phases.
-        clock_ns: The node's clock, or log time where that is ahead.
-        leader_hint: Where the leader answers.
-        connections: What is known of the clients' connections.
-        gives_way: Told the time of an id that is from the future here; whether this node has
-            handed leadership over because the other nodes would take it.
-        storage_full: Whether this node's disk has no room for new work.
-        budget: Says who has written enough for a while; None for nobody.
-        all_know_rules: Whether all nodes could follow a version of the rules.
+        proposer: The replica that blocks are proposed to.
+        verifier: Admits messages and verifies their signatures.
+        originals: Looks up the original results of resubmitted envelopes.
+        metrics: Latency histograms for each phase.
+        clock_ns: Returns the later of the wall clock and log time.
+        leader_hint: Returns the leader's id and address.
+        connections: The client connections' quotas and reputations.
+        gives_way: Called with the time of an id that is in this node's future. Returns whether the
+            node is transferring leadership because its peers would accept the id.
+        storage_full: Returns whether the disk is too full for new writes.
+        budget: The per-principal log quota, or None for no quota.
+        all_know_rules: Returns whether all nodes support a rules version.
     """
 
     proposer: Proposer
@@ -127,7 +128,6 @@ class Pipeline:
     all_know_rules: Callable[[int], bool] = lambda _: False
 
     def __post_init__(self) -> None:
-        """Nothing is under way yet."""
         self._loop = asyncio.get_running_loop()
         self._waiting: FairQueue[Submission] = FairQueue()
         self._ready: FairQueue[Submission] = FairQueue()
@@ -139,27 +139,26 @@ class Pipeline:
         self._latest_valid_until_ns = 0
         self._tasks: set[asyncio.Task[None]] = set()
 
-    # -- entry -----------------------------------------------------------------------------------
+    # -- submission ------------------------------------------------------------------------------
 
     @property
     def idle(self) -> bool:
-        """Nothing is between submission and answer."""
+        """Whether no message is queued or proposed."""
         return not (self._waiting.size_bytes or self._ready.size_bytes or self._proposed)
 
     @property
     def latest_valid_until_ns(self) -> int:
-        """Largest ``valid_until`` of all clients' envelopes that this leader has proposed."""
+        """The latest expiry among the client envelopes that were admitted."""
         return self._latest_valid_until_ns
 
     def is_barred(self, connection: str) -> bool:
-        """Whether the connection delivered so many bad signatures that it is not served."""
+        """Returns whether the connection is blocked for sending invalid signatures."""
         return self.connections.is_barred(connection)
 
     async def submit(self, message: bytes, connection: str = "") -> SubmitResponse:
-        """Takes one message through to its answer; the arguments are those of `take`.
+        """Submits a message of envelopes and returns the response.
 
-        Returns:
-            The answer; refusals are answers, not exceptions.
+        The arguments are as for `take`. Rejections are returned as responses, not raised.
         """
         taken = self.take(message, connection)
         if isinstance(taken, SubmitResponse):
@@ -173,12 +172,12 @@ class Pipeline:
     def take(
         self, message: bytes, connection: str, *, at_once: bool = False
     ) -> Submission | SubmitResponse:
-        """Takes a message, whose `reply` will have the answer; or returns that, if it is refused.
+        """Queues a message and returns its submission, or an immediate rejection.
 
         Args:
-            message: Envelopes back to back; 1 byte to 1 MiB.
-            connection: Names the connection that it came by; empty for the node's own.
-            at_once: Whether a small one that is alone may be ordered before this returns.
+            message: Concatenated envelopes, from 1 byte to 1 MiB.
+            connection: The name of the client's connection, or empty for the node's own messages.
+            at_once: Allows the fast path, which may propose a small message before returning.
         """
         if not self._leading:
             return refuse_whole(message, Code.NOT_LEADER, leader=self.leader_hint())
@@ -190,8 +189,8 @@ class Pipeline:
         if not self.connections.admit(connection, size):
             return refuse_whole(message, Code.OVERLOADED)
         future: asyncio.Future[SubmitResponse] = self._loop.create_future()
-        # Charged until the message has left, which is not when its client goes away: who sends and
-        # cancels for ever would fill the queues for nothing.
+        # Release the charge when the message leaves the pipeline, not when its client disconnects.
+        # Otherwise a client could fill the queues by sending and cancelling.
         future.add_done_callback(lambda _: self.connections.release(connection, size))
         submission = Submission(message, connection, future, self._loop.time())
         if at_once and size <= SMALL_VERIFY_BYTES and self._is_alone(connection):
@@ -204,15 +203,15 @@ class Pipeline:
         return submission
 
     async def run(self) -> None:
-        """Verifies what waits, for as long as the node runs."""
+        """Verifies queued messages and proposes blocks, until cancelled."""
         while True:
             await self._wake.wait()
             while self._waiting and not self._may_wait:
                 await self._verify_next()
-            self._wake.clear()  # only now: it also says that a batch is being verified
+            self._wake.clear()  # cleared last: it also signals that a batch is being verified
 
     def _is_alone(self, connection: str) -> bool:
-        """Whether a known connection's message would overtake no other, and miss no company."""
+        """Returns whether a message may take the fast path: known sender and no other load."""
         if self._wake.is_set() or self._group_commit.expects_company or not self.idle:
             return False
         return self.proposer.may_propose and self.connections.standing(connection) is Standing.KNOWN
@@ -226,18 +225,19 @@ class Pipeline:
             self.metrics.verify.observe(took_s)
         except BaseException as error:  # noqa: BLE001 - as in `run`; a Rust panic is no Exception
             fatal("pipeline", error)
-        if self.idle:  # it was refused: any number of such would be alone, and stop the loop
+        if self.idle:  # rejected: disable the fast path, or a flood could block the loop
             self._wake.set()
 
     @property
     def _may_wait(self) -> bool:
-        """Whether what waits to be verified would only wait to be ordered, and is little."""
+        """Whether verification can be deferred until the group-commit wait ends."""
         return self._group_commit.is_awaited and self._waiting.size_bytes < UNVERIFIED_BYTES
 
     def _next_batch(self) -> tuple[Standing, list[Submission]]:
-        """As many waiting messages as one batch may hold, all of connections of one standing.
+        """Returns the next verification batch, from connections of the same reputation.
 
-        Small messages of strangers share a batch; a large one, and any of a suspect, is alone.
+        Small messages from new connections share a batch. A large one, or any message from a
+        suspect connection, is verified alone.
         """
         standing, batch = Standing.KNOWN, list[Submission]()
         room = MAX_VERIFY_BATCH_BYTES
@@ -260,15 +260,15 @@ class Pipeline:
         return standing, batch
 
     async def _verify_next(self) -> None:
-        """Verifies a batch of waiting messages, then orders what is ready."""
+        """Verifies one batch of messages and proposes what is ready."""
         standing, batch = self._next_batch()
-        if not batch:  # their clients have gone away; others may be ready
+        if not batch:  # their clients disconnected, but other messages may be ready
             self._order()
             return
         now_ns = self.clock_ns()
         started_s = self._loop.time()
         if standing is Standing.BARRED:
-            # It was taken before its connection was barred.
+            # It was queued before its connection was blocked.
             self._refuse(batch[0], Code.OVERLOADED)
         elif standing is Standing.NEW and len(batch[0].message) > STRANGER_ALONE_BYTES:
             await self._verify_stranger(batch[0], now_ns)
@@ -277,7 +277,7 @@ class Pipeline:
             size = sum(map(len, messages))
             if size <= SMALL_VERIFY_BYTES:
                 admission = self.verifier.check(messages, now_ns)
-            # While others wait, batch would follow batch without a turn of the loop between.
+            # Not with a backlog, where inline batches would starve the event loop.
             elif size <= USUAL_VERIFY_BYTES and standing is Standing.KNOWN and not self._waiting:
                 admission = await self.verifier.check_usual(messages, now_ns)
             else:
@@ -288,7 +288,7 @@ class Pipeline:
         self._order()
 
     async def _verify_stranger(self, submission: Submission, now_ns: int) -> None:
-        """Verifies a large message of a connection that has not shown a good signature yet."""
+        """Verifies a large message from a new connection, sampling its signatures first."""
         found = await self.verifier.check_stranger_in_thread(submission.message, now_ns)
         if not found.bad:
             self._verified(submission, found.admission, 0)
@@ -298,12 +298,12 @@ class Pipeline:
             submission.reply.set_result(refuse_stranger(found.admission.codes(0), found.bad))
 
     def _verified(self, submission: Submission, admission: Admission, position: int) -> None:
-        """Queues a verified message for ordering, or answers it if nothing is left to order."""
+        """Queues a verified message for ordering, unless it was rejected."""
         if self._is_ready(submission, admission, position):
             self._ready.push(submission.payer, submission, submission.weight_bytes)
 
     def _is_ready(self, submission: Submission, admission: Admission, position: int) -> bool:
-        """Whether a verified message is to be ordered; if not, it gets its answer."""
+        """Returns whether a verified message should be ordered; otherwise responds to it."""
         submission.storage_full = bool(submission.connection) and self.storage_full()
         find_payer(submission, admission, position, self.budget)
         ordered = admission.ok_count(position)
@@ -315,7 +315,7 @@ class Pipeline:
         if submission.reply.done():
             return False
         if submission.connection and self._is_slow_for(admission, position):
-            # Nothing of it was ordered; whoever leads next takes all of it.
+            # None of it was ordered, so the client can resend all of it to the next leader.
             submission.reply.set_result(refuse_whole(submission.message, Code.NOT_LEADER))
             return False
         submission.admission = admission
@@ -338,16 +338,16 @@ class Pipeline:
             self._refuse(submission, refusal)
             return False
         if submission.connection:
-            # Of clients only: a tick whose own id had to be decided would need another tick.
+            # Clients only: otherwise each tick's own expiry would require another tick.
             self._latest_valid_until_ns = max(
                 self._latest_valid_until_ns, admission.max_valid_until_ns(position)
             )
         return True
 
     def _refusal_of(self, submission: Submission) -> Code | None:
-        """Why a good message cannot be ordered, mostly for the moment; None if it can."""
+        """Returns the code with which to reject a verified message, or None."""
         if submission.changes_members and submission.connection:
-            return Code.MALFORMED  # the leader alone says when nodes take their next step
+            return Code.MALFORMED  # only the leader may propose a membership change
         if self._is_next(submission.upgrades_to) and not self.all_know_rules(
             submission.upgrades_to
         ):
@@ -358,7 +358,7 @@ class Pipeline:
         return None if has_room else Code.OVERLOADED
 
     def _is_slow_for(self, admission: Admission, position: int) -> bool:
-        """Whether ids of a message are from the future by this node's clock, and by no other's."""
+        """Returns whether an id was rejected only because this node's clock is behind."""
         number = admission.codes(position)[0::2].find(Code.ID_IN_FUTURE)
         if number < 0:
             return False
@@ -368,7 +368,7 @@ class Pipeline:
     # -- ordering --------------------------------------------------------------------------------
 
     def _order(self) -> None:
-        """Proposes blocks for as long as the group-commit rule allows."""
+        """Proposes blocks from the verified messages, as far as the window allows."""
         while self._ready and self._leading and self.proposer.may_propose:
             if self._ready.size_bytes >= BULK_BLOCK_BYTES:
                 most = BULK_ENTRIES_IN_FLIGHT
@@ -380,16 +380,17 @@ class Pipeline:
                 return
 
     def _complete(self) -> None:
-        """No more company is awaited: what waits is verified, and then ordered with the rest."""
+        """Resumes verification or ordering when the group-commit wait ends."""
         if self._waiting:
             self._wake.set()
         else:
             self._order()
 
     def _next_group(self) -> list[Submission]:
-        """Ready messages that fill one block, in fair turns; those given up meanwhile fall out.
+        """Takes the verified messages for the next block, in fair order.
 
-        One that changes the ledger over, or its nodes, has a block of its own.
+        Abandoned messages are dropped. A rules upgrade or membership change gets a block of its
+        own.
         """
         group: list[Submission] = []
         room = MAX_BLOCK_BODY_BYTES
@@ -411,11 +412,11 @@ class Pipeline:
         return submission.changes_members or self._is_next(submission.upgrades_to)
 
     def _is_next(self, version: int) -> bool:
-        """Whether a block may change the ledger over to a version of the rules."""
+        """Returns whether `version` is the rules version after the current one."""
         return version > 0 and version == self.proposer.tip.rules_version + 1
 
     def _propose(self, group: list[Submission]) -> bool:
-        """Builds one block of these and proposes it; False if Raft takes none now."""
+        """Builds and proposes a block, and returns whether ordering can continue."""
         if not group:
             return True
         started_s = self._loop.time()
@@ -424,7 +425,7 @@ class Pipeline:
         for submission in group:
             envelopes += submission.ordered_envelopes
             records += submission.ordered_records
-        # Never before what admission compared with, nor before the log's own time.
+        # Never earlier than the time used for admission, or than log time.
         timestamp_ns = max(self.clock_ns(), tip.min_next_timestamp_ns)
         version = tip.rules_version + self._is_next(group[0].upgrades_to)
         block = build_block(
@@ -444,7 +445,7 @@ class Pipeline:
                 self._give_up(submission)
             return False
         except ProposalRefusedError:
-            # Raft holds too much uncommitted data: the very same messages come first next time.
+            # Raft has too much uncommitted data. Retry the same messages first.
             for submission in reversed(group):
                 self._ready.push_back(submission.payer, submission, submission.weight_bytes)
             self._group_commit.refused()
@@ -455,10 +456,10 @@ class Pipeline:
         self.metrics.order.observe(self._loop.time() - started_s)
         return True
 
-    # -- what the log says -----------------------------------------------------------------------
+    # -- log events ------------------------------------------------------------------------------
 
     def committed(self, entries: Sequence[CommittedEntry]) -> None:
-        """A majority has these entries on disk; room for the next group."""
+        """Handles committed entries by proposing the next block, if one is ready."""
         for entry in entries:
             proposed = self._proposed.get(entry.index)
             if proposed is None:
@@ -471,12 +472,9 @@ class Pipeline:
             self._order()
 
     def applied(self, index: int, term: int, applied: Applied | None) -> None:
-        """Answers the messages of a block that was committed and is applied.
+        """Responds to the submissions in an applied block.
 
-        Args:
-            index: Raft index.
-            term: Term of the entry that was applied there.
-            applied: What the kernel returned; None for an entry without a block.
+        `term` is the applied entry's term. `applied` is None for an entry without a block.
         """
         proposed = self._proposed.pop(index, None)
         if proposed is None:
@@ -502,7 +500,7 @@ class Pipeline:
         self.metrics.answer.observe(self._loop.time() - proposed.proposed_s)
 
     def leadership_changed(self, *, leading: bool) -> None:
-        """Opens the path for a new leader; ends everything in flight on a former one."""
+        """Starts ordering, or fails all pending submissions if leadership was lost."""
         self._leading = leading
         if leading:
             self._order()
@@ -516,10 +514,10 @@ class Pipeline:
         self._uncommitted = 0
         self._group_commit.forget()
 
-    # -- answers ---------------------------------------------------------------------------------
+    # -- responses -------------------------------------------------------------------------------
 
     def _answer(self, submission: Submission, share: Share) -> None:
-        """Answers a message from its share of an applied block."""
+        """Responds to a submission, immediately if all its envelopes were executed."""
         if submission.reply.done():
             return
         admission = submission.admission
@@ -527,7 +525,7 @@ class Pipeline:
         all_ordered = admission is not None and (
             len(admission.codes(submission.position)) == 2 * count
         )
-        # Code bytes of all outcomes at once: zero everywhere means "executed now".
+        # Checks the low code byte of all outcomes at once. Zero means "executed now".
         executed = share.outcomes[0 :: OUTCOME.size].count(0) == count
         if all_ordered and executed:
             plain = share.results.count(0) == len(share.results)
@@ -540,20 +538,20 @@ class Pipeline:
         self._answer_later(submission, share)
 
     def _answer_later(self, submission: Submission, share: Share) -> None:
-        """Answers with what may have to be looked up, without holding up the others."""
+        """Builds a response that may need lookups, in a background task."""
         task = self._loop.create_task(self._answer_mixed(submission, share))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
     async def _answer_mixed(self, submission: Submission, share: Share) -> None:
-        """Answers a message of which some envelopes were refused or ordered before."""
+        """Responds to a message with a mix of executed, duplicate and rejected envelopes."""
         admission = submission.admission
         if admission is None or submission.reply.done():
             return
         try:
             answer = await answer_mixed(admission, submission.position, share, self.originals)
         except Exception:
-            # Nobody awaits this, so it must end in an answer; resending the same bytes will tell.
+            # Nothing awaits this task, so it must always respond. A resend reveals the outcome.
             log.exception("an outcome cannot be told")
             self._give_up(submission)
             return
@@ -570,13 +568,13 @@ class Pipeline:
             submission.reply.set_result(answer)
 
     def _give_up(self, submission: Submission) -> None:
-        """Answers UNAVAILABLE: this node no longer knows what becomes of the message."""
+        """Responds with UNAVAILABLE: the outcome is unknown, and the client should retry."""
         if not submission.reply.done():
             submission.reply.set_result(
                 refuse_whole(submission.message, Code.UNAVAILABLE, leader=self.leader_hint())
             )
 
     def _refuse(self, submission: Submission, code: Code) -> None:
-        """Answers that nothing of the message was ordered."""
+        """Rejects every envelope of a submission with `code`."""
         if not submission.reply.done():
             submission.reply.set_result(refuse_whole(submission.message, code))

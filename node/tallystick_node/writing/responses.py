@@ -1,13 +1,13 @@
-"""What clients are told: outcomes and results of one message, from what became of its envelopes.
+"""Builds Submit responses, with one outcome per envelope.
 
-Theory of operation. Layouts are those of SubmitResponse in ledger.proto: 32 bytes of outcome for
-each envelope, 16 bytes of result for each record of those that were ordered. Envelopes that were
-ordered by this very message are answered from the applied block. One that was ordered before gets
-what it got then, and one whose time has passed might have been: both are looked up (`Lookups`,
-duplicate_lookup.py), within bounds; what is beyond them is told to come back.
+The layouts are those of SubmitResponse in ledger.proto: a 32-byte outcome per envelope, and a
+16-byte result per record of each ordered envelope. Newly ordered envelopes take their results from
+the applied block. A duplicate gets its original results, and an expired envelope may be a
+duplicate. Both are looked up within a budget (`Lookups`, duplicate_lookup.py), beyond which the
+client is told to retry.
 
-Nothing here loops over records, and over envelopes only in runs of equal codes: a message may hold
-2,730 of them, and it costs its sender nothing to have them all refused.
+Nothing here loops over records, and envelopes are handled in runs of equal codes: a message can
+hold 2,730 envelopes, and having them all rejected costs the sender nothing.
 """
 
 import struct
@@ -33,19 +33,19 @@ from tallystick_proto.transport.wire import LeaderHint, SubmitResponse
 OUTCOME: Final = struct.Struct("<HHIQQQ")
 _FRAME: Final = struct.Struct("<4sHHHHI")
 _U64: Final = struct.Struct("<Q")
-# Admission finds them; the rules would give them to each record.
+# Admission detects these early. The rules would return them for each record.
 _KEY_IS_OVER: Final = frozenset({Code.KEY_REVOKED, Code.KEY_EXPIRED})
 
 
 @dataclass(frozen=True, slots=True)
 class Original:
-    """How an envelope that was ordered before was answered then.
+    """The position and results of an envelope's first execution.
 
     Attributes:
-        first_sequence: Sequence number of its first record.
-        timestamp_ns: Timestamp of its first record.
-        record_count: Its records.
-        results: 16 bytes for each of them, in full.
+        first_sequence: The sequence number of its first record.
+        timestamp_ns: The timestamp of its first record.
+        record_count: Number of records.
+        results: The results, 16 bytes for every record.
     """
 
     first_sequence: int
@@ -55,27 +55,27 @@ class Original:
 
 
 class Lookups(Protocol):
-    """Finds how envelopes were answered when they were first ordered."""
+    """Looks up the original results of resubmitted envelopes."""
 
     async def by_sequence(self, first_sequences: Sequence[int]) -> Mapping[int, Original]:
-        """Outcomes by first sequence number; what would cost too much now is left out."""
+        """Returns the original results for these first sequence numbers, where available."""
 
     async def by_header(self, envelopes: Sequence[bytes]) -> Sequence[Original | Code]:
-        """For each envelope whose time has passed its outcome, or why there is none.
+        """Returns each expired envelope's original result, or a rejection code.
 
-        The reason is TOO_LATE (it is not in the ledger and never will be), BAD_SIGNATURE, or
-        OVERLOADED (that is not decided yet, or would cost too much now).
+        The code is TOO_LATE (it is not in the ledger and never will be), BAD_SIGNATURE or
+        OVERLOADED (still undecided, or over budget).
         """
 
 
 @dataclass(slots=True)
 class Share:
-    """The part of an applied block that belongs to one message; empty if none of it was ordered.
+    """One message's slice of an applied block. Empty if none of it was ordered.
 
     Attributes:
-        outcomes: 32 bytes for each ordered envelope.
-        results: 16 bytes for each of their records; empty if all are plain successes.
-        rows: The kernel's 48 bytes for each ordered envelope.
+        outcomes: 32 bytes per ordered envelope.
+        results: 16 bytes per record, or empty if all results are zero (success).
+        rows: The kernel's 48-byte row for each ordered envelope.
     """
 
     outcomes: bytes = b""
@@ -105,13 +105,13 @@ class _Late:
 async def answer_mixed(
     admission: Admission, position: int, share: Share, lookups: Lookups
 ) -> SubmitResponse:
-    """Answers a message of which some envelopes were refused or ordered before.
+    """Builds the response for a message whose envelopes had different outcomes.
 
     Args:
-        admission: What became of its envelopes before ordering.
-        position: The message in `admission`.
-        share: What became of those that were ordered.
-        lookups: Where the past is looked up.
+        admission: The admission results of the message's batch.
+        position: The message's position in `admission`.
+        share: The outcomes of the envelopes that were ordered.
+        lookups: Finds the original results of resubmitted envelopes.
     """
     parts: list[_Now | _Before | _Late] = []
     late: list[bytes] = []
@@ -158,7 +158,7 @@ async def answer_mixed(
 
 
 class _Ordered:
-    """Hands out a message's share of a block, run by run."""
+    """A cursor over the outcomes and results of a message's ordered envelopes."""
 
     def __init__(self, share: Share, record_counts: memoryview) -> None:
         self._share = share
@@ -167,11 +167,11 @@ class _Ordered:
         self._record = 0
 
     def take(self, start: int, end: int) -> Iterator[_Now | _Before]:
-        """What became of the envelopes `start` to `end` of the message, all ordered."""
+        """Yields the response parts for the ordered envelopes numbered [start, end)."""
         count = end - start
         at = self._envelope * OUTCOME.size
         outcomes = self._share.outcomes[at : at + count * OUTCOME.size]
-        # Low bytes of the codes: none is above 255 after ordering.
+        # The low bytes suffice: no code exceeds 255 after ordering.
         if Code.DUPLICATE not in outcomes[:: OUTCOME.size]:
             records = sum(self._record_counts[start:end])
             self._envelope += count
@@ -196,7 +196,7 @@ class _Ordered:
 
 
 def _refused_for_key(admission: Admission, position: int, numbers: range) -> Iterator[_Now]:
-    """Answers envelopes whose signer's key is revoked or over as if they had been ordered."""
+    """Yields responses, as if ordered, for envelopes whose key is revoked or expired."""
     counts = memoryview(admission.record_counts(position)).cast("I")
     for number in numbers:
         outcome = OUTCOME.pack(Code.OK, 0, counts[number], 0, 0, 0)
@@ -204,7 +204,7 @@ def _refused_for_key(admission: Admission, position: int, numbers: range) -> Ite
 
 
 def _runs(codes: bytes) -> Iterator[tuple[int, int, int]]:
-    """(code, start, end) of each run of equal codes, u16 each."""
+    """Yields (code, start, end) for each run of equal admission codes."""
     start = 0
     for code, run in groupby(memoryview(codes).cast("H")):
         end = start + len(list(run))
@@ -213,12 +213,12 @@ def _runs(codes: bytes) -> Iterator[tuple[int, int, int]]:
 
 
 def count_bad_signatures(codes: bytes) -> int:
-    """How many of the codes (u16 each) are BAD_SIGNATURE; every code is below 256."""
+    """Counts BAD_SIGNATURE among u16 `codes`, relying on all codes being below 256."""
     return codes[0::2].count(Code.BAD_SIGNATURE)
 
 
 def refusal_outcome(code: int) -> bytes:
-    """The 32 bytes of an envelope that was not ordered."""
+    """Returns the encoded outcome of an envelope that was rejected with `code`."""
     return OUTCOME.pack(code, 0, 0, 0, 0, 0)
 
 
@@ -229,7 +229,7 @@ def _duplicate_outcome(original: Original) -> bytes:
 
 
 def count_envelopes(message: bytes) -> int:
-    """Envelopes in a message as the core counts them: what has lost its boundary is one more."""
+    """Counts a message's envelopes as the core does: a malformed tail counts as one."""
     offset = count = 0
     while offset < len(message):
         count += 1
@@ -243,18 +243,20 @@ def count_envelopes(message: bytes) -> int:
 
 
 def refuse_whole(message: bytes, code: Code, *, leader: LeaderHint | None = None) -> SubmitResponse:
-    """Refuses every envelope of a message with one code; OVERLOADED says when to come back."""
+    """Returns a response that rejects every envelope of a message with `code`.
+
+    An OVERLOADED response includes a retry delay.
+    """
     count = 1 if code is Code.TOO_LARGE else count_envelopes(message)
     retry_after_ms = RETRY_AFTER_MS if code is Code.OVERLOADED else 0
     return SubmitResponse(refusal_outcome(code) * count, b"", retry_after_ms, leader)
 
 
 def refuse_stranger(codes: bytes, sampled: Sequence[int]) -> SubmitResponse:
-    """Answers a message of which no sampled signature holds, so that no more were verified.
+    """Returns the response for a message whose sampled signatures were all invalid.
 
-    Args:
-        codes: Of its envelopes after the cheap checks, u16 each.
-        sampled: Which of them were verified and found bad.
+    `codes` are the envelopes' u16 codes from the cheap checks. `sampled` lists the envelopes whose
+    signatures failed; the others were not verified.
     """
     told = [
         code if 0 < code < Code.DUPLICATE and code != Code.TOO_LATE else Code.OVERLOADED

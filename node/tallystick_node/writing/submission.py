@@ -1,4 +1,4 @@
-"""A client's message on its way through the pipeline, and the block that it is in."""
+"""The state of a message on its way through the write pipeline."""
 
 import asyncio
 from collections.abc import Callable
@@ -14,17 +14,19 @@ NOBODY: Final = bytes(16)
 
 @dataclass(slots=True)
 class Submission:
-    """One message on its way. ``admission``/``position`` are set once it is verified.
+    """A submitted message, from arrival to response.
 
-    ``payer``: principal that it is charged to: whoever signed most of what is ordered.
-    ``weight_bytes``: what it takes of a block.
-    ``retry_after_ms``: when what was turned away of it may come back.
-    ``storage_full``: it was turned away for want of room.
-    ``upgrades_to``: the version of the rules that it changes the ledger over to; 0 for none.
-    ``changes_members``: it holds the next configuration of nodes.
-    ``abandoned``: its client has gone away; what has not been ordered need not be.
-    ``on_executed``: called as soon as ``reply`` says that all of it was executed, which is a turn
-    of the event loop before the callbacks of ``reply``.
+    Attributes:
+        admission, position: The message's batch and its position in it, set after verification.
+        payer: The principal that is charged: the one that signed most of the ordered data.
+        weight_bytes: How much of a block's capacity the message uses.
+        retry_after_ms: When the client may resend the envelopes that were rejected.
+        storage_full: Whether it was rejected because the disk is full.
+        upgrades_to: The rules version that it upgrades the ledger to, or 0.
+        changes_members: Whether it contains a membership change.
+        abandoned: Whether the client has disconnected, so that ordering can be skipped.
+        on_executed: Called as soon as ``reply`` reports that all envelopes were executed, one event
+            loop iteration before the callbacks of ``reply``.
     """
 
     message: bytes
@@ -48,7 +50,7 @@ class Submission:
 
 @dataclass(slots=True)
 class Proposed:
-    """A block that was proposed and not yet applied."""
+    """A proposed block that has not been applied yet."""
 
     term: int
     submissions: list[Submission]

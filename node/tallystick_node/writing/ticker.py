@@ -1,13 +1,18 @@
-"""Log time must go on while nobody submits: the leader's TICK envelopes.
+"""Advances log time on an idle ledger by submitting TICK records.
 
-A tick is needed when wall time has passed something that log time has not: the `valid_until` of an
-id that was proposed here (until then a client cannot be told "never accepted") or of an envelope
-that came too late (until then its client is told to come back), the expiry of an open hold (its
-funds are freed by the next block), the moment at which a recovery replaces a principal's OWNER keys
-(until then a node does not know the new one), or a decision to let the ledger go on without these
-nodes (until then they take themselves for old ones after a restart, see peers/restore_epochs.py). A
-new leader does not know what its predecessors admitted and assumes the longest life that an
-envelope can have. There are no other ticks: an idle ledger with nothing undecided grows by nothing.
+A tick is needed when the wall clock has passed one of these times and log time has not:
+
+- The `valid_until` of an envelope proposed here. Until then, a client cannot be told that it will
+  never execute.
+- The `valid_until` of an envelope that arrived too late. Until then, its client is told to retry.
+- The expiry of an open hold. The next block releases its funds.
+- The time at which a key recovery replaces a principal's OWNER keys. Until then, nodes do not know
+  the new key.
+- The time of a restoration that excludes these nodes. Until then, they would consider themselves
+  replaced after a restart (peers/restore_epochs.py).
+
+A new leader does not know what its predecessors admitted, and assumes the maximum envelope
+lifetime. There are no other ticks, so an idle ledger with nothing pending does not grow.
 """
 
 import asyncio
@@ -29,7 +34,7 @@ RANDOM_ID_BYTES = 10
 
 @dataclass(kw_only=True)
 class Ticker:
-    """Submits a TICK, through the same pipeline as everybody's envelopes, when one is needed."""
+    """Submits a TICK record when an expiry is due and no other traffic advances time."""
 
     pipeline: Pipeline
     kernel: Kernel
@@ -43,25 +48,25 @@ class Ticker:
     _inherited_until_ns: int = field(default=0, init=False)
 
     def leadership_changed(self, *, leading: bool) -> None:
-        """Starts or stops ticking."""
+        """Enables or disables ticks when leadership changes."""
         self._leading = leading
-        # Also with no live id in the state: what was lost with a predecessor left none.
+        # Even if the state has no live id: an envelope lost with the old leader left no trace.
         if leading:
             self._inherited_until_ns = self.clock_ns() + self.max_lifetime_ns + MAX_ID_AHEAD_NS
 
     async def run(self) -> None:
-        """Looks about once a second whether a tick is due."""
+        """Submits a tick whenever one is due, until cancelled."""
         while True:
             await asyncio.sleep(TICK_CHECK_S)
             if self._leading and self.pipeline.idle and self.due(self.clock_ns()):
                 await self.pipeline.submit(self.envelope(self.clock_ns()))
 
     def due(self, now_ns: int) -> bool:
-        """Whether wall time has passed something that log time has not."""
+        """Returns whether log time must advance for an expiry or an undecided envelope."""
         status = self.kernel.status()
         log_time_ns = status.min_next_timestamp_ns
         undecided_ns = max(self.pipeline.latest_valid_until_ns, self._inherited_until_ns)
-        asked_ns = self.undecided_until_ns()  # 0: nobody did
+        asked_ns = self.undecided_until_ns()  # 0 if no client is waiting
         if log_time_ns <= undecided_ns < now_ns or (
             0 < asked_ns < now_ns and log_time_ns <= asked_ns
         ):
@@ -69,7 +74,7 @@ class Ticker:
         return 0 < status.next_expiry_ns <= now_ns
 
     def envelope(self, now_ns: int, record: Tick | Members | None = None) -> bytes:
-        """A signed envelope with one record; a TICK unless it is another."""
+        """Returns an envelope signed by this node, with `record` or else a TICK."""
         envelope_id: EnvelopeId = new_envelope_id(
             now_ns // 1_000_000, self.entropy(RANDOM_ID_BYTES)
         )

@@ -1,13 +1,13 @@
-"""Admission checks and batched signature verification, off the event loop.
+"""Admission checks and batch signature verification on the leader.
 
-One worker thread verifies for the leader's pipeline: the GIL is released in the core, and a batch
-over everything that waits beats several small ones. Small batches are checked on the loop itself,
-because a hop to a thread and back costs more than a few single verifications.
+One worker thread verifies for the pipeline. The core releases the GIL, and one large batch is
+cheaper than several small ones. Small batches are verified on the event loop, because a thread
+handoff costs more than a few signatures.
 
-A stranger is a connection that has not delivered a good signature yet. Anybody can quote a
-registered key and fill a message with thousands of signatures that do not hold, each of which costs
-ten times what it costs to send; so of a large message of a stranger a few are picked, which the
-sender cannot foresee, and if none of them holds no more are verified. Who holds a key passes.
+A *stranger* is a connection that has not sent a valid signature yet. Anyone can claim a registered
+key and fill a message with thousands of invalid signatures, each ten times as expensive to verify
+as to send. So a stranger's large message is first sampled at random, and if no sampled signature is
+valid, the rest are skipped. A real key holder always passes.
 """
 
 import asyncio
@@ -29,11 +29,11 @@ _ENCODED_POINT = slice(0, 32)
 
 @dataclass(frozen=True, slots=True)
 class UnknownSigner:
-    """What a message of a stranger came to.
+    """The result of checking a message from a new connection.
 
     Attributes:
-        admission: Of this one message; verified unless `bad` says otherwise.
-        bad: The envelopes that were sampled, if none of their signatures holds; else empty.
+        admission: The message's admission results. Verified, unless `bad` is non-empty.
+        bad: The sampled envelopes if all their signatures were invalid, otherwise empty.
     """
 
     admission: Admission
@@ -41,7 +41,7 @@ class UnknownSigner:
 
 
 class Verifier:
-    """Runs ``Kernel.admit`` and ``Admission.verify`` for lists of messages."""
+    """Admits messages and verifies their signatures, inline or on a thread."""
 
     def __init__(
         self,
@@ -51,14 +51,14 @@ class Verifier:
         entropy: Callable[[int], bytes],
         usual_threads: int = 1,
     ) -> None:
-        """Makes a verifier.
+        """Creates the verifier and its thread pool.
 
         Args:
-            kernel: State against which signers and ids are looked up.
-            threads: Threads that one batch may use inside the core.
-            entropy: Gives that many unpredictable bytes: an attacker who could predict the batch
-                coefficients could make bad signatures cancel out.
-            usual_threads: Those of a batch that `check_usual` verifies on the loop.
+            kernel: The state, used to look up signers and ids.
+            threads: Maximum threads per batch inside the core.
+            entropy: Returns unpredictable bytes. An attacker who could predict the batch
+                coefficients could make invalid signatures cancel out.
+            usual_threads: Threads for a batch that `check_usual` verifies on the event loop.
         """
         self._kernel = kernel
         self._threads = threads
@@ -68,28 +68,23 @@ class Verifier:
         self.signatures_verified = 0
 
     def check(self, messages: list[bytes], now_ns: int) -> Admission:
-        """Admits and verifies messages on the calling thread.
+        """Admits and batch-verifies messages on the calling thread.
 
-        Args:
-            messages: Each one or more envelopes back to back.
-            now_ns: The node's clock.
-
-        Returns:
-            The admission, with a code for each envelope.
+        Each message is one or more concatenated envelopes. The result has a code for each envelope.
         """
         admission = self._kernel.admit(messages, now_ns)
         self._verify(admission)
         return admission
 
     async def check_in_thread(self, messages: list[bytes], now_ns: int) -> Admission:
-        """The same on the verify thread."""
+        """Runs `check` on the verifier's thread."""
         loop = asyncio.get_running_loop()
         return await loop.run_in_executor(self._executor, self.check, messages, now_ns)
 
     async def check_usual(self, messages: list[bytes], now_ns: int) -> Admission:
-        """The same on the loop; but on the verify thread if they register keys.
+        """Fast path: like `check`, on the event loop unless the messages register keys.
 
-        These take twenty times as long as payments, and their sender may repeat them for nothing.
+        Key registrations take twenty times as long as payments, and can be resent at no cost.
         """
         admission = self._kernel.admit(messages, now_ns)
         if admission.registers_keys():
@@ -100,7 +95,7 @@ class Verifier:
         return admission
 
     def check_stranger(self, message: bytes, now_ns: int) -> UnknownSigner:
-        """As `check` for one message of a stranger, which is sampled first if it is large."""
+        """Checks a new connection's message, stopping early if a sample is all invalid."""
         admission = self._kernel.admit([message], now_ns)
         codes = memoryview(admission.codes(0)).cast("H")
         if admission.ok_count(0) > 2 * STRANGER_SAMPLE:
@@ -113,12 +108,12 @@ class Verifier:
         return UnknownSigner(admission, ())
 
     async def check_stranger_in_thread(self, message: bytes, now_ns: int) -> UnknownSigner:
-        """The same on the verify thread."""
+        """Runs `check_stranger` on the verifier's thread."""
         loop = asyncio.get_running_loop()
         return await loop.run_in_executor(self._executor, self.check_stranger, message, now_ns)
 
     def _draw(self, candidates: list[int]) -> int:
-        """One of them that nobody can foresee."""
+        """Returns an unpredictable choice from `candidates`."""
         return candidates[int.from_bytes(self._entropy(8), "little") % len(candidates)]
 
     def _verify(self, admission: Admission, threads: int = 0) -> None:
@@ -126,20 +121,20 @@ class Verifier:
         self.signatures_verified += admission.verify(seed, threads or self._threads)
 
     def close(self) -> None:
-        """Ends the thread once its work is done."""
+        """Waits for the running verification and stops the thread."""
         self._executor.shutdown(wait=True, cancel_futures=True)
 
 
 def header_signature_holds(envelope: bytes) -> bool:
-    """Whether the signature of one whole envelope holds by the equation of format.md section 2."""
+    """Returns whether one envelope's header signature is valid (format.md section 2)."""
     header = envelope[:ENVELOPE_HEADER_BYTES]
     signature = envelope[ENVELOPE_HEADER_BYTES:ENVELOPE_PREFIX_BYTES]
     return verify_ed25519(header[_KEY], SIGNATURE_DOMAIN + header, signature)
 
 
 def signature_holds(key: bytes, message: bytes, signature: bytes) -> bool:
-    """Whether a signature over new bytes is good, for a key that is known to be canonical.
+    """Returns whether an Ed25519 signature is valid. `key` must be canonical.
 
-    The core asks for S below the group order and for an R that decompresses.
+    The core requires S to be below the group order, and R to decompress.
     """
     return is_canonical_point(signature[_ENCODED_POINT]) and verify_ed25519(key, message, signature)

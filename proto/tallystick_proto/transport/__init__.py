@@ -1,1 +1,1 @@
-"""Hand-written transport code: TLS, message framing and the encoding of Submit messages."""
+"""Message framing, TLS and Submit codecs, shared by the node and the SDK."""

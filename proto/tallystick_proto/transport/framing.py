@@ -1,39 +1,42 @@
-"""Messages on a link: four bytes of length, little-endian, and then so many bytes.
+"""Message framing: a 4-byte little-endian length, followed by that many bytes.
 
-Links between nodes and links of the SDK both use this, in both directions.
+Used in both directions on direct TLS connections, between nodes and from the SDK.
 """
 
 from typing import Final
 
 LENGTH_BYTES: Final = 4
-_MANY_PARTS: Final = 1024  # a byte that comes alone takes 300 until it is joined with others
+_MANY_PARTS: Final = 1024  # join fragments at this count, as each costs 300 bytes of overhead
 
 
 class FrameDecoder:
-    """Cuts the bytes that arrive on one link into messages.
+    """An incremental decoder for messages with a 4-byte little-endian length prefix.
 
     Attributes:
-        is_broken: Whether a length was too large. No message follows then.
+        is_broken: Whether a length exceeded the limit. No further messages are returned.
     """
 
     def __init__(self, most_bytes: int) -> None:
-        """Takes messages of at most so many bytes."""
+        """Accepts messages of up to `most_bytes`."""
         self.is_broken = False
         self._most_bytes = most_bytes
-        self._length = b""  # of the message that arrives, as far as it has come
-        self._missing = 0  # of its bytes
+        self._length = b""  # the current message's length prefix, as received so far
+        self._missing = 0  # bytes still missing from the current message
         self._parts: list[memoryview] = []
 
     @property
     def is_receiving(self) -> bool:
-        """Whether part of a message has come."""
+        """Whether a message has been partly received."""
         return bool(self._length)
 
     def cut(self, data: bytes) -> list[bytes]:
-        """Returns the messages that are whole with these bytes. Copies each byte once."""
+        """Consumes received bytes and returns the messages that they complete.
+
+        Each byte is copied once.
+        """
         size = int.from_bytes(data[:LENGTH_BYTES], "little")
         if not self._length and size == len(data) - LENGTH_BYTES and size <= self._most_bytes:
-            return [data[LENGTH_BYTES:]]  # as nearly always
+            return [data[LENGTH_BYTES:]]  # the common case: exactly one whole message
         messages = list[bytes]()
         rest = memoryview(data)
         while rest and not self.is_broken:

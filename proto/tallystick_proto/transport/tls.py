@@ -1,17 +1,16 @@
-"""TLS on a connection of the event loop, for links between nodes and links of the SDK.
+"""A TLS transport for direct connections, between nodes and from the SDK.
 
-asyncio's own would do too much on the event loop. It runs handshakes there, and one takes
-milliseconds where the system's OpenSSL prefers large curves. And it decrypts all that has come at
-once: a few megabytes of tiny records, or of changes of keys, would stop the loop for seconds.
+asyncio's own TLS does too much on the event loop. It runs handshakes there, which take milliseconds
+if the system's OpenSSL prefers large curves. It also decrypts all received data at once, so a few
+megabytes of tiny records or key updates would block the loop for seconds.
 
-Here OpenSSL works on buffers in memory. The handshake may run on a thread, while nothing is read
-from the connection. Afterwards OpenSSL gets one record at a time on the event loop, where a small
-one takes some microseconds.
+Here, OpenSSL works on memory buffers. The handshake can run on a thread, with reading paused. After
+that, OpenSSL gets one record at a time on the event loop, a few microseconds for a small one.
 
-Python cannot change the keys of a connection that is open. So one ends after `MAX_KEY_BYTES`, once
-everything has left.
+Python cannot update the keys of an open connection, so the connection is closed gracefully after
+`MAX_KEY_BYTES`.
 
-`SecureTransport` is a protocol to the connection, and a transport to the protocol above it.
+`SecureTransport` acts as a protocol for the TCP transport, and as a transport for the application.
 """
 
 import asyncio
@@ -20,28 +19,30 @@ from concurrent.futures import Executor
 from contextlib import suppress
 from typing import Final, cast
 
-# Encrypted with the keys of one connection; then it ends, and another is opened. RFC 8446
-# section 5.5 allows 2^24.5 records of 16 KiB, which are 360 GiB.
+# Bytes to encrypt with one connection's keys before reconnecting. RFC 8446 section 5.5 allows
+# 2^24.5 records of 16 KiB, or 360 GiB.
 MAX_KEY_BYTES: Final = 256 << 30
-# How long an end of a link waits for the other to close it, too.
+# How long a closing connection waits for the peer to close its side.
 LINK_CLOSE_S: Final = 1.0
-# Then other connections get a turn. One read of a socket brings up to 17 full records.
+# Records to decrypt before yielding to other connections. One read has up to 17 full records.
 RECORDS_AT_ONCE: Final = 32
-# Of one connection, such as tickets and changes of keys. Nodes and the SDK send none.
+# Per connection, such as session tickets and key updates. Nodes and the SDK send none.
 MAX_RECORDS_WITHOUT_DATA: Final = 8
 
 _HUNG_UP: Final = "the peer hung up"
 _WORN: Final = "its keys have encrypted enough"
 _NO_DATA: Final = "the peer sends records of TLS without data"
 _RECORD_BYTES: Final = 16 * 1024
-_HEADER_BYTES: Final = 5  # of a record; the last two are the length of the rest
+_HEADER_BYTES: Final = 5  # a TLS record header, whose last two bytes are the payload length
 
 
 class SecureTransport(asyncio.Protocol):
-    """Belongs to the event loop.
+    """A TLS layer between a TCP transport and an application protocol.
+
+    Use only on the event loop.
 
     Attributes:
-        certificate: The other end's, DER; also when TLS has failed since.
+        certificate: The peer's DER certificate. Remains available after a TLS failure.
     """
 
     def __init__(
@@ -51,13 +52,13 @@ class SecureTransport(asyncio.Protocol):
         server_hostname: str | None,
         handshakes: Executor | None,
     ) -> None:
-        """Make it; once it has a connection, call `shake_hands`.
+        """Creates the transport. Call `shake_hands` once the TCP connection is made.
 
         Args:
-            above: the protocol that uses it.
-            context: of a listening or a dialling end.
-            server_hostname: whom the dialling end expects; None for the other.
-            handshakes: where they are made; None for the event loop.
+            above: The application protocol.
+            context: A server or client TLS context.
+            server_hostname: The expected server name, or None on the server side.
+            handshakes: The executor for the handshake, or None to run it on the event loop.
         """
         self.certificate = b""
         self._above = above
@@ -69,7 +70,7 @@ class SecureTransport(asyncio.Protocol):
             server_side=server_hostname is None,
             server_hostname=server_hostname,
         )
-        self._unread = bytearray()  # records that have come since the handshake
+        self._unread = bytearray()  # records received after the handshake
         self._records_without_data = 0
         self._arrived = asyncio.Event()
         self._is_open = False
@@ -81,10 +82,11 @@ class SecureTransport(asyncio.Protocol):
         self._encrypted_bytes = 0
 
     async def shake_hands(self) -> None:
-        """Agree on keys and check the other end's certificate; then begin to read.
+        """Performs the TLS handshake and connects the application protocol.
 
         Raises:
-            ssl.SSLError, OSError: it failed, and the connection has ended.
+            ssl.SSLError, OSError: The handshake or certificate check failed. The connection is
+                closed.
         """
         try:
             await self._agree()
@@ -101,7 +103,7 @@ class SecureTransport(asyncio.Protocol):
         while not self._is_open:
             if self._is_closing or self._connection.is_closing():
                 raise ConnectionResetError(_HUNG_UP)
-            self._stop_listening()  # nobody else may touch the buffers
+            self._stop_listening()  # the handshake needs exclusive use of the buffers
             try:
                 if self._handshakes is None:
                     self._tls.do_handshake()
@@ -112,17 +114,17 @@ class SecureTransport(asyncio.Protocol):
                 self._arrived.clear()
                 self._flush()
                 self._listen()
-                if not self._is_closing:  # it may have ended meanwhile
+                if not self._is_closing:  # it may have closed in the meantime
                     await self._arrived.wait()
             except ssl.SSLError:
-                self._flush()  # says why
+                self._flush()  # sends the TLS alert
                 raise
         self._flush()
 
-    # What the protocol above calls.
+    # The transport interface, called by the application protocol.
 
     def write(self, data: bytes) -> None:
-        """Send; nothing if the connection is closing. Where TLS cannot, the connection ends."""
+        """Encrypts and sends `data`, unless closing. A TLS error aborts the connection."""
         if self._is_closing:
             return
         try:
@@ -132,36 +134,36 @@ class SecureTransport(asyncio.Protocol):
                 rest = memoryview(data)
                 while rest:
                     rest = rest[self._tls.write(rest) :]
-        except ssl.SSLError as error:  # as when the other end leaves a handshake unfinished
+        except ssl.SSLError as error:  # for example, the peer left a handshake unfinished
             self._error = error
             self.abort()
             return
         self._flush()
 
     def get_write_buffer_size(self) -> int:
-        """How many bytes have not left."""
+        """Returns the number of encrypted bytes waiting to be sent."""
         return self._connection.get_write_buffer_size()
 
     def pause_reading(self) -> None:
-        """Hand out nothing more, so that the other end has to wait."""
+        """Stops delivering data, which applies backpressure to the sender."""
         self._is_paused = True
         self._stop_listening()
 
     def resume_reading(self) -> None:
-        """Hand out what has come and what comes."""
+        """Resumes delivering data."""
         if self._is_paused:
             self._is_paused = False
             self._read_soon()
 
     def is_closing(self) -> bool:
-        """Whether nothing is sent or handed out any more."""
+        """Returns whether the transport is closing or closed."""
         return self._is_closing
 
     def close(self) -> None:
-        """End the connection once everything has left, or after `LINK_CLOSE_S`.
+        """Closes gracefully, aborting if the peer does not close within `LINK_CLOSE_S`.
 
-        What still comes is read until the other end has closed, too: else TCP would throw away what
-        it has not read yet, such as the reason for this end.
+        Keeps reading until the peer closes too. Otherwise a TCP reset could discard data that the
+        peer has not read yet, such as the reason for closing.
         """
         if self._is_closing:
             return
@@ -170,24 +172,23 @@ class SecureTransport(asyncio.Protocol):
             with suppress(ssl.SSLError):
                 self._tls.unwrap()
             self._flush()
-            with suppress(OSError):  # the other end may have gone
+            with suppress(OSError):  # the peer may have disconnected
                 self._connection.write_eof()
             self._listen()
             self._abort_timer = asyncio.get_running_loop().call_later(LINK_CLOSE_S, self.abort)
 
     def abort(self) -> None:
-        """End the connection at once."""
+        """Closes the connection immediately, discarding unsent data."""
         self._is_closing = True
         self._connection.abort()
 
-    # What the event loop calls.
+    # The protocol interface, called by the event loop.
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Keeps the connection."""
         self._connection = cast("asyncio.Transport", transport)
 
     def data_received(self, data: bytes) -> None:
-        """Decrypts what has come, and hands it on."""
+        """Feeds received bytes to the handshake or the decryption."""
         if self._is_closing:
             return
         if self._is_open:
@@ -195,11 +196,11 @@ class SecureTransport(asyncio.Protocol):
             self._read()
         else:
             self._incoming.write(data)
-            self._stop_listening()  # uvloop would bring megabytes for one step of the handshake
+            self._stop_listening()  # otherwise uvloop could buffer megabytes per handshake step
             self._arrived.set()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Says that it is over, to the protocol above or to who shakes hands."""
+        """Notifies the application protocol, or wakes a handshake in progress."""
         self._is_closing = True
         self._arrived.set()
         if self._abort_timer is not None:
@@ -227,19 +228,19 @@ class SecureTransport(asyncio.Protocol):
             else:
                 if data:
                     self._above.data_received(data)
-                else:  # the other end closes
+                else:  # the peer sent close_notify
                     self.close()
         self._read_soon()
 
     def _had_no_data(self) -> None:
-        self._flush()  # TLS answers by itself where it has to
+        self._flush()  # TLS may have generated a reply
         self._records_without_data += 1
         if self._records_without_data > MAX_RECORDS_WITHOUT_DATA:
             self._error = ConnectionResetError(_NO_DATA)
             self.abort()
 
     def _read_soon(self) -> None:
-        """Goes on in the next turn. Until all whole records are read, no more are taken."""
+        """Defers decryption to the next loop iteration, and pauses the socket until done."""
         if not self._is_read_due:
             self._is_read_due = True
             self._stop_listening()

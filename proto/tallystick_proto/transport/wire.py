@@ -1,22 +1,20 @@
-"""Submit messages to and from bytes by hand, without a protobuf message in between.
+"""Hand-written protobuf codecs for the Submit request and response.
 
-Theory of operation
--------------------
 `Submit` and `SubmitStream` carry up to 1 MiB of envelopes in one bytes field. Python's protobuf
-copies such a field when it is set and again when the message is serialised (about 1.5 ms a MiB);
-the functions here copy once. They are wire-compatible with `ledger.proto` in both directions, as
-the protobuf encoding specification defines it (protobuf.dev/programming-guides/encoding):
+copies such a field when it is set and again on serialization (about 1.5 ms per MiB); these
+functions copy it once. They are wire-compatible with `ledger.proto` in both directions, following
+the protobuf encoding specification (protobuf.dev/programming-guides/encoding):
 
-- a field is `varint(number << 3 | wire type)` and then its value;
-- wire type 0 is a varint, 2 is `varint(length)` and as many bytes, 1 and 5 are 8 and 4 bytes;
-- unknown fields are skipped, the last occurrence of a scalar field wins, fields at their default
-  are left out.
+- A field is `varint(number << 3 | wire type)`, followed by its value.
+- Wire type 0 is a varint, 2 is `varint(length)` plus that many bytes, and 1 and 5 are 8 and 4
+  bytes.
+- Unknown fields are skipped, the last occurrence of a scalar wins, and defaults are omitted.
 
-A message has at most `MAX_FIELDS` fields: a megabyte of fields of two bytes each would otherwise
-keep whoever decodes it busy for half a second.
+A message may have at most `MAX_FIELDS` fields. Otherwise, a megabyte of two-byte fields would take
+half a second to decode.
 
-Pass them to grpc as `request_serializer`, `response_deserializer` and so on. Decoders accept any
-bytes and raise `WireError` (a `ValueError`) for what is no message; they never read outside it.
+Pass the functions to grpc as `request_serializer`, `response_deserializer` and so on. Decoders
+accept any input, never read out of bounds and raise `WireError` (a `ValueError`) if malformed.
 """
 
 from dataclasses import dataclass
@@ -26,12 +24,12 @@ SERVICE: Final = "tallystick.v1.Ledger"
 SUBMIT_METHOD: Final = f"/{SERVICE}/Submit"
 SUBMIT_STREAM_METHOD: Final = f"/{SERVICE}/SubmitStream"
 
-# Metadata of a `SubmitStream`: the node's port for links, which take messages without gRPC.
+# The `SubmitStream` metadata key that advertises the node's port for direct TLS connections.
 LINKS_KEY: Final = "tallystick-links"
-# A larger message takes gRPC, which moves it as fast; so little memory is enough for each link.
+# Larger messages use gRPC, which is as fast for them. This bounds the memory per connection.
 MAX_LINK_MESSAGE_BYTES: Final = 64 * 1024
 
-# Bytes that a request adds around its envelopes at most: one tag, four bytes of length.
+# The maximum overhead of a request around its envelopes: one tag and a four-byte length.
 SUBMIT_REQUEST_OVERHEAD: Final = 5
 
 _VARINT: Final = 0
@@ -40,25 +38,25 @@ _BYTES: Final = 2
 _FIXED32: Final = 5
 _U64: Final = 2**64
 _U32_MASK: Final = 2**32 - 1
-# Six are known, each may be repeated, and later versions may add some.
+# Six fields are known, each may be repeated, and later versions may add more.
 MAX_FIELDS: Final = 64
-# A varint carries 7 bits a byte, 64 bits at most.
+# A varint carries 7 bits per byte, and at most 64 bits.
 _VARINT_MAX_BYTES: Final = 10
-# A tag is a u32, a length has 31 bits, and no longer encoding of either is one.
+# A tag is a u32 and a length has 31 bits, so a longer encoding of either is invalid.
 _SHORT_MAX_BYTES: Final = 5
 
 
 class WireError(ValueError):
-    """The bytes are not an encoding of the message."""
+    """The bytes are not a valid protobuf message of the expected type."""
 
 
 @dataclass(frozen=True, slots=True)
 class LeaderHint:
-    """Where the leader answers.
+    """The Raft id and client address of the node that is believed to be the leader.
 
     Attributes:
-        raft_id: its Raft id, 0 for unknown.
-        address: `host:port` of its client port, empty for unknown.
+        raft_id: The leader's Raft id, or 0 if unknown.
+        address: The `host:port` of its client port, or empty if unknown.
     """
 
     raft_id: int
@@ -67,15 +65,15 @@ class LeaderHint:
 
 @dataclass(slots=True, unsafe_hash=True)
 class SubmitResponse:
-    """An answer to one Submit request; `ledger.proto` has the layouts.
+    """The response to a Submit call, as defined in ledger.proto.
 
     Attributes:
         outcomes: 32 bytes for each envelope of the request.
-        results: 16 bytes for each record that was ordered; empty when all are plain successes.
-        retry_after_ms: when to come back, 0 for unsaid.
-        leader: where the leader answers, if the node knew.
-        log_time_ns: what ids have to be made by, where that is ahead of the clocks; 0 for unsaid.
-        storage_full: whether OVERLOADED means that the node's disk is full.
+        results: 16 bytes for each ordered record. Empty if all results are zero (success).
+        retry_after_ms: How long to wait before retrying, or 0 if unspecified.
+        leader: The leader's id and address, if known.
+        log_time_ns: The time to use for new ids if log time is ahead of the clocks, otherwise 0.
+        storage_full: Whether OVERLOADED was caused by a full disk.
     """
 
     outcomes: bytes
@@ -87,16 +85,12 @@ class SubmitResponse:
 
 
 def encode_submit_request(envelopes: bytes) -> bytes:
-    """Returns the encoding of `SubmitRequest(envelopes=envelopes)`."""
+    """Encodes concatenated envelopes as a SubmitRequest."""
     return _encode_bytes(1, envelopes)
 
 
 def decode_submit_request(message: bytes) -> bytes:
-    """Returns the envelopes of an encoded `SubmitRequest`.
-
-    Raises:
-        WireError: the bytes are no protobuf message, or the field has another type.
-    """
+    """Returns the envelopes in a SubmitRequest, or raises WireError if malformed."""
     envelopes = b""
     for number, value in _fields(message):
         if number == 1:
@@ -105,7 +99,7 @@ def decode_submit_request(message: bytes) -> bytes:
 
 
 def encode_submit_response(response: SubmitResponse) -> bytes:
-    """Returns the encoding of `response` as a protobuf `SubmitResponse`."""
+    """Encodes a SubmitResponse in protobuf wire format."""
     encoded = _encode_bytes(1, response.outcomes)
     if response.results:
         encoded += _encode_bytes(2, response.results)
@@ -121,13 +115,9 @@ def encode_submit_response(response: SubmitResponse) -> bytes:
 
 
 def decode_submit_response(message: bytes) -> SubmitResponse:
-    """Returns the content of an encoded `SubmitResponse`.
-
-    Raises:
-        WireError: the bytes are no protobuf message, or a field has another type.
-    """
+    """Parses a SubmitResponse, or raises WireError if it is malformed."""
     if 1 < len(message) <= 2 + 0x7F and message[:2] == bytes((1 << 3 | _BYTES, len(message) - 2)):
-        return SubmitResponse(bytes(message[2:]))  # a few outcomes and nothing else, as usual
+        return SubmitResponse(bytes(message[2:]))  # fast path: a few outcomes and no other field
     outcomes = results = b""
     retry_after_ms = log_time_ns = 0
     leader: LeaderHint | None = None
@@ -154,7 +144,7 @@ def _encode_hint(hint: LeaderHint) -> bytes:
 
 
 def _decode_hint(message: bytes, earlier: LeaderHint | None) -> LeaderHint:
-    """Decodes a hint; occurrences of an embedded message are merged, as protobuf does."""
+    """Parses a LeaderHint and merges it into `earlier`, as protobuf requires."""
     raft_id, address = (earlier.raft_id, earlier.address) if earlier else (0, "")
     for number, value in _fields(message):
         if number == 1:
@@ -188,7 +178,7 @@ def _encode_varint(value: int) -> bytes:
 
 
 def _fields(message: bytes) -> list[tuple[int, int | bytes]]:
-    """Splits a message into (field number, value); fixed-size fields are skipped."""
+    """Returns the (number, value) of each varint and length-delimited field."""
     fields: list[tuple[int, int | bytes]] = []
     offset, end = 0, len(message)
     count = 0
@@ -218,7 +208,7 @@ def _fields(message: bytes) -> list[tuple[int, int | bytes]]:
 
 
 def _read_tag(message: bytes, offset: int) -> tuple[int, int, int]:
-    """Returns field number, wire type and where the value begins."""
+    """Returns a tag's field number and wire type, and the offset after it."""
     tag, offset = _read_varint(message, offset, _SHORT_MAX_BYTES)
     number, wire_type = tag >> 3, tag & 7
     if number == 0 or tag > _U32_MASK:

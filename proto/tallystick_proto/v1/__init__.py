@@ -1,1 +1,1 @@
-"""Version 1 of the public API and of the protocol between nodes (generated code)."""
+"""Generated code for version 1 of the public API and the peer protocol."""

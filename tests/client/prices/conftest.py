@@ -1,4 +1,4 @@
-"""The two public books, imported once: importing with all policies takes seconds."""
+"""The two public price catalogs, imported once because a full import takes seconds."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Usage objects: what each API means by its counts, and what is refused instead of guessed."""
+"""Usage objects: the meaning of each API's counts, and rejection of ambiguous ones."""
 
 from typing import Any
 
@@ -163,7 +163,7 @@ REFUSED = [
     ({"usage": None}, UsageReason.NO_USAGE),
     ({"usage": []}, UsageReason.UNKNOWN_SHAPE),
     ({"usage": {"tokens": 5}}, UsageReason.UNKNOWN_SHAPE),
-    # Anthropic's and OpenAI's names, and nothing that tells them apart.
+    # Field names shared by Anthropic and OpenAI, with nothing to distinguish them.
     (chat(input_tokens=5, output_tokens=5), UsageReason.UNKNOWN_SHAPE),
     (chat(completion_tokens=5), UsageReason.NO_INPUT_COUNT),
     (chat(prompt_tokens=5), UsageReason.NO_OUTPUT_COUNT),

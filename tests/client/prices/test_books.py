@@ -1,4 +1,4 @@
-"""The two public books: the figures of their import, and what becomes of odd entries."""
+"""The two public price catalogs: import statistics and handling of unusual entries."""
 
 import gzip
 import json
@@ -53,7 +53,7 @@ def reasons(book: PriceCatalog, action: Action = Action.REFUSED) -> dict[str, in
     return book.report.counts([action]).get(action.value, {})
 
 
-# --- figures of the real files
+# --- statistics of the real files
 
 
 def test_figures_of_litellm(litellm: PriceCatalog) -> None:
@@ -77,7 +77,7 @@ def test_figures_of_genai(genai: PriceCatalog) -> None:
 
 
 def test_plain_prices_of_litellm_are_the_files_decimals(litellm: PriceCatalog) -> None:
-    """C16, C17: each base price, read here with rationals, stands in the card or in the report."""
+    """C16, C17: each base price, read here as a rational, appears in the card or the report."""
     raw = json.loads(data.read(data.LITELLM), parse_float=str)
     fields = {"input_cost_per_token": Meter.INPUT, "output_cost_per_token": Meter.OUTPUT}
     cards = {card.provider: card for card in reversed(litellm.cards) if card.unit == "USD"}
@@ -99,7 +99,7 @@ def test_plain_prices_of_litellm_are_the_files_decimals(litellm: PriceCatalog) -
 
 
 def test_no_price_field_of_litellm_goes_unnoticed(litellm: PriceCatalog) -> None:
-    """Each field that sounds like money has a line or an item of the report."""
+    """Every field that looks like a price has a card line or a report item."""
     raw = json.loads(data.read(data.LITELLM), parse_float=str)
     noted = {(item.entry, item.what) for item in litellm.report.items}
     priced = {(line.model, line.meter) for card in litellm.cards for line in card.lines}
@@ -126,7 +126,7 @@ def test_outliers_are_flagged_and_zeros_refused(litellm: PriceCatalog) -> None:
 
 
 def test_a_missing_price_is_never_zero() -> None:
-    """C6: the naive model bills nothing for what it has no price for; here it is refused."""
+    """C6: the naive model bills nothing for unpriced usage; here it is rejected."""
     entry = {"input_cost_per_token": 1e-6}
     naive = 1_000 * entry["input_cost_per_token"] + 500 * entry.get("output_cost_per_token", 0)
     assert naive == pytest.approx(0.001)
@@ -195,7 +195,7 @@ def test_a_refused_price_is_not_replaced_by_its_parents() -> None:
     book = litellm_of(entry, ImportPolicy(same_as_parents=True))
     with pytest.raises(Unpriced):
         price_of(book, "cache_read=1")
-    assert price_of(book, "cache_write=1") == 10**9  # has none in the file: same as input
+    assert price_of(book, "cache_write=1") == 10**9  # not in the file, so same as input
 
 
 def test_no_meter_is_the_same_as_one_that_was_refused() -> None:

@@ -149,7 +149,7 @@ def test_more_specific_lines_win_model_before_tier_before_region() -> None:
     for first in range(len(ranked)):
         card = Card("p", "USD", tuple(reversed(ranked[first:])))
         assert card.find(Meter.INPUT, served(region="eu"), 1).price == first + 1
-    # Nothing is known of the region: no line for one applies.
+    # The region is unknown, so no regional line applies.
     assert Card("p", "USD", tuple(ranked)).find(Meter.INPUT, served(), 1).price == 2
 
 

@@ -1,4 +1,4 @@
-"""Prices that change on a date: what vendors announced holds in both books, on the day."""
+"""Announced price changes take effect on the right day in both catalogs."""
 
 import json
 from datetime import UTC, datetime
@@ -15,7 +15,7 @@ from tallystick.prices import (
     parse_usage,
 )
 
-# The same seller in both books: what genai-prices calls it, and what LiteLLM does.
+# Each seller's name in genai-prices and in LiteLLM.
 SELLERS = (
     ("openai", "openai"),
     ("anthropic", "anthropic"),
@@ -39,7 +39,7 @@ def cost(
 
 
 def alike(genai: PriceCatalog, litellm: PriceCatalog, at_ns: int) -> set[tuple[str, str]]:
-    """LiteLLM's providers and models that cost the same in both books at an instant."""
+    """Returns LiteLLM's providers and models that cost the same in both catalogs at a time."""
     found = set()
     for ours, theirs in SELLERS:
         for model in litellm.card(theirs, at_ns).models:
@@ -56,7 +56,7 @@ def alike(genai: PriceCatalog, litellm: PriceCatalog, at_ns: int) -> set[tuple[s
 def test_what_both_books_agree_on_they_agree_on_later(
     genai: PriceCatalog, litellm: PriceCatalog
 ) -> None:
-    """A change that only one of them knows is found here, whichever it is."""
+    """Detects a price change that only one of the catalogs contains."""
     before = ns("2026-08-15")
     agreed = alike(genai, litellm, before)
     assert len(agreed) > 100

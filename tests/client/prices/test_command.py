@@ -22,7 +22,7 @@ ANSWER = {
 }
 
 
-# An import of a public book takes a second; the commands of this file share it.
+# Importing a public catalog takes a second, so the commands in this file share one import.
 _imported_once = functools.cache(bundled_book)
 
 
@@ -115,7 +115,7 @@ def test_what_goes_wrong_has_a_code(
     assert err.startswith("tallystick: ")
 
 
-# --- answers as people save them
+# --- responses as users save them
 
 PLAIN = json.dumps(ANSWER)
 OPENAI = ("charge", "genai", "openai", *AT)

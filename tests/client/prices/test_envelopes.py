@@ -1,6 +1,6 @@
-"""What stands around an answer, and what an answer takes for granted: streams, batches, speech.
+"""Response wrappers and implicit usage: streams, batches and speech.
 
-The bodies are made up after the vendors' pages on streaming and batches, and their clients' types.
+The bodies are modelled on the vendors' streaming and batch docs, and their clients' types.
 """
 
 import json
@@ -52,7 +52,7 @@ def test_the_end_of_a_stream_is_not_the_whole() -> None:
     plain = {"type": "message_delta", "usage": CACHED | {"cache_creation_input_tokens": 0}}
     plain["usage"]["output_tokens"] = 50
     assert "its first event" in read_usage(plain).notes[0]
-    assert join_events(ANTHROPIC[:2]) is None  # broken off
+    assert join_events(ANTHROPIC[:2]) is None  # truncated stream
 
 
 def test_searches_in_earlier_chunks_are_not_lost() -> None:
@@ -107,11 +107,11 @@ SPOKEN = {"input_tokens": 14, "output_tokens": 101, "total_tokens": 115}
 
 
 def test_speech_is_billed_as_speech(genai: PriceCatalog, litellm: PriceCatalog) -> None:
-    """OpenAI's last event of a spoken answer does not split its counts: all of it is audio."""
+    """OpenAI's last event of a speech response does not split its counts: all are audio."""
     usage = read_usage({"type": "speech.audio.done", "usage": SPOKEN}).usage
     assert str(usage) == "input=14,output_audio=101"
     at_ns = 1_788_220_800 * 10**9
-    for book in (genai, litellm):  # 12 USD for a million, which one of them has as output
+    for book in (genai, litellm):  # 12 USD per million, which one catalog lists as output
         assert book.price("openai", "gpt-4o-mini-tts", usage, at_ns).amount_nano == 1_220_400
 
 

@@ -1,4 +1,4 @@
-"""What public price books leave out: parts billed like their whole, factors, least quantities."""
+"""Gaps in public catalogs: parts billed like their whole, multipliers, minimum quantities."""
 
 import hashlib
 import json
@@ -38,7 +38,7 @@ def book_of(
 
 
 def price(book: PriceCatalog, usage: str, provider: str = "p", **where: str) -> int:
-    """Nano-units per million of what is used once."""
+    """Returns the price of one unit of usage, in nano-units per million."""
     return book.price(provider, "m", parse_usage(usage), 0, **where).micro_nano
 
 
@@ -89,7 +89,8 @@ def test_factors_make_prices_for_fast_answers_and_regions() -> None:
     assert price(book, "output=1", tier="batch", region="us") == NANO * 22 // 10
     assert price(book, "reasoning=1", tier="fast") == 8 * NANO
     assert price(book, "output=1", tier="fast", region="us") == NANO * 88 // 10
-    for where in ({}, {"tier": "fast"}, {"region": "us"}):  # a search costs what it costs
+    # the price of a search is the same everywhere
+    for where in ({}, {"tier": "fast"}, {"region": "us"}):
         assert price(book, "web_search=1", **where) == 10_000 * NANO
     assert book.report.counts([Action.ADDED]) == {"added": {"FACTOR": 2}}
     uplift = book_of({"regional_processing_uplift_multiplier_eu": 1.1})

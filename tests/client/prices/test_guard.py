@@ -1,4 +1,4 @@
-"""Whatever may cost something and is not read is refused, by the name of its field."""
+"""An unrecognised field that may be billable is rejected by name."""
 
 import copy
 from collections.abc import Iterator
@@ -12,7 +12,7 @@ from tallystick.prices.errors import UsageReason
 
 Body = dict[str, Any]
 
-# What a server says of its own bill.
+# Fields in which a server reports its own cost.
 FREE = ("cost_details", "pydantic_ai_gateway")
 CHAT = {"prompt_tokens": 9, "completion_tokens": 5, "total_tokens": 14}
 RESPONSES = {"input_tokens": 9, "output_tokens": 5, "total_tokens": 14}

@@ -1,4 +1,4 @@
-"""Cards of a price book as a ledger's: what a ledger's card cannot express is rejected."""
+"""Converting catalog cards to ledger cards rejects anything that the ledger cannot express."""
 
 import hashlib
 

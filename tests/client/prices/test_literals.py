@@ -1,4 +1,4 @@
-"""Numbers of price books, against exact rationals."""
+"""Number parsing in price catalogs, checked against exact rationals."""
 
 import json
 from fractions import Fraction

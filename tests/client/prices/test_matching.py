@@ -1,4 +1,4 @@
-"""Rules by which models are found."""
+"""Model matching rules."""
 
 import time
 
@@ -91,7 +91,7 @@ def test_the_worst_pattern_that_is_allowed_is_quick() -> None:
 
 
 def test_a_guessed_model_is_named(genai: PriceCatalog) -> None:
-    """A rule that compares beginnings finds newer models, too; the charge says so."""
+    """A prefix rule also matches newer models, and the charge reports that."""
     used, at_ns = parse_usage("input=1000"), 1_790_000_000 * 10**9
     note = genai.price("anthropic", "claude-opus-5-5", used, at_ns).notes
     assert note == ("the book does not name claude-opus-5-5; the price is that of claude-opus-5",)

@@ -1,4 +1,4 @@
-"""One sum, one rounding; usages as people write them."""
+"""Pricing sums first and rounds once. Also covers parsing of hand-written usage."""
 
 from fractions import Fraction
 

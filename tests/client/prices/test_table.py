@@ -1,4 +1,4 @@
-"""Price lists as people keep them: one meaning, or an error with its line."""
+"""A hand-written price list is either unambiguous or rejected with a line number."""
 
 from pathlib import Path
 

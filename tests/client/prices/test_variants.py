@@ -1,6 +1,6 @@
-"""What servers do differently: other names for a count, other places for a tier, fees among items.
+"""Server variations: other names for counts, other places for the tier, fees among items.
 
-The bodies are made up after the types of the providers' own clients; `adapters` names these.
+The bodies are modelled on the types of the providers' own clients, which `adapters` lists.
 """
 
 from typing import Any
@@ -303,7 +303,7 @@ def test_google_maps_is_a_fee_of_its_own() -> None:
         (span(openai__response__service_tier="flex"), "flex"),
         (span(gen_ai__openai__response__service_tier="priority"), "priority"),
         ({"custom_id": "1", "response": {"body": chat()}}, "batch"),
-        (chat() | {"service_tier": "turbo"}, "turbo"),  # no price list has it: no price
+        (chat() | {"service_tier": "turbo"}, "turbo"),  # not in any price list, so unpriced
     ],
 )
 def test_the_tier_is_found_wherever_it_is(body: Body, tier: str) -> None:
@@ -356,7 +356,7 @@ def test_two_answers_to_one_question_are_refused(body: Body, reason: UsageReason
 
 
 def test_a_band_looks_at_each_call_of_an_answer() -> None:
-    """Two calls of 150,000 tokens are no request of 300,000."""
+    """Two calls of 150,000 tokens are not priced as one request of 300,000."""
 
     def usage(*lengths: int) -> Usage:
         calls = [message("compaction", lengths[0], 10), message("message", lengths[1], 10)]
@@ -371,7 +371,7 @@ def test_a_band_looks_at_each_call_of_an_answer() -> None:
     with pytest.raises(Unpriced) as caught:
         card.price(usage(250_000, 20_000), served)
     assert caught.value.reason is UnpricedReason.SEVERAL_BANDS
-    assert usage(150_000, 150_000).is_split_by([200_000])  # no ledger's card could say that
+    assert usage(150_000, 150_000).is_split_by([200_000])  # a ledger card cannot express this
 
 
 def test_what_a_declared_null_may_hide_is_said() -> None:

@@ -1,4 +1,4 @@
-"""Windows and sets of minutes, against sets that name each minute."""
+"""Time windows and minute sets, checked against explicit sets of minutes."""
 
 import datetime as dt
 

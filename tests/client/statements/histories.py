@@ -1,4 +1,4 @@
-"""Histories of random ledgers: random blocks on the specification, and what each account sees."""
+"""Account histories of random ledgers, built by applying random blocks to the specification."""
 
 from collections import defaultdict
 from dataclasses import dataclass, field
@@ -34,7 +34,7 @@ class Told:
 
 @cache
 def random_ledger(seed: int, block_count: int) -> Told:
-    """One ledger for all tests that ask for the same; they only read it."""
+    """Returns a random ledger, shared read-only by all tests that pass the same arguments."""
     rng = Random(seed)
     genesis = random_genesis(rng)
     engine = SpecEngine(genesis.encode())

@@ -17,10 +17,10 @@ STORY = (
     "issue alice.usd 100 USD",
     "issue carl.usd 100 USD",
     "issue bob.usd 100 USD",
-    "grant make city.usd alice 10 USD --ratio 0.4",  # somebody else helps alice
+    "grant make city.usd alice 10 USD --ratio 0.4",  # a third party sponsors alice
     "grant make bob.usd carl 10 USD --ratio 0.2",  # and carl has 20 % off
     "card publish --from prices.csv --provider bob --in 0 -k bob",
-    "transfer alice.usd bob.usd 7 USD",  # no charge
+    "transfer alice.usd bob.usd 7 USD",  # not a charge
 )
 
 

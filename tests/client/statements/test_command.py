@@ -29,7 +29,7 @@ OUTPUT = re.compile(r"```console\n(.*?)```", re.DOTALL)
 
 
 def run(layout: ClusterLayout, line: str, exit_code: int = 0) -> str:
-    """What a program sees. In this process: to start one takes longer than most commands."""
+    """Returns a command's output as a program sees it. Runs in-process to save startup time."""
     said = io.StringIO()
     with (
         chdir(layout.directory),
@@ -43,7 +43,7 @@ def run(layout: ClusterLayout, line: str, exit_code: int = 0) -> str:
 
 
 def on_terminal(layout: ClusterLayout, line: str) -> str:
-    """What a person sees, on a terminal of 80 columns."""
+    """Returns a command's output on an 80-column terminal."""
     reader, terminal = os.openpty()
     environment = os.environ | {"COLUMNS": "80", "TERM": "dumb"}
     command = [str(Path(sys.executable).with_name("tallystick")), *shlex.split(line)]
@@ -52,7 +52,7 @@ def on_terminal(layout: ClusterLayout, line: str) -> str:
     ) as process:
         os.close(terminal)
         shown = b""
-        with suppress(OSError):  # how a terminal says that nobody writes any more
+        with suppress(OSError):  # a terminal raises this when the writer has closed it
             while data := os.read(reader, 65_536):
                 shown += data
     os.close(reader)
@@ -129,7 +129,7 @@ def test_the_examples_of_the_page(layout: ClusterLayout, repository_root: Path) 
 
 def _plain(text: str) -> list[str]:
     lines = [re.sub(r"\s+", " ", line).strip() for line in text.strip().splitlines()]
-    # Counterparties stand in the order of their ids, which are new each time, as times are.
+    # Counterparties are sorted by id, and ids differ on every run, as do times.
     return sorted(
         re.sub(r"\b([0-9a-f]{32}){1,2}\b|\d{4}-\d\d-\d\d \d\d:\d\d", "X", line) for line in lines
     )
@@ -158,7 +158,7 @@ def test_only_readers_get_a_statement(layout: ClusterLayout) -> None:
 
 
 def test_a_channel_that_closes_by_itself_is_in_the_statement(layout: ClusterLayout) -> None:
-    """The record before which it closes is a stranger's."""
+    """The channel closes just before an unrelated principal's record."""
     line = "channel open till shop 3 USD -k alice --seconds 1 --json"
     channel = json.loads(run(layout, line))["channel"]
     run(layout, f"channel close {channel} -k alice")

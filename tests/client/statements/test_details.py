@@ -25,7 +25,7 @@ TEXTS = {MODEL: "m-large", IN: "tokens", OUT: "tokens"}
 
 
 class _Client:
-    """A ledger of three names; two have the same text, as they may by different owners."""
+    """A ledger with three names. Two have the same text but different owners."""
 
     def __init__(self) -> None:
         self.asked: list[list[NameId]] = []

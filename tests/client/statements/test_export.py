@@ -1,4 +1,4 @@
-"""Exports: what other programs read is what the postings say, exactly."""
+"""Exported files match the postings exactly when other programs read them."""
 
 import builtins
 import csv
@@ -123,7 +123,7 @@ def test_usage_is_a_table_of_its_own(tmp_path: Path) -> None:
     assert table.write_usage_parquet(lake, [of]) == 2
     with pytest.raises(InvalidArgument, match="there already"):
         table.write_usage_parquet(lake, [of])
-    # Who reads the whole directory gets postings alone; the two tables join.
+    # Reading the whole directory yields only postings. The two tables can be joined.
     assert pyarrow.dataset.dataset(lake, partitioning="hive").count_rows() == 1
     found = duckdb.execute(
         "SELECT u.model, u.meter, sum(u.quantity), any_value(p.amount_steps) "
@@ -194,7 +194,7 @@ def test_charge_and_billing_periods(tmp_path: Path) -> None:
         "2026-06-30T23:00:00Z",
         "2026-06-30T23:00:01Z",
     )
-    assert second["ChargePeriodStart"] == "2026-07-01T00:00:00Z"  # nobody uses in the future
+    assert second["ChargePeriodStart"] == "2026-07-01T00:00:00Z"  # usage is never in the future
 
 
 def test_focus_takes_national_currencies_only(tmp_path: Path) -> None:

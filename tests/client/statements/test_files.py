@@ -1,4 +1,4 @@
-"""Exported files: what people read is right, and nothing gets lost when one is written again."""
+"""Exported files display correctly, and exporting again loses nothing."""
 
 import csv
 import threading
@@ -72,7 +72,7 @@ def test_people_read_times_money_and_names(tmp_path: Path) -> None:
 
 
 def test_a_column_is_numbers_or_text_but_never_both(tmp_path: Path) -> None:
-    """A spreadsheet's SUM passes over text: the largest amounts would be missing in it."""
+    """A spreadsheet's SUM skips text cells, so it would omit the largest amounts."""
     path = tmp_path / "postings.csv"
     long = replace(POSTING, amount=1_234_567_891_234_567)
     write_csv(path, [exported(POSTING, long, POSTING)])
@@ -127,7 +127,7 @@ def test_a_part_of_a_day_leaves_the_rest(tmp_path: Path) -> None:
     write_parquet(tmp_path, [exported(at(1, 1), at(9, 2), at(20, 4))])
     write_parquet(tmp_path, [exported(at(13, 3))], overwrite=True)
     assert numbers(tmp_path) == {"date=2026-07-01": [1, 2, 3, 4]}
-    # What is exported again is replaced, also where it has fewer rows now.
+    # A new export replaces the old one, even if it has fewer rows.
     noon = parse_instant("2026-07-01T12:00"), parse_instant("2026-07-02")
     write_parquet(tmp_path, [exported(at(13, 5))], overwrite=True, period=noon)
     assert numbers(tmp_path) == {"date=2026-07-01": [1, 2, 5]}
@@ -169,7 +169,7 @@ def test_only_what_an_earlier_month_charged_is_corrected(tmp_path: Path) -> None
         last_sequence=lambda before_ns: 9 if before_ns == parse_instant("2026-07-01") else 30,
     )
     rows = focus_rows(tmp_path / "focus.csv", of)
-    # Where nobody knows what was given back, it may be an earlier month's.
+    # A refund of an unknown charge may belong to an earlier month.
     assert [row["ChargeClass"] for row in rows] == ["Correction", "", "Correction"]
 
 

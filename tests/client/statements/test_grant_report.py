@@ -73,7 +73,7 @@ def test_a_sponsor_sees_who_was_paid_and_an_auditor_the_round_trip(say: Say) -> 
     assert (seen["held"], seen["left"], seen["adds_up"]) == ("400", "4300", True)
     (paid,) = seen["paid"]
     assert (paid["charges"], paid["charged"], paid["given_back"]) == (1, "400", "100")
-    # What Bob does with his money is not the city's to see.
+    # The city cannot see what Bob does with his money.
     assert (paid["owner"], seen["passed"], seen["unread"]) == (None, [], [paid["account"]])
 
     audit = "--principal city -k auditor --json"
@@ -81,7 +81,7 @@ def test_a_sponsor_sees_who_was_paid_and_an_auditor_the_round_trip(say: Say) -> 
     assert (known["passed_on"], known["unread"]) == ("300", [])
     (passed,) = known["passed"]
     assert (passed["debit_account"], passed["cause"]) == (paid["account"], "TRANSFER")
-    # Bob's other account was paid nothing: it is looked at if it is named, or if Alice's is.
+    # Bob's other account received nothing. It is only checked if it or Alice's is specified.
     for further in ("purse", "till"):
         (known,) = say(f"grant report {grant} --account {further} {audit}").json["grants"]
         assert known["passed_on"] == "400"
@@ -97,7 +97,7 @@ def test_a_sponsor_sees_who_was_paid_and_an_auditor_the_round_trip(say: Say) -> 
     assert "passed on (TRANSFER)" in text
     assert text.splitlines()[-1] == "1 grant: they add up to the last unit."
 
-    # For nobody else.
+    # Other principals see no grants.
     assert say("grant report -k alice --json").json["grants"] == []
     say(f"grant report {'ab' * 16} -k city", 2)
     say("grant report --principal city -k alice", 1)

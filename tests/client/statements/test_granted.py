@@ -1,4 +1,4 @@
-"""What grants paid is in the reports of who gave them, and each charge is counted once."""
+"""Grant payments appear in their sponsors' reports, and each charge is counted once."""
 
 import csv
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""What `tallystick export` may replace, whom it names, and what it says when there is nothing."""
+"""`tallystick export`: replacing files, naming parties, and the message for an empty export."""
 
 import csv
 from collections.abc import Iterator
@@ -37,7 +37,7 @@ def kept(made: Told) -> Iterator[Projection]:
 
 @pytest.fixture
 def account(made: Told, kept: Projection) -> AccountId:
-    """The one that paid most charges."""
+    """The account that paid the most charges."""
     whole = period_of("", "", "UTC")
     return max(
         (row.account for row in made.state.accounts),
@@ -75,7 +75,7 @@ def test_half_a_day_does_not_take_the_place_of_the_day(
         with pytest.raises(InvalidArgument, match="outside this period"):
             job(kept, account, period, tmp_path).write(kind, "x", is_daily=False)
     assert {path.name: path.read_bytes() for path in tmp_path.glob("*.csv")} == before
-    # The same period again, and whole days, are replaced as ever.
+    # The same period, and whole days, are still replaced.
     assert job(kept, account, whole, tmp_path).write(kind, "x", is_daily=False)[0] == count
     assert list(csv.DictReader(next(tmp_path.glob("*.csv")).open()))
 

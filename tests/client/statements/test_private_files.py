@@ -1,4 +1,4 @@
-"""What is known of accounts is for their owner's eyes: files that others cannot read."""
+"""Files with account data are readable only by their owner."""
 
 import stat
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""Projections of random ledgers: right to the last unit, wherever they were interrupted."""
+"""Projections of random ledgers are exact, wherever they were interrupted."""
 
 from itertools import pairwise
 from pathlib import Path
@@ -23,7 +23,7 @@ END_NS = 2**63 - 1
 
 
 def project(made: Told, rng: Random | None = None) -> Projection:
-    """Books all histories; with `rng` in pages of random length, some of them twice."""
+    """Projects all histories. With `rng`, uses pages of random length and repeats some."""
     projection = Projection(":memory:", made.ledger_id)
     for row in made.state.accounts:
         projection.add(row.account, row.owner, row.unit)
@@ -38,7 +38,7 @@ def project(made: Told, rng: Random | None = None) -> Projection:
 
 
 def test_each_kind_and_cause_has_its_rule() -> None:
-    """What nobody knows how to book would be missing from every statement."""
+    """A kind or cause without a booking rule would be missing from every statement."""
     assert set(OF_RECORDS) | MOVE_NOTHING == set(Kind)
     assert not set(OF_RECORDS) & MOVE_NOTHING
     assert set(OF_EFFECTS) == set(Cause)
@@ -111,7 +111,7 @@ def test_a_changed_posting_does_not_add_up() -> None:
 
 
 def test_a_failed_page_books_nothing() -> None:
-    """The release of what was never pinned would take a column below zero."""
+    """Releasing funds that were never reserved would make a column negative."""
     made = random_ledger(7, BLOCKS)
     with Projection(":memory:", made.ledger_id) as projection:
         account, entries = next(
@@ -129,7 +129,7 @@ def test_a_failed_page_books_nothing() -> None:
 
 
 def _frees(entry: HistoryRecord) -> bool:
-    """Whether it takes something out of a pending column."""
+    """Whether it reduces a pending column."""
     return any(OF_EFFECTS[effect.cause].pending < 0 for effect in entry.effects)
 
 

@@ -1,4 +1,4 @@
-"""Reports of grants in random ledgers: right to the last unit, and by both sides' books."""
+"""Grant reports on random ledgers are exact, from the books of either side."""
 
 from collections import Counter
 from dataclasses import replace
@@ -43,7 +43,7 @@ def reports(made: Told, kept: Projection) -> list[GrantReport]:
 
 
 def change_of_payee(posting: Posting) -> int:
-    """What a payee has more by a posting; a pool may be one."""
+    """Returns a payee's net gain from a posting. The payee may be a pool."""
     if posting.side is Side.CREDIT:
         return posting.amount if posting.posted and posting.cause in ("CAPTURE", "METER") else 0
     return -posting.amount if posting.cause in GIVES_BACK else 0
@@ -83,7 +83,7 @@ def test_what_is_passed_on_is_found_in_the_books_of_either_side(seed: int) -> No
             assert whole.unread == ()
             grantee = report.grant.terms.grantee
             payees = {owners[each.account] for each in report.paid}
-            # Of a pair of principals the books of one side tell all.
+            # For each pair of principals, one side's books are enough.
             for side in ({grantee}, payees - {grantee}):
                 books = {key: rows for key, rows in every.items() if owners[key] in side}
                 assert with_passed(report, books, owners).passed == whole.passed

@@ -1,4 +1,4 @@
-"""Usage: what charges were for adds up to what the captures said, on both sides."""
+"""Reported usage adds up to the quantities in the captures, for both payer and payee."""
 
 import sqlite3
 from collections import defaultdict
@@ -49,7 +49,7 @@ from tallystick_ledger.records import (
 from tallystick_ledger.results import Cause, Effect
 from tallystick_ledger.spec.card_pricing import check_price
 
-# What two blocks of 40 hold of priced holds depends on chance; 60 have enough of them.
+# The number of priced holds varies too much with 40 blocks; 60 yield enough.
 BLOCKS: Final = 60
 LEDGER: Final = LedgerId(b"\x01" * 32)
 OWNER: Final = PrincipalId(b"\x02" * 16)
@@ -66,7 +66,7 @@ IN, OUT = NameId(b"\x11" * 16), NameId(b"\x12" * 16)
 
 
 def _said(made: Told) -> dict[tuple[bytes, bytes], dict[bytes, int]]:
-    """Quantities by account and hold, or METER, as the last capture that was priced has them."""
+    """Returns quantities by account and hold (or METER), from the last priced capture."""
     totals: dict[tuple[bytes, bytes], dict[bytes, int]] = {}
     for account, entries in made.histories.items():
         over: set[bytes] = set()
@@ -90,7 +90,7 @@ def _said(made: Told) -> dict[tuple[bytes, bytes], dict[bytes, int]]:
 
 
 def _check_price(made: Told, record: Capture) -> None:
-    """A usage that counts is one that the ledger has looked at: it costs what was charged."""
+    """Checks that counted usage was priced by the ledger and costs the amount charged."""
     hold, terms = made.state.holds.get(record.hold), made.state.terms.get(record.hold)
     if hold is not None and terms is not None and record.usage is not None:
         check_price(made.state, hold, terms, record.usage, record.amount)
@@ -196,7 +196,7 @@ def metered(number: int, mandate: bytes = NO_ID) -> HistoryRecord:
 def booked(account: AccountId, *entries: HistoryRecord) -> list[Usage]:
     projection = Projection(":memory:", LEDGER)
     projection.add(account, OWNER, UnitId(b"\x03" * 16))
-    # What is captured was on hold.
+    # Captured funds must have been on hold.
     projection._db.execute("UPDATE account SET columns = ?", (4 * (1_000).to_bytes(16, "big"),))
     for each in entries:
         projection.book(account, [each], each.sequence)
@@ -217,7 +217,7 @@ STORY: Final = (
 
 @pytest.mark.parametrize(("account", "side"), [(PAYER, Side.DEBIT), (PAYEE, Side.CREDIT)])
 def test_a_capture_is_for_what_it_adds(account: AccountId, side: Side) -> None:
-    """The refused one, the replay, and what repeats the last one with any usage add nothing."""
+    """Rejected captures, replays, and repeats of the last amount with any usage add nothing."""
     found = booked(account, *STORY)
     assert [(each.sequence, each.part, each.meter, each.quantity) for each in found] == [
         (1, 0, IN, 100),
@@ -246,7 +246,7 @@ def late(
 
 
 def test_of_an_expired_hold_counts_what_still_charges() -> None:
-    """On debt a capture may come late, and again; a replay is not priced."""
+    """With debt, captures may arrive late and repeatedly. A replay is not priced."""
     story = (
         late(1, 0, 9, is_expiry=True),
         late(2, 4, 10, Cause.CAPTURE, Cause.CLAIM),

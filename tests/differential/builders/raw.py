@@ -1,8 +1,8 @@
-"""Records, envelopes and blocks as raw bytes, right or wrong: what the format's table says.
+"""Builds valid or invalid records, envelopes and blocks as raw bytes, per the format's table.
 
-The encoders of `tallystick_ledger` refuse to make nonsense, which is what most of these tests are
-about. Here every field takes any value that its bytes can hold. Signatures are filled with noise,
-because applying a block does not verify them; ids, counts, roots and offsets are right.
+The encoders of `tallystick_ledger` reject invalid input, which most of these tests need. Here every
+field accepts any value that fits its bytes. Signatures are noise, because applying a block does not
+verify them. Ids, counts, roots and offsets are correct.
 """
 
 import hashlib
@@ -97,7 +97,7 @@ def u128(value: int) -> bytes:
 
 
 def head(kind: int, flags: int, parts: dict[int, bytes], cont_count: int = 0) -> bytes:
-    """128 bytes with `parts` at their offsets; a nonce unless a part lies there."""
+    """Returns 128 bytes with `parts` at their offsets, and a nonce unless a part overwrites it."""
     record = bytearray(RECORD_BYTES)
     record[112:128] = NONCE
     record[0:6] = u16(kind) + u16(flags) + u16(cont_count)
@@ -328,7 +328,7 @@ def dispute_answer(cited: int, amount: int = 0) -> bytes:
 
 
 def reprice(cited: int, amount: int, content: bytes, *, occurred_at_ns: int = 0) -> bytes:
-    """A REPRICE with a content of `repriced`."""
+    """Builds a REPRICE with content from `repriced`."""
     parts = {8: u64(cited), 24: u128(amount), 72: u64(occurred_at_ns)}
     return with_conts(head(REPRICE, 0, parts), spread(content))
 
@@ -363,7 +363,7 @@ def cont(payload: bytes) -> bytes:
 
 
 def with_conts(head_record: bytes, payloads: Sequence[bytes]) -> bytes:
-    """Puts CONTs behind a head, and their number and hash into it."""
+    """Appends CONTs to a head, and writes their count and hash into it."""
     conts = b"".join(cont(payload) for payload in payloads)
     record = bytearray(head_record)
     record[4:6] = u16(len(payloads))
@@ -530,14 +530,14 @@ def patched(record: bytes, offset: int, content: bytes) -> bytes:
 
 @dataclass(frozen=True, slots=True)
 class Envelope:
-    """An envelope whose signature nobody has made.
+    """An envelope without a real signature.
 
     Attributes:
         signing_key: 32 bytes.
         envelope_id: 16 bytes.
         valid_until_ns: As in the header.
         records: Heads, each with its CONTs.
-        atomic: The flag.
+        atomic: The ATOMIC flag.
     """
 
     signing_key: bytes
@@ -571,7 +571,7 @@ class Envelope:
 
 @dataclass(frozen=True, slots=True)
 class Block:
-    """What goes into a block; its first sequence number is given when it is encoded."""
+    """The contents of a block. Its first sequence number is supplied when it is encoded."""
 
     timestamp_ns: int
     envelopes: tuple[Envelope, ...] = field(default_factory=tuple)

@@ -13,14 +13,14 @@ NORTH: Final = destination()
 
 
 def bound(record: bytes, to: bytes = NORTH) -> bytes:
-    """The FLAT RESERVE or CAPTURE with a destination."""
+    """Adds a destination to a FLAT RESERVE or CAPTURE."""
     return raw.patched(record, 80, to)
 
 
 def delivered(
     hold: bytes, amount: int, sequence: int = 7, to: bytes = NORTH, *, flags: int = raw.FINAL
 ) -> bytes:
-    """A CAPTURE that says which record of the other ledger has paid."""
+    """Builds a CAPTURE that cites the paying record on the other ledger."""
     return raw.patched(bound(raw.capture(hold, amount, flags=flags), to), 40, raw.u64(sequence))
 
 

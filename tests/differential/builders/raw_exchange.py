@@ -1,4 +1,4 @@
-"""Exchange quotes as raw bytes, right or wrong, and the TRANSFERs that take them; see `raw`."""
+"""Raw builders for valid or invalid exchange quotes and their TRANSFERs; see `raw`."""
 
 import hashlib
 
@@ -25,15 +25,15 @@ def body(
     taker: bytes = ZERO_ID,
     nonce: bytes = NONCE,
 ) -> bytes:
-    """An exchange quote without its signature.
+    """Builds an exchange quote without its signature.
 
     Args:
         key_bytes: The maker's key.
-        accounts: The maker's: from which it gives, to which it takes.
-        ratio: What it gives, for how much.
-        cap: How much it gives in all.
-        not_after_ns: Its end.
-        taker: Who may take it; zero for anyone.
+        accounts: The maker's paying and receiving accounts.
+        ratio: The amount given, and the amount taken for it.
+        cap: The maximum total given.
+        not_after_ns: Expiry time.
+        taker: The principal that may take it, or zero for anyone.
         nonce: Any 16 bytes.
     """
     amounts = u128(ratio[0]) + u128(ratio[1]) + u128(cap)
@@ -45,6 +45,6 @@ def quote_id(quote_body: bytes) -> bytes:
 
 
 def exchanged(transfer_record: bytes, receiving: bytes, output: int, quote: bytes) -> bytes:
-    """A TRANSFER that takes an exchange quote: its body, and its signature behind it."""
+    """Builds a TRANSFER that takes an exchange quote, given as body followed by signature."""
     content = receiving + u128(output) + quote
     return with_conts(transfer_record[:RECORD_BYTES], spread(content))

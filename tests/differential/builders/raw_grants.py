@@ -1,4 +1,4 @@
-"""Records about grants as raw bytes, right or wrong: see `raw`."""
+"""Raw builders for valid or invalid grant records; see `raw`."""
 
 from collections.abc import Sequence
 

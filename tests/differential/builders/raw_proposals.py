@@ -1,4 +1,4 @@
-"""As `raw`, of what operators decide together."""
+"""Raw builders for operator proposals; see `raw`."""
 
 from collections.abc import Sequence
 from typing import Final
@@ -26,17 +26,17 @@ def upgrade(version: int, approvals: Sequence[bytes]) -> bytes:
 
 
 def suspend(operation: int, account: bytes, reference: bytes = b"12 C 345/26") -> bytes:
-    """A SUSPEND, which stops an account or lets it go on."""
+    """Builds a SUSPEND, which suspends or reinstates an account."""
     return head(SUSPEND_KIND, 0, {6: u16(operation), 8: account, 24: reference})
 
 
 def reference_window(window_ns: int, cap: int = 1_000) -> bytes:
-    """A REFERENCE_WINDOW: for how long references are remembered, and how many."""
+    """Builds a REFERENCE_WINDOW, which sets how long and how many references are kept."""
     return head(REFERENCE_WINDOW, 0, {8: u64(window_ns), 16: cap.to_bytes(4, "little")})
 
 
 class NewNode:
-    """A node with keys that really sign: its id and `seed` make them, unless they are given."""
+    """A node with real signing keys, derived from its id and `seed` unless given."""
 
     def __init__(
         self, ledger_id: bytes, raft_id: int, seed: int = 0, signers: Sequence[SigningKey] = ()
@@ -54,11 +54,11 @@ class NewNode:
         )
 
     def invite(self, role: int = VOTER, addresses: bytes = b"n:1 n:2") -> bytes:
-        """The order that invites it."""
+        """Builds the proposal that invites this node."""
         return node(INVITE, self.raft_id, role, self.keys + self.proofs + addresses)
 
     def change(self, addresses: bytes = b"n:1 n:2") -> bytes:
-        """The order that gives these keys to the node that has its id."""
+        """Builds the proposal that gives these keys to the existing node with this id."""
         return node(CHANGE, self.raft_id, 0, self.keys + self.proofs + addresses)
 
 
@@ -70,16 +70,16 @@ def node(operation: int, raft_id: int, role: int = 0, details: bytes = b"") -> b
 
 
 def members(role: int, raft_id: int, number: int, keys: bytes) -> bytes:
-    """A MEMBERS: the next configuration."""
+    """Builds a MEMBERS record with the next membership."""
     parts = {6: bytes((role,)), 8: u16(raft_id), 12: number.to_bytes(4, "little"), 16: keys}
     return head(MEMBERS, 0, parts)
 
 
 def quorum(count: int) -> bytes:
-    """A QUORUM: how many operators decide."""
+    """Builds a QUORUM, which sets how many operators must approve."""
     return head(QUORUM, 0, {6: u16(count)})
 
 
 def authority(operation: int, certificate_hash: bytes) -> bytes:
-    """An AUTHORITY: a TLS authority that clients trust, or that ends."""
+    """Builds an AUTHORITY, which adds or retires a TLS authority that clients trust."""
     return head(AUTHORITY, 0, {6: u16(operation), 8: certificate_hash})

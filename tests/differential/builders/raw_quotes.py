@@ -1,4 +1,4 @@
-"""Quotes as raw bytes, right or wrong, and the records that redeem them; see `raw`."""
+"""Raw builders for valid or invalid quotes and the records that redeem them; see `raw`."""
 
 import hashlib
 from collections.abc import Sequence
@@ -41,18 +41,18 @@ def quote_id(body: bytes) -> bytes:
 
 
 def quote(body: bytes, signature: bytes) -> bytes:
-    """The content of the CONTs that bring a quote along."""
+    """Returns the content of the CONTs that carry a quote."""
     return u16((len(body) - 104) // 80) + bytes(6) + body + signature
 
 
 def quoted(reserve_record: bytes, content: bytes, quote_content: bytes = b"") -> bytes:
-    """A RESERVE of mode QUOTE; `content` as `terms` makes it, with the quote for a card."""
+    """Builds a RESERVE of mode QUOTE. `content` is from `terms`, with the quote as the card."""
     moved = ZERO_ID + content[16:].ljust(184, b"\0") + content[:16]
     payloads = spread(moved, 3) + spread(quote_content)
     return with_conts(patched(reserve_record, 6, u16(2)), payloads)
 
 
 def meter_quoted(meter_record: bytes, content: bytes, quote_content: bytes = b"") -> bytes:
-    """A METER that a quote prices; `content` as `metered` makes it, with the quote for a card."""
+    """Builds a METER priced by a quote. `content` is from `metered`, with the quote as the card."""
     head_record = patched(meter_record[:RECORD_BYTES], 7, b"\x01")
     return with_conts(head_record, spread(content) + spread(quote_content))

@@ -1,4 +1,4 @@
-"""RECOVER and VETO as bytes, right or wrong."""
+"""Raw builders for valid or invalid RECOVER and VETO records."""
 
 from tests.differential.builders.raw import RECOVER, VETO, head, u64
 

@@ -1,8 +1,8 @@
-"""A good record of each kind, and every way to spoil it, in the order in which it is checked.
+"""A valid record of each kind, and every way to invalidate it, in validation order.
 
-A `Case` is a plan: which accounts there are, in which state, who signs, what the fields say. A
-`Violation` changes the plan so that one rule is broken; two that `touch` nothing in common can be
-broken at once. `Case.send` carries the plan out on a fresh ledger and sends the one record.
+A `Case` is a plan: the accounts and their state, the signer, and the field values. A `Violation`
+changes the plan to break one rule. Two violations can be combined if their `touches` do not
+overlap. `Case.send` executes the plan on a fresh ledger and sends the record.
 """
 
 from collections.abc import Callable
@@ -39,18 +39,18 @@ def genesis_of_cases() -> Genesis:
 
 @dataclass(slots=True)
 class AccountPlan:
-    """An account that the record names.
+    """The planned state of an account that the record refers to.
 
     Attributes:
-        missing: There is none.
-        foreign: It is somebody else's.
+        missing: It does not exist.
+        foreign: It belongs to another principal.
         issuance: It is the unit's issuance account.
         granted: It is the account of a grant.
-        other_unit: It is of another unit than the rest.
+        other_unit: It is in a different unit from the others.
         full: Its credits_posted is 2**128 - 2.
         frozen: It is frozen.
         closed: It is closed.
-        pinned: Of its 1,000, open holds pin 600.
+        pinned: Open holds reserve 600 of its 1,000.
     """
 
     missing: bool = False
@@ -64,7 +64,7 @@ class AccountPlan:
     pinned: bool = False
 
     def make(self, book: Book, owner: Person, amount: int) -> bytes:
-        """Makes the account with an amount in it and returns its id."""
+        """Creates and funds the account, and returns its id."""
         unit = book.unit(b"EUR") if self.other_unit else book.usd
         if self.missing:
             return book.new_id()
@@ -101,17 +101,17 @@ class AccountPlan:
 
 @dataclass(slots=True)
 class Case:
-    """The plan of one record.
+    """The plan for one record.
 
     Attributes:
-        book: Where it is sent.
-        build: Makes the record out of the plan, given the id of its envelope.
-        signer: Whose principal signs.
-        scope: Of a good signing key.
-        denied_key: Signs where the scope is to be wrong; else a METER key of the signer does.
+        book: The ledger to send it to.
+        build: Builds the record from the plan and the envelope id.
+        signer: The signing principal.
+        scope: The scope of a valid signing key.
+        denied_key: The key for wrong-scope cases. Defaults to a METER key of the signer.
         debit, credit: The accounts of a record that moves money.
-        used_ids: Ids that the records derived which used up references.
-        plan: What else the record's builder asks for, by name.
+        used_ids: Derived ids of the records that used up references.
+        plan: Other parameters for the record's builder, by name.
     """
 
     book: Book
@@ -142,7 +142,7 @@ class Case:
         return self.plan.get(name, default)
 
     def send(self) -> Receipt:
-        """Carries the plan out and sends the record."""
+        """Executes the plan and sends the record."""
         self.key = self._signing_key()
         self.book.now_ns += STEP_NS
         envelope_id = self.book.new_id()
@@ -183,7 +183,8 @@ class Case:
         if not ends and not self.is_denied:
             return self.signer.key
         scope = self.denied_scope if self.is_denied else self.scope
-        if self.scope in (raw.OPERATE, raw.NODE):  # theirs neither end nor are revoked
+        # keys with these scopes cannot expire or be revoked
+        if self.scope in (raw.OPERATE, raw.NODE):
             self.signer, scope = self.book.bank, raw.OWNER
         until_ns = self.book.now_ns + 10 * SECOND_NS if self.is_expired else 0
         return self.book.add_key(self.signer, scope, until_ns)
@@ -200,9 +201,9 @@ class Violation:
     """One broken rule.
 
     Attributes:
-        name: For people.
-        code: The answer.
-        touches: Parts of the plan that it needs for itself.
+        name: Display name.
+        code: The expected result code.
+        touches: The parts of the plan that it needs exclusively.
         break_it: Changes the plan.
     """
 
@@ -214,7 +215,7 @@ class Violation:
 
 @dataclass(frozen=True, slots=True)
 class KindCases:
-    """A good record of a kind (or of one of its operations), and its rules in order."""
+    """A valid record of one kind or operation, and its rules in validation order."""
 
     name: str
     start: Callable[[Book], Case] = field(repr=False)
@@ -241,7 +242,7 @@ def set_field(name: str, code: Code, touches: str, path: str) -> Violation:
 
 
 def shape(reserved_offset: int, *, takes_conts: bool = False) -> tuple[Violation, ...]:
-    """The rules on bytes that all kinds share."""
+    """Returns the violations of the byte layout rules that all kinds share."""
     rules = [
         violation("kind", Code.UNKNOWN_KIND, "kind", _set_kind),
         violation("flags", Code.UNKNOWN_FLAGS, "flags", _set_flags),
@@ -297,7 +298,7 @@ REFERENCE_CAP: Final = set_field(
 
 
 def movable(side: str, missing: Code) -> tuple[Violation, ...]:
-    """Existence of the account on one side of a record, for `movable_state` after both sides."""
+    """Returns the missing-account violations for one side. They precede `movable_state`."""
     parts = ("missing", "closed", "frozen", "issuance", "unit", "full", "pinned")
     everything = " ".join(f"{side}.{part}" for part in parts)
     rules = [set_field(f"{side} missing", missing, everything, f"{side}.missing")]
@@ -307,7 +308,7 @@ def movable(side: str, missing: Code) -> tuple[Violation, ...]:
 
 
 def movable_state(side: str) -> tuple[Violation, ...]:
-    """State of the account on one side of a TRANSFER or RESERVE."""
+    """Returns the account state violations for one side of a TRANSFER or RESERVE."""
     ordinary = f"{side}.closed {side}.frozen {side}.issuance {side}.full {side}.pinned"
     bank = " revoked expired scope reference reference_cap" if side == "debit" else ""
     return (
@@ -369,11 +370,11 @@ OVERFLOW: Final = set_field("overflow", Code.AMOUNT_OVERFLOW, "credit.full", "cr
 
 
 def new_case(kind: KindCases, make_engine: Callable[[bytes], Engine]) -> Case:
-    """A fresh ledger with a good plan."""
+    """Returns a valid case on a fresh ledger."""
     return kind.start(_opened(make_engine).copy())
 
 
 @cache
 def _opened(make_engine: Callable[[bytes], Engine]) -> Book:
-    """The ledger that all cases begin with: there are tens of thousands."""
+    """Returns the initial ledger, cached because there are tens of thousands of cases."""
     return Book(make_engine, genesis_of_cases())

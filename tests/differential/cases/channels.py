@@ -32,7 +32,7 @@ from tallystick_ledger.ids import ChannelId
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.signing.vouchers import sign_voucher
 
-PINNED: Final = 100  # by the hold or channel that a case is about
+PINNED: Final = 100  # reserved by the hold or channel under test
 ZERO_AMOUNT: Final = planned("zero amount", Code.ZERO_AMOUNT, "amount", amount=0)
 _BY_OTHERS: Final = "revoked expired scope party"
 _SIDES: Final = " ".join(
@@ -41,7 +41,7 @@ _SIDES: Final = " ".join(
 
 
 def _by_others(case: Case) -> None:
-    """Lets somebody else sign, if the plan says so."""
+    """Switches to another signer if the plan requires it."""
     book = case.book
     if case.get("by_payer"):
         case.key = book.alice.key
@@ -63,7 +63,7 @@ def _sides(case: Case) -> tuple[bytes, bytes]:
 
 
 def _shut(case: Case, payer: bytes, payee: bytes) -> None:
-    """Freezes and closes the accounts as planned: all that was pinned is paid by now."""
+    """Freezes and closes the accounts as planned. All reserved funds are paid by now."""
     book, debit, credit = case.book, case.debit, case.credit
     if credit.closed:
         book.ok(book.bob.key, raw.transfer(payee, book.alice.account, PINNED))
@@ -112,7 +112,7 @@ _END: Final = "missing ended due ends_soon until"
 
 
 def _party(missing: Code, of_other: Violation, touches: str) -> tuple[Violation, ...]:
-    """Existence of the hold or channel, and who signs about it."""
+    """Returns the violations for a missing hold or channel, and for the wrong signer."""
     return (
         planned("missing", missing, touches, missing=1),
         planned("stranger", missing, _BY_OTHERS, by_stranger=1),
@@ -125,7 +125,7 @@ _PAYER_SIGNS: Final = planned("payer", Code.NOT_PAYEE, _BY_OTHERS, by_payer=1)
 
 
 def _open(side: str) -> tuple[Violation, ...]:
-    """The account on one side is neither closed nor frozen."""
+    """Returns the violations for a closed or frozen account on one side."""
     return (
         set_field(
             f"{side} closed",
@@ -139,7 +139,7 @@ def _open(side: str) -> tuple[Violation, ...]:
 
 def _hold_funds(case: Case) -> None:
     case.debit.pinned = True
-    case.plan["amount"] = 301  # of 1,000 100 and 600 are pinned
+    case.plan["amount"] = 301  # 100 and 600 of the 1,000 are reserved
 
 
 _MORE_FUNDS: Final = (
@@ -198,7 +198,7 @@ def _channel(case: Case, _: bytes) -> bytes:
     if case.is_reference_used or case.is_reference_cap_reached:
         used = book.channel_key(case.signer)
     reference, flags = case.prepare_references(use)
-    for opened in case.used_ids:  # they would count for the other cap
+    for opened in case.used_ids:  # they would count towards the other cap
         book.ok(book.bob.key, raw.channel_close(opened))
     debit = case.debit.make(book, case.signer, START_AMOUNT)
     credit = debit if case.get("self_transfer") else case.credit.make(book, book.bob, 0)
@@ -253,7 +253,7 @@ CHANNEL: Final = KindCases(
 
 
 def _some_channel(case: Case, paid: int) -> tuple[bytes, SigningKey]:
-    """A channel of 100 of Alice's for Bob in the planned state, with `paid` redeemed."""
+    """Opens a channel of 100 from Alice to Bob in the planned state, with `paid` redeemed."""
     book = case.book
     payer, payee = _sides(case)
     key = book.channel_key(book.alice)
@@ -314,7 +314,7 @@ def _voucher(case: Case, _: bytes) -> bytes:
 
 
 def _fill_payee(case: Case) -> None:
-    """Nothing is paid yet, and 60 do not fit any more."""
+    """Plans a payee so full that 60 would overflow, with nothing paid yet."""
     case.credit.full = True
     case.plan["paid"] = 0
 

@@ -28,7 +28,7 @@ _TOO_SOON, _TOO_FAR = 1, 2
 
 
 def _payment(case: Case) -> tuple[int, int, bytes, bytes]:
-    """Alice pays Bob: sequence number and time of the TRANSFER, and both accounts."""
+    """Has Alice pay Bob. Returns the TRANSFER's sequence number and time, and both accounts."""
     book = case.book
     payer, payee = book.account(book.alice), book.account(book.bob)
     book.issue(payer, PAID)
@@ -37,14 +37,14 @@ def _payment(case: Case) -> tuple[int, int, bytes, bytes]:
 
 
 def other_payments(case: Case) -> list[int]:
-    """As many other payments as may be corrected."""
+    """Makes as many other payments as the cap on corrections allows."""
     book = case.book
     record = raw.transfer(book.alice.account, book.bob.account, 1)
     return [book.ok(book.alice.key, record).first_sequence for _ in range(CAPS.references)]
 
 
 def spoil_accounts(case: Case, payer: bytes, payee: bytes) -> None:
-    """Brings both accounts into the planned state: they were in order when the payment was made."""
+    """Puts both accounts into the planned state, after the payment was made."""
     book, alice, bob = case.book, case.book.alice, case.book.bob
     if case.get("held"):
         until_ns = book.now_ns + 900 * SECOND_NS
@@ -63,7 +63,7 @@ def spoil_accounts(case: Case, payer: bytes, payee: bytes) -> None:
 
 
 def by_others(case: Case) -> None:
-    """Has somebody else sign, where the plan says who."""
+    """Switches to another signer if the plan specifies one."""
     book = case.book
     for name, person in (("alice", book.alice), ("bob", book.bob), ("bank", book.bank)):
         if case.get(f"by_{name}"):
@@ -73,7 +73,7 @@ def by_others(case: Case) -> None:
 def cited_number(case: Case, sequence: int) -> int:
     if case.get("cited_zero"):
         return 0
-    if case.get("later"):  # its own, and so of this block
+    if case.get("later"):  # its own sequence number, which is in the current block
         return case.book.next_sequence
     if case.get("moved_nothing"):  # the record that registered the bank
         return 1
@@ -102,7 +102,7 @@ def _refund(case: Case, _: bytes) -> bytes:
 
 
 def book_corrections(case: Case, spare: int) -> int:
-    """1 if the spare payment is corrected already: it counts for the cap."""
+    """Returns 1 if the spare payment already has a correction, which counts towards the cap."""
     return int(case.book.engine.correction(spare) is not None)
 
 
@@ -147,7 +147,7 @@ def _answer(case: Case, _: bytes) -> bytes:
 
 
 def existence(signer: Violation) -> tuple[Violation, ...]:
-    """Rules of the cited record, and who signs about it."""
+    """Returns the violations for the cited record and for the signer."""
     return (
         planned("later", Code.CITED_NOT_FOUND, "cited", later=1),
         planned("moved nothing", Code.CITED_NOT_FOUND, "cited", moved_nothing=1),

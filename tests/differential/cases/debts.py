@@ -1,4 +1,4 @@
-"""Cases of debts: CAPTURE above a maximum and after the expiry, PAY_CLAIM of both sides."""
+"""Debt cases: CAPTURE above the maximum or after expiry, and PAY_CLAIM by either side."""
 
 from typing import Final
 
@@ -25,7 +25,7 @@ from tallystick_ledger.codes import Code
 
 OWED: Final = 5 * START_AMOUNT
 LIMIT: Final = 50
-GRACE_NS: Final = 50 * SECOND_NS  # as long as ended holds are remembered here
+GRACE_NS: Final = 50 * SECOND_NS  # the retention of ended holds in this genesis
 LIFETIME_NS: Final = 30 * SECOND_NS
 _EVERYTHING: Final = " ".join(
     f"{side}.{part}"
@@ -35,7 +35,7 @@ _EVERYTHING: Final = " ".join(
 
 
 def _payee_account(case: Case, owner: Person) -> bytes:
-    """The account that is paid; it is frozen later, if at all."""
+    """Creates the payee's account, without freezing it yet."""
     freezes, case.credit.frozen = case.credit.frozen, False
     account = case.credit.make(case.book, owner, 0)
     case.credit.frozen = freezes
@@ -43,7 +43,7 @@ def _payee_account(case: Case, owner: Person) -> bytes:
 
 
 def _claim(case: Case, payer: Person, provider: Person) -> tuple[bytes, bytes]:
-    """A claim against the payer, and the account of the provider's that it is of."""
+    """Creates a claim against the payer. Returns it and the provider's account that it credits."""
     book = case.book
     shop = Shop.of(book, provider)
     account = _payee_account(case, provider)
@@ -57,7 +57,7 @@ def _claim(case: Case, payer: Person, provider: Person) -> tuple[bytes, bytes]:
     for name, person in (("payer", payer), ("provider", provider), ("stranger", book.bank)):
         if case.get(f"by_{name}"):
             case.key = person.key
-    if case.is_expired:  # its time runs from now
+    if case.is_expired:  # restart the key's lifetime from now
         case.key = case._signing_key()
     return (STRANGE_ID if case.get("missing") else claim), account
 
@@ -121,7 +121,7 @@ WAIVE_CLAIM: Final = KindCases(
 
 
 def _debt(case: Case, *, is_late: bool) -> bytes:
-    """The CAPTURE of 120 of a hold of 100; 50 are captured. Its payer has 10 beside it."""
+    """Builds a CAPTURE of 120 on a hold of 100 with 50 captured. The payer has 10 available."""
     book, alice = case.book, case.book.alice
     shop = Shop.of(book, book.bob)
     account = _payee_account(case, book.bob)
@@ -129,7 +129,8 @@ def _debt(case: Case, *, is_late: bool) -> bytes:
     book.issue(pays, 111 + CAPS.references)
     payer = Person(alice.principal, alice.key, pays)
     if case.get("cap"):
-        for _ in range(CAPS.references):  # each of its own, lest it stop the next hold
+        # a separate account each, so that a claim does not block the next hold
+        for _ in range(CAPS.references):
             shop.claim(payer, 1, book.account(book.bob))
     hold = shop.reserve(payer, 100, LIMIT, account, LIFETIME_NS)
     captured = case.get("captured", 50)

@@ -1,4 +1,4 @@
-"""Cases of TRANSFER with an exchange quote: Alice pays USD, Bob, who made it, pays TOK."""
+"""Cases of TRANSFER with an exchange quote: Alice pays USD, and the maker, Bob, pays TOK."""
 
 from typing import Final
 
@@ -38,7 +38,7 @@ _PARTS: Final = ("missing", "foreign", "closed", "frozen", "issuance", "unit", "
 
 
 def _account(case: Case, side: str, owner: Person, unit: bytes, amount: int) -> bytes:
-    """An account of the half that the maker pays, in the state that the plan asks for."""
+    """Creates an account for the maker's half of the exchange, in the planned state."""
     book = case.book
     if case.get(f"{side}.missing"):
         return STRANGE_ID
@@ -61,7 +61,7 @@ def _account(case: Case, side: str, owner: Person, unit: bytes, amount: int) -> 
 
 
 def _maker_key(case: Case, maker: Person) -> SigningKey:
-    """The key that signs the quote, good or not."""
+    """Returns the valid or invalid key that signs the quote."""
     book = case.book
     scope = raw.METER_SCOPE if case.get("key_scope") else raw.SPEND
     until_ns = book.now_ns + SECOND_NS if case.get("key_over") else 0
@@ -85,7 +85,7 @@ def _bound_maker(case: Case, maker: Person, key: SigningKey, unit: bytes) -> Non
 
 
 def _many_quotes(case: Case, maker: Person, giving: bytes) -> None:
-    """As many quotes that were taken as are remembered; each takes 1 and gives 1."""
+    """Takes one-for-one quotes until the cap on stored quotes is reached."""
     book = case.book
     unit = book.row(giving).unit
     carol = book.customer(MAX_EXCHANGES)
@@ -153,7 +153,7 @@ def _exchange(case: Case, _: bytes) -> bytes:
     quote = _quote(case, key, (giving, credit), (give, take))
     if case.get("is_over") or case.get("key_over"):
         book.now_ns += 2 * SECOND_NS
-    if case.is_expired:  # its time runs from now
+    if case.is_expired:  # restart the key's lifetime from now
         case.key = case._signing_key()
     amount = case.get("amount", 5)
     output = max(1, amount * give // max(1, take)) + case.get("dearer")
@@ -178,7 +178,7 @@ _GIVING: Final = " ".join(f"giving.{part}" for part in _PARTS)
 _RECEIVING: Final = " ".join(f"receiving.{part}" for part in _PARTS)
 _CREDIT: Final = " ".join(f"credit.{part}" for part in (*_PARTS, "pinned"))
 _BANK_SIGNS: Final = "issuance revoked expired scope reference reference_cap limit debit.issuance"
-# Takes its time, so it is tried with those around it alone.
+# Slow, so it is only combined with its neighbours.
 _QUOTE_CAP: Final = planned(
     "quotes",
     Code.CAP_EXCEEDED,
@@ -190,7 +190,7 @@ _QUOTE_CAP: Final = planned(
 
 
 def _state(side: str) -> tuple[Violation, ...]:
-    """State of an account of the half that the maker pays."""
+    """Returns the state violations for an account in the maker's half of the exchange."""
     issuance = planned(
         f"{side} issuance",
         Code.ISSUANCE_ACCOUNT,

@@ -25,7 +25,7 @@ from tests.differential.cases.money import ZERO_AMOUNT
 from tallystick_ledger.codes import Code
 from tallystick_ledger.limits import MAX_GRANT_NS, MAX_LISTS, MAX_LIVE_GRANTS, MIN_GRANT_NS
 
-EXPIRED_NS: Final = 20 * SECOND_NS  # how long a case of an expired key waits
+EXPIRED_NS: Final = 20 * SECOND_NS  # how long an expired-key case waits
 _MEMBERS: Final = (b"first member....", b"second member...")
 _NO_CONTS: Final = planned("conts", Code.CONT_NOT_ALLOWED, "conts", no_conts=1)
 _TOO_SOON, _TOO_FAR = 1, 2
@@ -66,7 +66,7 @@ LIST: Final = KindCases(
 
 
 def _other_sponsor_grants(case: Case, count: int, exclusivity: bytes = raw.ZERO_ID) -> None:
-    """Grants of others to the grantee, as many a sponsor as it may have accounts."""
+    """Creates grants from other sponsors to the grantee, up to each sponsor's account cap."""
     book = case.book
     until_ns = book.now_ns + 900 * SECOND_NS
     while count > 0:

@@ -1,4 +1,4 @@
-"""Cases of LIMIT, ZONE, DELEGATE and KILL; and the limits that a record which spends may meet."""
+"""Cases of LIMIT, ZONE, DELEGATE and KILL, and the limits that a spending record can hit."""
 
 from typing import Final
 
@@ -21,7 +21,7 @@ DAY_S: Final = 86_400
 ZONE_NAME: Final = "Asia/Shanghai"
 _LIMIT: Final = 50
 
-# What a record that spends may meet beside its own rules: see `bound`.
+# Limit violations for any spending record, besides its own rules. See `bound`.
 LIMIT: Final = planned("limit", Code.LIMIT_EXCEEDED, "limit", limit=1)
 LIMITS: Final = (
     planned("horizon", Code.ZONE_HORIZON, "limit reference debit.issuance", horizon=1),
@@ -30,7 +30,7 @@ LIMITS: Final = (
 
 
 def bound(case: Case) -> None:
-    """Bounds what Alice spends, as planned: by nothing at all, or by days that nobody knows."""
+    """Limits Alice's spending as planned: to zero, or by days that the zone does not cover."""
     book = case.book
     if case.get("limit"):
         book.ok(book.alice.key, _of_alice(book, raw.TOTAL, 0))
@@ -47,7 +47,7 @@ def _of_alice(book: Book, window: int, amount: int, zone: bytes = raw.ZERO_ID) -
 
 
 def publish(book: Book, version: int, ahead_s: int, *, before_midnight_s: int) -> bytes:
-    """Publishes a zone in which a day ends in some seconds; returns its id."""
+    """Publishes a zone whose day ends in a few seconds, and returns its id."""
     second = book.now_ns // SECOND_NS
     offset_s = DAY_S - second % DAY_S - before_midnight_s
     from_ns, horizon_ns = (second - DAY_S) * SECOND_NS, (second + ahead_s) * SECOND_NS
@@ -97,7 +97,7 @@ def _limit(case: Case, _: bytes) -> bytes:
 
 
 def _narrow(case: Case, _: bytes) -> bytes:
-    """A SPEND key narrows a limit: its own, or that of a key under it."""
+    """Has a SPEND key tighten its own limit or that of a sub-key."""
     book, alice = case.book, case.book.alice
     if case.key == alice.key:
         case.key = book.add_key(alice, raw.SPEND)
@@ -267,7 +267,7 @@ DELEGATE: Final = KindCases(
 
 
 def _move_down(case: Case, _: bytes) -> bytes:
-    """A SPEND key puts a key under it further down."""
+    """Has a SPEND key move one of its sub-keys further down."""
     book, alice = case.book, case.book.alice
     if case.key == alice.key:
         case.key = book.add_key(alice, raw.SPEND)

@@ -96,7 +96,7 @@ MANDATE: Final = KindCases(
 
 
 def _given(case: Case, account: bytes, card: bytes = b"", *, total: int = 100) -> bytes:
-    """A mandate of the account's owner for Bob, in the planned state."""
+    """Creates a mandate from the account's owner to Bob, in the planned state."""
     book = case.book
     payer = book.alice if not case.debit.issuance else book.bank
     lifetime_ns = (10 if case.get("is_due") else 500) * SECOND_NS
@@ -138,7 +138,7 @@ END_BY_PAYEE: Final = KindCases(
 
 
 def _mandated(case: Case, _: bytes) -> bytes:
-    """A METER of 5 that Bob signs, under a mandate of Alice's for 100."""
+    """Builds a METER of 5 that Bob signs, under Alice's mandate for 100."""
     book = case.book
     names, card = offered_card(case)
 
@@ -148,7 +148,7 @@ def _mandated(case: Case, _: bytes) -> bytes:
         return raw.reserve(*accounts, 1, until_ns, reference, flags=raw.UNIQUE)
 
     reference, flags = case.prepare_references(use)
-    book.now_ns += 2 * SECOND_NS  # their holds are over
+    book.now_ns += 2 * SECOND_NS  # their holds have expired
     plan = case.debit
     freezes, closes = plan.frozen, plan.closed
     plan.frozen = plan.closed = False
@@ -159,7 +159,7 @@ def _mandated(case: Case, _: bytes) -> bytes:
         if wanted:
             book.ok(book.alice.key, raw.account(operation, account_id=debit))
     payee = debit if case.get("self_transfer") else case.credit.make(book, book.bob, 0)
-    if case.is_expired:  # its time runs from now
+    if case.is_expired:  # restart the key's lifetime from now
         case.key = case._signing_key()
     by_others(case)
     if case.get("other_debit"):
@@ -174,7 +174,7 @@ def _mandated(case: Case, _: bytes) -> bytes:
 
 
 def _other_card(case: Case) -> bytes:
-    """A second card of Bob's, which is not the one that prices."""
+    """Publishes a second card of Bob's, different from the one that prices the usage."""
     return published_card(case.book, case.book.bob, names_of(case.book))
 
 
@@ -183,7 +183,7 @@ _DEBIT: Final = (
     set_field("debit frozen", Code.ACCOUNT_FROZEN, "debit.frozen", "debit.frozen"),
 )
 _ANY_DEBIT: Final = "debit.closed debit.frozen debit.pinned debit.unit"
-# What is not about the mandate is as for the payer's own METER.
+# Rules unrelated to the mandate are the same as for the payer's own METER.
 _PRICED: Final = tuple(
     rule
     for rule in METER.violations

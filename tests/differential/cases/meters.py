@@ -1,4 +1,4 @@
-"""Cases of METER: Alice pays what a usage costs by a card of Bob's, at 1 a meter."""
+"""Cases of METER: Alice pays for usage under Bob's card, which prices a meter at 1."""
 
 from typing import Final
 

@@ -105,7 +105,7 @@ def _reserve(case: Case, _: bytes) -> bytes:
         return raw.reserve(*accounts, 1, expires_at_ns, reference, flags=raw.UNIQUE)
 
     reference, flags = case.prepare_references(use)
-    book.now_ns += 2 * SECOND_NS  # their holds are over
+    book.now_ns += 2 * SECOND_NS  # their holds have expired
     debit, credit = _accounts(case)
     if case.get("hold_cap"):
         for _count in range(CAPS.open_holds - int(case.debit.pinned)):
@@ -290,7 +290,7 @@ CREDIT_LIMIT: Final = KindCases(
 
 
 def _hold(case: Case) -> bytes:
-    """The hold that CAPTURE or RELEASE is about: 100 of Alice's for an account of Bob's."""
+    """Creates the hold for CAPTURE or RELEASE: 100 from Alice to one of Bob's accounts."""
     book = case.book
     payee = case.credit
     closes, freezes = payee.closed, payee.frozen
@@ -342,7 +342,7 @@ HOLD_RULES: Final = (
 
 
 def _fill_payee(case: Case) -> None:
-    """Nothing is captured yet, and 2 do not fit any more."""
+    """Plans a payee so full that 2 would overflow, with nothing captured yet."""
     case.credit.full = True
     case.plan["captured"] = 0
 

@@ -1,4 +1,4 @@
-"""Cases of JOIN, WINDOW_CLOSE, SETTLE and FAIL: Alice owes Bob 50 in a unit that USD settles."""
+"""Cases of JOIN, WINDOW_CLOSE, SETTLE and FAIL: Alice owes Bob 50 in a unit settled in USD."""
 
 from typing import Final
 
@@ -34,7 +34,7 @@ def _ring(case: Case, debtors_money: int = OWED) -> tuple[bytes, Member, Member]
 
 
 def _joining(case: Case, unit: bytes) -> bytes:
-    """The account that is to join."""
+    """Creates the account that joins netting."""
     book = case.book
     if case.get("missing"):
         return STRANGE_ID
@@ -49,7 +49,7 @@ def _joining(case: Case, unit: bytes) -> bytes:
 
 
 def _settling(case: Case, unit: bytes) -> bytes:
-    """The account that is to pay and be paid."""
+    """Creates the settlement account."""
     book, owner = case.book, case.signer
     if case.get("settlement_missing"):
         return book.new_id()

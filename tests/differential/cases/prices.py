@@ -30,13 +30,13 @@ from tallystick_ledger.codes import Code
 from tallystick_ledger.limits import MAX_CARDS, MAX_LINES_OF_PLACE
 
 MINUTE_NS: Final = 60 * SECOND_NS
-EXPIRED_NS: Final = 20 * SECOND_NS  # how long a case of an expired key waits
+EXPIRED_NS: Final = 20 * SECOND_NS  # how long an expired-key case waits
 NO_CONTS: Final = planned("conts", Code.CONT_NOT_ALLOWED, "conts", no_conts=1)
 
 
 @dataclass(frozen=True, slots=True)
 class Names:
-    """A NAME of each kind that prices ask for."""
+    """One NAME of each kind that price lines need."""
 
     model: bytes
     meter: bytes
@@ -46,7 +46,7 @@ class Names:
 
 
 def names_of(book: Book) -> Names:
-    """Registers the names, two a person, as the cap has it."""
+    """Registers the names, two per principal because of the cap."""
     kinds = (
         raw.MODEL_NAME,
         raw.METER_NAME,
@@ -65,7 +65,7 @@ def names_of(book: Book) -> Names:
 
 @dataclass(slots=True)
 class Draft:
-    """A draft, and the lines that it asks for."""
+    """A draft card and the lines that it needs."""
 
     card: bytes
     lines: list[bytes]
@@ -86,7 +86,7 @@ def draft_card(
     notice_ns: int = 2 * MINUTE_NS,
     root: bytes | None = None,
 ) -> Draft:
-    """Sends the CARD; line number n applies above n and costs 1 a meter."""
+    """Sends the CARD. Line n applies above quantity n and prices the meter at 1."""
     envelope_id = book.new_id()
     card = book.derived(owner.principal, envelope_id, 0)
     made = [
@@ -270,7 +270,7 @@ CARD_PUBLISH: Final = KindCases(
 
 
 def offered_card(case: Case) -> tuple[Names, bytes]:
-    """A card of Bob's, in force unless the case has it otherwise, and its names."""
+    """Returns Bob's card and its names. The card is in effect unless the case says otherwise."""
     book = case.book
     names = names_of(book)
     provider = book.alice if case.get("foreign_card") else book.bob
@@ -284,13 +284,13 @@ def offered_card(case: Case) -> tuple[Names, bytes]:
     if case.get("is_superseded"):
         published_card(book, provider, names, MINUTE_NS + SECOND_NS, supersedes=card.card)
         book.now_ns += 2 * MINUTE_NS
-    if case.is_expired:  # its time runs from now
+    if case.is_expired:  # restart the key's lifetime from now
         case.key = case._signing_key()
     return names, STRANGE_ID if case.get("missing_card") else card.card
 
 
 def _reserve(case: Case, _: bytes) -> bytes:
-    """A priced hold of Alice's for Bob, whose card it is."""
+    """Builds a hold from Alice to Bob, priced by Bob's card."""
     names, card = offered_card(case)
     flat = _reserve_head(case, card, names)
     terms = raw.terms(
@@ -309,7 +309,7 @@ def _reserve(case: Case, _: bytes) -> bytes:
 
 
 def _leave_owing(case: Case, card: bytes, names: Names, debit: bytes, payee: bytes) -> None:
-    """The payer owes the payee 9: its account was frozen when they were captured."""
+    """Leaves the payer owing the payee 9, by capturing while the payer's account is frozen."""
     book, owner = case.book, case.signer
     flat = raw.reserve(debit, payee, 1, book.now_ns + 50 * SECOND_NS)
     terms = raw.terms(card, names.model, overrun=raw.DEBT, debt_limit=9)
@@ -329,7 +329,7 @@ def parties(case: Case) -> tuple[bytes, bytes, int, int]:
         return raw.reserve(*accounts, 1, expires_at_ns, reference, flags=raw.UNIQUE)
 
     reference, flags = case.prepare_references(use)
-    book.now_ns += 2 * SECOND_NS  # their holds are over
+    book.now_ns += 2 * SECOND_NS  # their holds have expired
     debit = case.debit.make(book, case.signer, START_AMOUNT)
     payee = debit if case.get("self_transfer") else case.credit.make(book, book.bob, 0)
     if case.get("outsiders"):
@@ -408,7 +408,7 @@ RESERVE_CARD: Final = KindCases(
 
 
 def _priced_hold(case: Case, names: Names) -> bytes:
-    """A priced hold of Alice's for an account of Bob's, at 1 a meter; 50 of 100 are captured."""
+    """Creates a hold of 100 from Alice to Bob that prices a meter at 1, with 50 captured."""
     book = case.book
     payee = case.credit
     freezes, payee.frozen = payee.frozen, False
@@ -444,7 +444,7 @@ def _capture(case: Case, _: bytes) -> bytes:
     book = case.book
     names = names_of(book)
     hold = _priced_hold(case, names)
-    if case.is_expired:  # its time runs from now
+    if case.is_expired:  # restart the key's lifetime from now
         case.key = case._signing_key()
     amount = case.get("amount", 99 if case.get("captured", 50) == 0 else 60)
     meter = names.other if case.get("other_meter") else names.meter

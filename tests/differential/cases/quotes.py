@@ -1,4 +1,4 @@
-"""Cases of RESERVE, METER and EXTEND under a quote of Bob's for Alice, at 1 a meter."""
+"""Cases of RESERVE, METER and EXTEND under Bob's quote to Alice, which prices a meter at 1."""
 
 from dataclasses import dataclass
 from typing import Final
@@ -40,7 +40,7 @@ _LIFE_NS: Final = 900 * SECOND_NS
 
 @dataclass(frozen=True, slots=True)
 class Offered:
-    """A quote, and what it is about."""
+    """A quote and the objects that it refers to."""
 
     names: Names
     quote: bytes
@@ -90,7 +90,7 @@ def _named(case: Case, offered: Offered) -> bytes:
 
 
 def _many_quotes(case: Case, offered: Offered) -> None:
-    """As many redeemed quotes as are remembered."""
+    """Redeems quotes until the cap on stored quotes is reached."""
     book = case.book
     book.issue(book.alice.account, MAX_QUOTES)
     key = book.price_key(book.bob)
@@ -116,7 +116,7 @@ def _reserve(case: Case, _: bytes) -> bytes:
     offered = _offered(case)
     if case.get("quote_cap"):
         _many_quotes(case, offered)
-    if case.is_expired:  # its time runs from now
+    if case.is_expired:  # restart the key's lifetime from now
         case.key = case._signing_key()
     debit, payee, reference, flags = parties(case)
     flat = reserve_head(case, debit, payee, reference, flags)
@@ -208,7 +208,7 @@ def _meter(case: Case, _: bytes) -> bytes:
     offered = _offered(case)
     if case.get("quote_cap"):
         _many_quotes(case, offered)
-    if case.is_expired:  # its time runs from now
+    if case.is_expired:  # restart the key's lifetime from now
         case.key = case._signing_key()
     debit, credit, reference, flags = parties(case)
     amount = case.get("amount", 5)
@@ -256,14 +256,14 @@ METER_QUOTED: Final = KindCases(
 
 
 def _extend(case: Case, _: bytes) -> bytes:
-    """EXTEND of a quoted hold; 10 of the quote are agreed."""
+    """Builds an EXTEND of a quoted hold, with 10 of the quote already used."""
     book = case.book
     case.plan.setdefault("cap", 20)
     offered = _offered(case)
     flat = raw.reserve(book.alice.account, book.bob.account, 10, book.now_ns + _LIFE_NS // 2)
     terms = raw.terms(offered.quote, offered.names.model)
     hold = book.ok(book.alice.key, raw_quotes.quoted(flat, terms, offered.content)).ids[0]
-    if case.is_expired:  # its time runs from now
+    if case.is_expired:  # restart the key's lifetime from now
         case.key = case._signing_key()
     return raw.extend(hold, case.get("amount", 10))
 

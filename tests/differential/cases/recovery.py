@@ -22,7 +22,7 @@ PENDING_KEY: Final = b"a key that is announced already."
 
 
 def begin(book: Book, person: Person, key: bytes = PENDING_KEY) -> bytes:
-    """Begins a recovery by a new RECOVERY key, which is returned."""
+    """Starts a recovery with a new RECOVERY key, and returns that key."""
     recovery_key = book.add_key(person, raw.RECOVERY)
     book.ok(recovery_key, raw_recovery.recover(key, person.principal))
     return recovery_key

@@ -58,7 +58,7 @@ def _fill_keys(case: Case) -> None:
 
 
 def _until(case: Case) -> int:
-    """A time at the edge, seen from when the record is sent."""
+    """Returns a boundary time, relative to when the record is sent."""
     late_ns = 20 * SECOND_NS if case.is_expired else 0
     return case.book.now_ns + late_ns + case.get("until_offset_ns")
 
@@ -356,7 +356,7 @@ ACCOUNT_CLOSE: Final = KindCases(
 def _unit(case: Case, _: bytes) -> bytes:
     book = case.book
     if case.get("account_cap"):
-        for _count in range(CAPS.accounts - 1):  # one is its first unit's
+        for _count in range(CAPS.accounts - 1):  # one account already exists for its first unit
             book.account(book.bank)
     issuer = STRANGE_ID if case.get("strange_issuer") else book.bank.principal
     symbol = b"USD" if case.get("exists") else b"NEW"
@@ -373,7 +373,7 @@ def _unit(case: Case, _: bytes) -> bytes:
 
 
 def _settlement_unit(case: Case) -> tuple[bytes, int]:
-    """What the unit is settled in, and its flags."""
+    """Returns the unit's settlement unit and flags."""
     book = case.book
     if case.get("settlement_zero"):
         return raw.ZERO_ID, raw.DEFERRED

@@ -1,4 +1,4 @@
-"""Cases of REPRICE: Alice paid Bob 100 by METER; by a card that costs 1 a meter it is 60."""
+"""Cases of REPRICE: Alice paid Bob 100 by METER, and a card that charges 1 reprices it to 60."""
 
 from typing import Final
 
@@ -33,7 +33,7 @@ _WORTH: Final = 60
 
 
 def _payment(case: Case, names: Names) -> tuple[int, bytes, bytes]:
-    """Alice pays Bob by a card of his: sequence number, and both accounts."""
+    """Has Alice pay Bob under his card. Returns the sequence number and both accounts."""
     book = case.book
     card = published_card(book, book.bob, names)
     book.now_ns += 2 * MINUTE_NS

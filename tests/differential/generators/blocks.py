@@ -1,7 +1,7 @@
-"""Random blocks for one ledger: who signs, what is sent again, and when the block is made.
+"""Random blocks for one ledger: signers, resent envelopes and block times.
 
-A block's time is often *aimed*: so that one of its records falls on the very nanosecond, or the
-one before or after, at which a hold or a key expires, or at which something is forgotten.
+A block's time is often *aimed*, so that one of its records falls within one nanosecond of the
+expiry of a hold or key, or of the time when a row is pruned.
 """
 
 from typing import Final
@@ -59,7 +59,7 @@ def random_block(world: World) -> raw.Block:
 
 
 def _configuration(world: World, timestamp_ns: int) -> raw.Block:
-    """A record that has to be alone in its block."""
+    """Builds a membership record, which must be alone in its block."""
     key, record = next_configuration(world)
     made_ns, lifetime_ns = timestamp_ns, world.state.genesis.max_lifetime_ns
     envelope = raw.Envelope(
@@ -95,7 +95,7 @@ def _random_envelope(world: World, timestamp_ns: int, records_before: int) -> ra
 
 
 def _id_and_expiry(world: World, signer: KeyRow, timestamp_ns: int) -> tuple[bytes, int]:
-    """An id and `valid_until` as the bytes of a good block have them (format.md section 4)."""
+    """Returns an id and `valid_until` that are valid in a block (format.md section 4)."""
     lifetime_ns = world.state.genesis.max_lifetime_ns
     made_ns = timestamp_ns - world.rng.randrange(lifetime_ns // 4)
     if world.chance(0.1):
@@ -114,7 +114,7 @@ def _id_and_expiry(world: World, signer: KeyRow, timestamp_ns: int) -> tuple[byt
 
 
 def _signer(world: World) -> KeyRow:
-    """A key of a scope drawn by weight; mostly one that is good, if there is one."""
+    """Picks a key with a scope drawn by weight, usually a valid one if there is any."""
     scope = world.pick(SCOPE_WEIGHTS)
     if world.chance(0.04):
         return world.pick(world.keys)
@@ -134,7 +134,7 @@ def _signer(world: World) -> KeyRow:
 
 
 def _used_id(world: World, signer: KeyRow) -> bytes:
-    """An id that was sent before, by the same principal if there is one."""
+    """Picks a previously sent id, from the same principal if possible."""
     own = {row.key for row in world.keys if row.principal == signer.principal}
     used = [sent.envelope_id for sent in world.sent if sent.signing_key in own]
     return world.pick(used) if used else world.pick(world.sent).envelope_id
@@ -147,7 +147,7 @@ def _block_time(world: World) -> int:
         aimed_ns = _aimed_time(world)
         if aimed_ns >= earliest_ns:
             return aimed_ns
-    if world.chance(0.004):  # nothing of before can be corrected after that
+    if world.chance(0.004):  # no earlier record can be corrected after this
         return earliest_ns + CORRECTION_WINDOW_NS - rng.randrange(2) * SECOND_NS
     if state.rules.keys_are_forgotten and world.chance(0.03):
         ended = [row.until_ns for row in world.keys if 0 < row.until_ns <= earliest_ns]
@@ -176,7 +176,7 @@ def _block_time(world: World) -> int:
 
 
 def _aimed_time(world: World) -> int:
-    """A block time at which some record stands just at an edge; in the past if there is none."""
+    """Picks a block time that puts a record on a boundary, or a past time if there is none."""
     state, genesis = world.state, world.state.genesis
     offset = world.rng.randint(-1, 1) - world.pick((0, 0, world.rng.randrange(MIN_RECORDS)))
     edges: list[int] = [row.expires_at_ns for row in world.holds if row.is_open]

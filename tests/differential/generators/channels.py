@@ -1,4 +1,4 @@
-"""Random records of EXTEND and of channels; see `records`, which draws among all kinds."""
+"""Random EXTEND and channel records; see `records`, which draws among all kinds."""
 
 from typing import Final
 
@@ -20,7 +20,7 @@ from tallystick_ledger.state_rows import AccountRow, ChannelRow, HoldRow, KeyRow
 
 MAX_U64: Final = (1 << 64) - 1
 GROUP_ORDER: Final = (1 << 252) + 27742317777372353535851937790883648493
-# The point of order 1 as a key: R = identity and S = 0 is a signature of everything by it.
+# With the point of order 1 as key, R = identity and S = 0 is a valid signature of any message.
 IDENTITY: Final = b"\x01" + bytes(31)
 SIGNS_EVERYTHING: Final = IDENTITY + bytes(32)
 
@@ -82,7 +82,7 @@ def channel(draft: Draft) -> bytes:
 
 
 def _channel_key(draft: Draft) -> bytes:
-    """A CHANNEL key of the signer, mostly; sometimes one that is no longer good, or none of it."""
+    """Usually picks one of the signer's CHANNEL keys; sometimes an invalid or foreign one."""
     world = draft.world
     if world.odd(0.08):
         return world.pick(world.keys).key if world.chance(0.7) else world.rng.randbytes(32)
@@ -130,7 +130,7 @@ def voucher(draft: Draft) -> bytes:
 
 
 def _signed(draft: Draft, channel_id: bytes, amount: int, key: bytes) -> bytes:
-    """A VOUCHER signed by the key, if anybody can; now and then with a signature that is wrong."""
+    """Builds a VOUCHER signed by the key if its secret is known, sometimes with a bad signature."""
     world = draft.world
     commitment = world.rng.randbytes(24)
     signing_key = world.signing_keys.get(key)
@@ -172,7 +172,7 @@ def channel_close(draft: Draft) -> bytes:
 
 
 def _some_channel(draft: Draft, *, of_payer: bool) -> ChannelRow | None:
-    """A channel of the signer, mostly; sometimes a closed one, one of the other side, or none."""
+    """Usually picks the signer's channel; sometimes a closed, opposite-side or unknown one."""
     world, own = draft.world, _own(draft)
     if world.odd(0.03) or not world.channels:
         return None

@@ -1,4 +1,4 @@
-"""Random records that correct what was paid; see `records`, which draws among all kinds."""
+"""Random records that correct payments; see `records`, which draws among all kinds."""
 
 from tests.differential.builders import raw
 from tests.differential.generators.draft import Draft, some_reference
@@ -53,7 +53,7 @@ def dispute_answer(draft: Draft) -> bytes:
 
 
 def reprice(draft: Draft) -> bytes:
-    """A new price of what a card had priced, mostly a lower one by a card of the signer's."""
+    """Builds a REPRICE of a card-priced charge, usually lower and by one of the signer's cards."""
     world = draft.world
     priced = _priced_postings(draft)
     posting = world.pick(priced) if priced else None
@@ -98,7 +98,7 @@ def _priced_postings(draft: Draft) -> list[Citation]:
 
 
 def _some_card_for(draft: Draft, posting: Citation | None) -> CardRow | None:
-    """A card of the signer's in the unit of the posting, mostly."""
+    """Usually picks one of the signer's cards in the posting's unit."""
     world = draft.world
     cards = [row for row in world.state.cards if row.is_published or world.odd(0.1)]
     payee = None if posting is None else world.state.accounts.get(posting.payee_account)
@@ -109,7 +109,7 @@ def _some_card_for(draft: Draft, posting: Citation | None) -> CardRow | None:
 
 
 def _some_quantity(draft: Draft, posting: Citation | None) -> int:
-    """Of about what is left of the posting at the most."""
+    """Picks a quantity of at most roughly the remainder of the posting."""
     world = draft.world
     if posting is None or world.chance(0.3):
         return world.rng.randint(1, 9)
@@ -124,7 +124,7 @@ def has_posting(draft: Draft, *, of_payer: bool) -> bool:
 
 
 def has_dispute(draft: Draft) -> bool:
-    """Whether there is something to answer."""
+    """Whether there is a dispute to answer."""
     own = _own(draft)
     return any(row.payee_account in own for row in draft.world.state.disputes)
 
@@ -143,7 +143,7 @@ def _own_postings(draft: Draft, *, of_payer: bool) -> list[Citation]:
 
 
 def _some_posting(draft: Draft, *, of_payer: bool) -> Citation | None:
-    """One of the signer's, mostly; preferably of a record that has been corrected before."""
+    """Usually picks one of the signer's postings, preferring ones that were already corrected."""
     world = draft.world
     mine = _own_postings(draft, of_payer=of_payer)
     if not mine or world.odd(0.12):
@@ -156,7 +156,7 @@ def _some_posting(draft: Draft, *, of_payer: bool) -> Citation | None:
 
 
 def _cited(draft: Draft, posting: Citation | None) -> int:
-    """Without a posting: of this block, of what moved nothing, or none at all."""
+    """Without a posting, cites a record in this block, one that moved nothing, or none."""
     world = draft.world
     if posting is not None:
         return posting.sequence_number

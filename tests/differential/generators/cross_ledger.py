@@ -8,7 +8,7 @@ from tallystick_ledger.records import Scope
 
 
 def crossing(draft: Draft, record: bytes) -> bytes:
-    """Often gives a record without CONTs a destination or a reason, or names a hold with one."""
+    """Often adds a destination or reason to a record without CONTs, or targets a hold with one."""
     world = draft.world
     kind = int.from_bytes(record[:2], "little")
     if kind == raw.RESERVE and world.chance(0.3):
@@ -26,7 +26,9 @@ def has_destination(draft: Draft) -> bool:
 
 
 def deliver(draft: Draft) -> bytes:
-    """A CAPTURE of such a hold: few amounts and sequence numbers, so that they come again."""
+    """Builds a CAPTURE of such a hold, from few amounts and sequence numbers so that they
+    repeat.
+    """
     world = draft.world
     hold = world.pick(_own(draft))
     row = world.state.holds[hold]

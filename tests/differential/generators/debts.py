@@ -60,7 +60,7 @@ def _some_claim(draft: Draft) -> ClaimRow | None:
 
 
 def _paying_account(draft: Draft, claim: ClaimRow) -> AccountRow | None:
-    """Mostly one of the claim's unit, with money."""
+    """Usually picks a funded account in the claim's unit."""
     world = draft.world
     payee = world.state.accounts[claim.payee_account]
     if world.odd(0.05):

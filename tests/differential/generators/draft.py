@@ -1,4 +1,4 @@
-"""What a random record is drawn from: who writes it, and the accounts, amounts and ids to name."""
+"""Inputs for a random record: its signer, and the accounts, amounts and ids that it can use."""
 
 from dataclasses import dataclass
 
@@ -10,7 +10,7 @@ from tallystick_ledger.state_rows import AccountFlags, AccountRow, HoldRow, KeyR
 
 @dataclass(frozen=True, slots=True)
 class Draft:
-    """What is known about the record that is to be written."""
+    """The context of the record being generated."""
 
     world: World
     signer: KeyRow
@@ -24,7 +24,7 @@ class Draft:
 
 
 def own_account(draft: Draft) -> AccountRow | None:
-    """An account of the signer, mostly one with money; sometimes a stranger's, or none."""
+    """Usually picks a funded account of the signer; sometimes a foreign one, or none."""
     world = draft.world
     own = world.by_owner.get(draft.signer.principal, [])
     if world.odd(0.06) or not own:
@@ -40,7 +40,7 @@ def own_account(draft: Draft) -> AccountRow | None:
 
 
 def other_account(draft: Draft, first: AccountRow | None) -> bytes:
-    """An account of the same unit, mostly; sometimes the same account, another unit's, or none."""
+    """Usually picks an account in the same unit; sometimes the same, another unit's, or none."""
     world = draft.world
     if world.fresh_accounts and world.chance(0.05):
         return world.pick(world.fresh_accounts)[0]
@@ -90,7 +90,7 @@ def some_amount(draft: Draft, row: AccountRow | None) -> int:
 
 
 def some_reference(draft: Draft) -> tuple[int, int]:
-    """(reference, flags): few different ones, so that they come again."""
+    """Returns (reference, flags) from a small set, so that references repeat."""
     world = draft.world
     if world.chance(0.3):
         reference = 0 if world.odd(0.1) else world.rng.randint(1, 8)
@@ -99,7 +99,9 @@ def some_reference(draft: Draft) -> tuple[int, int]:
 
 
 def some_hold(draft: Draft) -> tuple[bytes, HoldRow | None]:
-    """A hold that the signer may capture, mostly; sometimes an ended one, a stranger's, or none."""
+    """Usually picks a hold that the signer may capture; sometimes an ended, foreign or unknown
+    one.
+    """
     world = draft.world
     if world.fresh_holds and world.chance(0.15):
         return world.pick(world.fresh_holds), None

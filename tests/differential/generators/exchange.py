@@ -1,7 +1,7 @@
 """Random TRANSFERs that take an exchange quote; see `records`, which draws among all kinds.
 
-Quotes are made off the ledger, by whoever has two units; `World.bids` keeps them, so that they are
-taken again, by the wrong principal, too late, or after their key was revoked.
+Any principal with two units creates quotes off the ledger. `World.bids` stores them, so that they
+can be taken again, by the wrong principal, too late, or after their key was revoked.
 """
 
 from tests.differential.builders import raw, raw_exchange
@@ -22,7 +22,7 @@ _RATIOS = ((1, 1), (3, 2), (1, 7), (1_000_000, 999_999), (MAX_U128, MAX_U128), (
 
 
 def exchange(draft: Draft) -> bytes:
-    """Pays in one unit for another, mostly what the quote asks for."""
+    """Builds an exchange between two units, usually for the amount that the quote requires."""
     world = draft.world
     debit = own_account(draft)
     for _ in range(3):
@@ -57,7 +57,7 @@ def can_exchange(draft: Draft) -> bool:
 
 
 def _some_bid(draft: Draft, debit: AccountRow | None) -> Bid:
-    """A quote that takes the unit of the account, mostly."""
+    """Usually picks a quote that accepts the account's unit."""
     world = draft.world
     me = draft.signer.principal
     bids = [bid for bid in world.bids if bid.maker != me and bid.taker in (raw.ZERO_ID, me)]
@@ -114,7 +114,7 @@ def _new_bid(draft: Draft, debit: AccountRow | None) -> Bid:
 
 
 def _maker_key(draft: Draft, debit: AccountRow | None) -> KeyRow:
-    """A key that can sign: mostly a good one of somebody else's, who has what is wanted."""
+    """Picks a key that can sign, usually a valid one of another principal with the wanted unit."""
     world = draft.world
     able = [row for row in world.keys if row.key in world.signing_keys]
     good = [
@@ -143,7 +143,7 @@ def _has_both(draft: Draft, key: KeyRow, takes: bytes) -> bool:
 def _pair(
     draft: Draft, own: list[AccountRow], debit: AccountRow | None
 ) -> tuple[AccountRow, AccountRow]:
-    """From which account the maker gives, and to which it takes."""
+    """Returns the maker's paying and receiving accounts."""
     world = draft.world
     plain = [row for row in own if not row.flags] or own
     if world.odd(0.12):
@@ -167,7 +167,7 @@ def _own_units(draft: Draft) -> set[bytes]:
 
 
 def _receiving(draft: Draft, bid: Bid) -> bytes:
-    """An account of the signer of the unit that is given, mostly."""
+    """Usually picks an account of the signer in the unit that the maker pays."""
     world = draft.world
     own = world.by_owner.get(draft.signer.principal, [])
     if world.odd(0.04) or not own:

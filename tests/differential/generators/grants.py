@@ -96,7 +96,7 @@ def relation(draft: Draft) -> bytes:
 
 
 def has_room(draft: Draft) -> bool:
-    """Whether the signer may have another account, and has money to set aside."""
+    """Whether the signer is below its account cap and has money for a grant."""
     own = draft.world.by_owner.get(draft.signer.principal, [])
     is_room = len(own) < draft.world.state.genesis.caps.accounts
     return is_room and any(row.available > 0 and not row.flags for row in own)
@@ -113,7 +113,7 @@ def _own_grants(draft: Draft) -> list[GrantRow]:
 
 
 def _some_principal(draft: Draft) -> bytes:
-    """Mostly of somebody who can pay; sometimes anybody's, or none."""
+    """Usually picks a principal with funds; sometimes any principal, or an unknown id."""
     world = draft.world
     if world.odd(0.04):
         return world.new_id()
@@ -124,7 +124,7 @@ def _some_principal(draft: Draft) -> bytes:
 
 
 def _some_list(draft: Draft, *, of_names: bool) -> bytes:
-    """None, mostly; else one whose ids are of this sort, or any, or none that is there."""
+    """Usually returns no list; otherwise a matching, arbitrary or unknown one."""
     world = draft.world
     if not world.chance(0.15):
         return raw.ZERO_ID

@@ -1,6 +1,6 @@
 """Random LIMIT, ZONE, DELEGATE and KILL records; see `records`, which draws among all kinds.
 
-Zones are such that midnight is near: their offsets are no hours of any clock on earth.
+Zones have artificial offsets that put midnight close to the current time.
 """
 
 from typing import Final
@@ -18,7 +18,7 @@ _BAD_NAMES: Final = (b"", b"a b", b"A\0B", b"caf\xe9", b"dot.")
 
 
 def limit(draft: Draft) -> bytes:
-    """Sets, changes or ends a limit; of a SPEND key mostly one of its own."""
+    """Sets, changes or ends a limit. A SPEND key usually targets a key limit."""
     world, signer = draft.world, draft.signer
     own = world.state.limits.members(signer.principal)
     if signer.scope is Scope.SPEND and not world.odd(0.1):
@@ -55,7 +55,7 @@ def _subject(draft: Draft, target: int, account: bytes) -> bytes:
 
 
 def _changed(draft: Draft, row: LimitRow) -> bytes:
-    """Another amount, another zone or none, or the end of a limit."""
+    """Changes a limit's amount or zone, or ends it."""
     world = draft.world
     if world.chance(0.35):
         return raw.limit(row.target, row.window, row.subject, row.unit, operation=raw.END)
@@ -109,7 +109,7 @@ def zone(draft: Draft) -> bytes:
 
 
 def _near_midnight(draft: Draft) -> int:
-    """An offset by which a day ends within some seconds."""
+    """Returns a zone offset that puts midnight within seconds of now."""
     second_of_day = draft.about_ns // SECOND_NS % _DAY_S
     return max(-_DAY_S, draft.world.rng.randint(-25, 8) - second_of_day)
 
@@ -123,7 +123,7 @@ def delegate(draft: Draft) -> bytes:
         for row in world.state.lines
         if row.parent != raw.NO_KEY and world.state.keys[row.key].principal == principal
     ]
-    if under and world.odd(0.8):  # the other way round
+    if under and world.odd(0.8):  # try to create a cycle
         row = world.pick(under)
         return raw.delegate(row.parent, row.key)
     if draft.signer.scope is Scope.SPEND:
@@ -143,14 +143,14 @@ def kill(draft: Draft) -> bytes:
 
 
 def has_spend_key(draft: Draft) -> bool:
-    """Whether there is a key to delegate, and seldom: each KILL costs the ledger some."""
+    """Whether there is a key to delegate. Randomly false, because each KILL uses up keys."""
     world, principal = draft.world, draft.signer.principal
     spend = [row for row in world.keys if row.scope is Scope.SPEND and row.principal == principal]
     return len(spend) > 1 and world.chance(0.5)
 
 
 def _meter_key(draft: Draft) -> bytes | None:
-    """Sometimes a METER key of the signer's principal, where the rules let limits bind one."""
+    """Sometimes picks a METER key of the signer's principal, if the rules allow limits on one."""
     world, principal = draft.world, draft.signer.principal
     own = [row for row in world.keys if row.scope is Scope.METER and row.principal == principal]
     if own and world.state.rules.returns_count and world.chance(0.4):
@@ -159,7 +159,7 @@ def _meter_key(draft: Draft) -> bytes | None:
 
 
 def _spend_key(draft: Draft) -> bytes:
-    """A SPEND key of the signer's principal, mostly."""
+    """Usually picks a SPEND key of the signer's principal."""
     world, principal = draft.world, draft.signer.principal
     own = [row for row in world.keys if row.scope is Scope.SPEND and row.principal == principal]
     active = [row for row in own if row.status is KeyStatus.ACTIVE]

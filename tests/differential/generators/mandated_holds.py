@@ -18,7 +18,7 @@ def may_hold(draft: Draft) -> bool:
 
 
 def hold_mandated(draft: Draft) -> bytes:
-    """More of a hold, or a new one."""
+    """Extends a hold or creates a new one, under a mandate."""
     world = draft.world
     known = [row.hold for row in world.state.mandated_holds]
     if known and world.chance(0.3):

@@ -40,7 +40,7 @@ def mandate_end(draft: Draft) -> bytes:
 
 
 def some_mandate(draft: Draft, *, of_payee: bool) -> MandateRow | None:
-    """One that the signer got or gave, mostly, and that is not over."""
+    """Usually picks an active mandate that the signer received or gave."""
     world = draft.world
     rows = list(world.state.mandates)
     mine = _own(draft, of_payee=of_payee)
@@ -53,7 +53,7 @@ def some_mandate(draft: Draft, *, of_payee: bool) -> MandateRow | None:
 
 
 def has_mandate(draft: Draft, *, of_payee: bool) -> bool:
-    """Whether the signer may meter under one, or has given one."""
+    """Whether the signer has received a mandate, or has given one."""
     return bool(_own(draft, of_payee=of_payee))
 
 

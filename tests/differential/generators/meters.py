@@ -11,13 +11,13 @@ from tallystick_ledger.state_rows import AccountRow, CardRow, MandateRow
 
 
 def meter(draft: Draft) -> bytes:
-    """A usage under a card, mostly one in force and for what it costs."""
+    """Builds a METER, usually under a card in effect and for the correct amount."""
     payer = own_account(draft)
     return _metered(draft, payer, some_card(draft, payer), None, raw.ZERO_ID)
 
 
 def meter_mandated(draft: Draft) -> bytes:
-    """The same by the payee, under a mandate that it got."""
+    """Like `meter`, but signed by the payee under a mandate."""
     given = some_mandate(draft, of_payee=True)
     payer, card = under(draft, given)
     return _metered(draft, payer, card, given, id_of_mandate(draft, given))
@@ -28,7 +28,7 @@ def id_of_mandate(draft: Draft, given: MandateRow | None) -> bytes:
 
 
 def under(draft: Draft, given: MandateRow | None) -> tuple[AccountRow | None, CardRow | None]:
-    """Who pays under a mandate, and a card that may price it, mostly."""
+    """Picks the payer under a mandate and, usually, a card that can price the usage."""
     world = draft.world
     payer = None if given is None else world.state.accounts.get(given.payer_account)
     if world.odd(0.06):

@@ -11,7 +11,7 @@ from tallystick_ledger.state_rows import AccountFlags, AccountRow, DeferredUnitR
 
 
 def deferred_unit(draft: Draft) -> bytes:
-    """A UNIT of obligations."""
+    """Builds a UNIT record for a deferred unit."""
     world = draft.world
     symbol = (b"N%d" % world.rng.randrange(1000)).ljust(16, b"\0")
     if world.odd(0.1):
@@ -50,7 +50,7 @@ def join(draft: Draft) -> bytes:
 
 
 def _settlement(draft: Draft, account: AccountRow) -> bytes:
-    """An account in the settlement unit, mostly one of the same owner that serves nobody else."""
+    """Picks an account in the settlement unit, usually the same owner's and not yet in use."""
     world, state = draft.world, draft.world.state
     unit = state.deferred_units.get(account.unit)
     own = world.by_owner.get(draft.signer.principal, world.accounts)
@@ -114,7 +114,7 @@ def fail(draft: Draft) -> bytes:
 
 
 def obligation(draft: Draft) -> bytes:
-    """A TRANSFER between members, mostly."""
+    """Builds a TRANSFER, usually between netting members."""
     world, state = draft.world, draft.world.state
     own = _own_deferred(draft)
     can_pay = [row for row in own if row.available > 0]
@@ -166,7 +166,7 @@ def _some_unit(draft: Draft) -> DeferredUnitRow | None:
 
 
 def _no_unit(draft: Draft) -> bytes:
-    """A unit that is not deferred, perhaps the signer's own, or none."""
+    """Picks a non-deferred unit, possibly the signer's own, or an unknown id."""
     world = draft.world
     own = [row.unit for row in world.state.units if row.issuer == draft.signer.principal]
     units: list[bytes] = [row for row in own if row not in world.state.deferred_units]

@@ -1,7 +1,7 @@
-"""Random records of rate cards and of the holds that they price.
+"""Random records for rate cards and priced holds.
 
-A card takes several records that fit each other: `CardPlan` remembers which lines a draft is still
-to get, so that some cards are really published, and others lack a line or have a wrong one.
+A card needs several consistent records. `CardPlan` tracks the lines that a draft still lacks, so
+that some cards get published while others have a missing or wrong line.
 """
 
 from collections.abc import Sequence
@@ -100,7 +100,7 @@ def _line(draft: Draft, models: list[bytes], meters: list[bytes]) -> bytes:
 
 
 def price(draft: Draft) -> bytes:
-    """The next line of one of the signer's drafts, mostly."""
+    """Usually builds the next line of one of the signer's drafts."""
     world = draft.world
     plans = [plan for plan in world.card_plans.get(draft.signer.principal, []) if plan.lines]
     if plans and not world.odd(0.15):
@@ -134,7 +134,7 @@ def _some_card(draft: Draft) -> bytes:
 
 
 def reserve_card(draft: Draft) -> bytes:
-    """A priced hold, mostly for the owner of the card that it names."""
+    """Builds a priced hold, usually payable to the card's owner."""
     world = draft.world
     payer = own_account(draft)
     row = some_card(draft, payer)
@@ -145,7 +145,7 @@ def reserve_card(draft: Draft) -> bytes:
     terms = _terms(draft, card_id)
     amount = some_amount(draft, payer)
     if terms[176] == raw.DEBT and payer is not None and world.chance(0.6):
-        amount = max(1, payer.available)  # so that what is above it becomes a claim
+        amount = max(1, payer.available)  # so that any overrun becomes a claim
     record = raw.reserve(id_of(draft, payer), payee, amount, min(expires_at_ns, longest_ns))
     world.fresh_holds.append(draft.own_id)
     if world.odd(0.05):
@@ -156,7 +156,7 @@ def reserve_card(draft: Draft) -> bytes:
 
 
 def some_card(draft: Draft, payer: AccountRow | None) -> CardRow | None:
-    """A card in force, mostly, that prices in the unit of the payer's account."""
+    """Usually picks a card in effect, in the unit of the payer's account."""
     world = draft.world
     cards = [row for row in world.state.cards if row.is_effective(draft.about_ns)]
     if not cards or world.chance(0.25):
@@ -169,7 +169,7 @@ def some_card(draft: Draft, payer: AccountRow | None) -> CardRow | None:
 
 
 def payee_of(draft: Draft, card_row: CardRow | None, payer: bytes) -> bytes:
-    """An account of the card's owner, mostly."""
+    """Usually picks an account of the card's owner."""
     world = draft.world
     rows = world.accounts
     if card_row is not None and not world.chance(0.3):
@@ -198,7 +198,7 @@ def _terms(draft: Draft, card_id: bytes) -> bytes:
 
 
 def capture_usage(draft: Draft) -> bytes:
-    """A capture with usage, mostly of a priced hold and with the amount that it costs."""
+    """Builds a capture with usage, usually of a priced hold and for the correct amount."""
     world = draft.world
     hold, row = _priced_hold(draft)
     terms = None if row is None else world.state.terms.get(row.hold)
@@ -261,7 +261,7 @@ def _beyond(
     tier: bytes,
     region: bytes,
 ) -> list[tuple[bytes, int]] | None:
-    """A usage that costs more than the maximum, mostly within the debt limit."""
+    """Picks usage that costs more than the maximum, usually within the debt limit."""
     above = world.rng.randint(0, min(terms.debt_limit, 50) + 1)
     target = max(row.maximum + above, row.captured + terms.beyond)
     for quantity in (target, 2 * target, target * 3 // 10):
@@ -284,7 +284,7 @@ def _cost(
     tier: bytes,
     region: bytes,
 ) -> int | None:
-    """What the usage costs by the hold's card, if it can be priced."""
+    """Returns the cost of the usage under the hold's card, if it can be priced."""
     if row is None or terms is None:
         return None
     if row.mode is ReserveMode.QUOTE:
@@ -299,7 +299,7 @@ def _cost(
 
 
 def _lines_of(world: World, terms: TermsRow) -> Sequence[pricing.Line]:
-    """Of the quote, or of the card."""
+    """Returns the price lines of the quote or the card."""
     quote = world.state.quotes.get(QuoteId(terms.card))
     if quote is not None:
         return quote.lines
@@ -314,7 +314,7 @@ def price_of(
     where: tuple[bytes, bytes],
     at_ns: int,
 ) -> int | None:
-    """What a usage costs by a card, if it can be priced; `where`: tier and region."""
+    """Returns the cost of usage under a card, if it can be priced. `where` is tier and region."""
     if card_row is None:
         return None
     tier, region = map(NameId, where)

@@ -1,4 +1,4 @@
-"""Random records that operators decide together, since version 2 of the rules."""
+"""Random operator proposals, which exist since rules version 2."""
 
 from typing import Final
 
@@ -31,7 +31,7 @@ MAX_KNOWN: Final = 8
 
 
 def order(draft: Draft) -> bytes:
-    """Often one that another operator has signed already, for the quorum."""
+    """Builds a proposal, often one that another operator has signed, to reach the quorum."""
     world = draft.world
     if world.orders and world.chance(0.6):
         return world.pick(world.orders)
@@ -53,7 +53,7 @@ def _operator(draft: Draft) -> bytes:
 
 
 def _key(draft: Draft) -> bytes:
-    """Adds or revokes a key of some operator's."""
+    """Adds or revokes an operator's key."""
     world = draft.world
     theirs = [row for row in world.keys if row.scope in OPERATORS_SCOPES]
     row = world.pick(theirs if not world.odd(0.1) else world.keys)
@@ -65,7 +65,7 @@ def _key(draft: Draft) -> bytes:
 
 
 def _suspend(draft: Draft) -> bytes:
-    """Lets go on what stands still, so that not all do in the end."""
+    """Builds a SUSPEND. It also reinstates accounts, so that not all end up suspended."""
     world = draft.world
     stopped = [row for row in world.accounts if row.flags & AccountFlags.SUSPENDED]
     if stopped and world.chance(0.7):
@@ -78,7 +78,7 @@ def _suspend(draft: Draft) -> bytes:
 
 
 def _reference_window(draft: Draft) -> bytes:
-    """Seconds, so that references are forgotten while the run lasts."""
+    """Uses a window of seconds, so that references expire during the run."""
     world = draft.world
     if world.odd(0.1):
         return reference_window(
@@ -88,7 +88,7 @@ def _reference_window(draft: Draft) -> bytes:
 
 
 def _node(draft: Draft) -> bytes:
-    """Of few nodes, so that their ids and keys come again."""
+    """Draws from few nodes, so that their ids and keys repeat."""
     world = draft.world
     raft_id = world.rng.randrange(20) if world.odd(0.2) else world.rng.randrange(1, 9)
     known = [row.raft_id for row in world.state.nodes if row.role is not NodeRole.GONE]
@@ -116,7 +116,7 @@ def _authority(draft: Draft) -> bytes:
 
 
 def next_configuration(world: World) -> tuple[bytes, bytes]:
-    """A MEMBERS, mostly one that follows, and the key that signs it."""
+    """Returns a MEMBERS record, usually a valid next one, and the key that signs it."""
     rows = list(world.state.nodes)
     number = 1 + max(row.number for row in rows)
     row = world.pick([row for row in rows if row.steps(number)] or rows)

@@ -1,7 +1,7 @@
 """Random RESERVE and METER records under quotes; see `records`, which draws among all kinds.
 
-Quotes are made off the ledger, by whoever sells; `World.offers` keeps them, so that they are
-redeemed again, by the wrong principal, too late, or without being sent along.
+Sellers create quotes off the ledger. `World.offers` stores them, so that they can be redeemed
+again, by the wrong principal, too late, or without being attached.
 """
 
 from tests.differential.builders import raw, raw_quotes
@@ -46,7 +46,7 @@ def reserve_quote(draft: Draft) -> bytes:
 
 
 def meter_quote(draft: Draft) -> bytes:
-    """A usage under a quote, mostly for what it costs."""
+    """Builds a METER under a quote, usually for the correct amount."""
     world = draft.world
     payer = own_account(draft)
     offer = _some_offer(draft, payer)
@@ -78,7 +78,7 @@ def can_redeem(draft: Draft) -> bool:
 
 
 def _some_offer(draft: Draft, payer: AccountRow | None) -> Offer:
-    """One that was made for the signer, mostly."""
+    """Usually picks a quote that was issued to the signer."""
     world = draft.world
     mine = [offer for offer in world.offers if offer.beneficiary == draft.signer.principal]
     if payer is not None and not world.odd(0.1):
@@ -136,7 +136,7 @@ def _new_offer(draft: Draft, payer: AccountRow | None) -> Offer:
 
 
 def _along(draft: Draft, offer: Offer) -> bytes:
-    """The quote itself: always the first time, mostly; sometimes later."""
+    """Returns the quote to attach: usually on first use, and sometimes on later uses."""
     world = draft.world
     is_known = QuoteId(offer.quote) in world.state.quotes
     if world.chance(0.4 if is_known else 0.06):

@@ -1,7 +1,7 @@
-"""One random record: mostly one that its signer may well sign, often one that breaks a rule.
+"""Generates one random record, usually authorised for its signer and often breaking a rule.
 
-Each function is for one kind and takes a `Draft`: who signs, in which envelope, at which place and
-about when. Wrong ids, amounts at their limits and times at their edges are all drawn on purpose.
+Each function builds one kind from a `Draft`, which gives the signer, envelope, position and
+approximate time. Wrong ids, extreme amounts and boundary times are drawn on purpose.
 """
 
 from collections.abc import Callable
@@ -135,7 +135,7 @@ def credit_limit(draft: Draft) -> bytes:
 
 
 def _some_unit(draft: Draft) -> bytes:
-    """A unit that the signer issues, mostly; sometimes another's, or none."""
+    """Usually picks a unit that the signer issues; sometimes a foreign or unknown one."""
     world = draft.world
     units = [row for row in world.state.units if row.issuer == draft.signer.principal]
     usual = [row for row in units if row.unit not in world.state.deferred_units]
@@ -147,7 +147,7 @@ def _some_unit(draft: Draft) -> bytes:
 
 
 def _of_unit(draft: Draft, unit: bytes) -> bytes:
-    """An account of a unit, mostly; sometimes of another, or none."""
+    """Usually picks an account in the unit; sometimes another unit's, or an unknown one."""
     world = draft.world
     of_unit = [
         row.account
@@ -199,7 +199,7 @@ def capture(draft: Draft) -> bytes:
     for _ in range(3):
         if row is None or row.hold not in world.state.terms or world.chance(0.1):
             break
-        hold, row = some_hold(draft)  # usage goes with the priced ones
+        hold, row = some_hold(draft)  # redraw: priced holds are captured with usage
     amount = world.pick((1, 2, 3))
     if row is not None:
         amount = max(1, world.rng.randint(row.captured, row.maximum))
@@ -265,11 +265,11 @@ def tick(draft: Draft) -> bytes:  # noqa: ARG001 - one signature for all kinds
 
 
 def spoiled(draft: Draft, record: bytes) -> bytes:
-    """A record with something wrong in its head's bytes; the grid stays whole."""
+    """Corrupts the bytes of a record's head, keeping the record boundaries intact."""
     world = draft.world
     match world.rng.randrange(6):
         case 0:
-            if not any(record[112:128]):  # of a VOUCHER: the new kind has a nonce there
+            if not any(record[112:128]):  # from a VOUCHER; the new kind needs a nonce there
                 record = raw.patched(record, 112, raw.NONCE)
             return raw.patched(record, 0, raw.u16(world.pick((0, 0x0302, 0x0109, 0xFFFE))))
         case 1:
@@ -288,7 +288,7 @@ def spoiled(draft: Draft, record: bytes) -> bytes:
 
 Writer = Callable[[Draft], bytes]
 
-# How often a key of each scope signs which kind. What its scope denies is drawn elsewhere.
+# Frequency of each record kind by key scope. Denied kinds are drawn elsewhere.
 WRITERS: Final[dict[int, tuple[Writer, ...]]] = {
     Scope.OWNER: (
         *[transfer] * 8,
@@ -433,7 +433,7 @@ ALL_WRITERS: Final = (
 ABOUT_DEBTS: Final = (*[capture_usage] * 4, *[pay_claim] * 3, *[reserve] * 2, refund)
 
 
-# Often enough that their lines are full, and forget.
+# These keys rotate often enough to fill their rotation history and drop old keys.
 ROTATING: Final = (Scope.SPEND, Scope.METER)
 
 
@@ -468,7 +468,7 @@ def random_record(draft: Draft) -> bytes:
 
 
 def _empty_account(draft: Draft) -> AccountRow | None:
-    """An account of the signer that holds nothing: to be closed, unless something is pending."""
+    """Picks one of the signer's empty accounts to close, sometimes with pending amounts."""
     world = draft.world
     own = world.by_owner.get(draft.signer.principal, [])
     empty = [row for row in own if row.balance == 0 and not row.flags & AccountFlags.CLOSED]
@@ -482,7 +482,7 @@ def _empty_account(draft: Draft) -> AccountRow | None:
 def _is_possible(  # noqa: C901, PLR0911, PLR0912 - one a kind
     draft: Draft, writer: Writer
 ) -> bool:
-    """Whether the signer has what the kind works on."""
+    """Whether the signer has the objects that this kind acts on."""
     world = draft.world
     own = world.by_owner.get(draft.signer.principal, [])
     if writer in (capture, release):

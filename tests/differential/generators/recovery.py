@@ -7,7 +7,7 @@ from tallystick_ledger.limits import MAX_RECOVERY_NS, MAX_U64, MIN_RECOVERY_NS
 
 
 def recover(draft: Draft) -> bytes:
-    """Mostly after the least delay, which a block reaches sooner."""
+    """Builds a RECOVER, usually with the minimum delay so that it takes effect sooner."""
     world = draft.world
     key = world.pick(world.keys).key if world.odd(0.15) else world.new_key()
     announced = [row.key for row in world.state.recoveries]
@@ -24,7 +24,7 @@ def recover(draft: Draft) -> bytes:
 
 
 def veto(draft: Draft) -> bytes:
-    """Of what is pending for the signer's principal, mostly."""
+    """Builds a VETO, usually of the pending recovery of the signer's principal."""
     world = draft.world
     row = world.state.recoveries.get(draft.signer.principal)
     if row is not None and not world.odd(0.1):
@@ -36,6 +36,6 @@ def veto(draft: Draft) -> bytes:
 
 
 def can_veto(draft: Draft) -> bool:
-    """Whether something is pending, and seldom: others have to take effect."""
+    """Whether a recovery is pending. Randomly false, so that some recoveries take effect."""
     is_pending = draft.signer.principal in draft.world.state.recoveries
     return is_pending and draft.world.chance(0.4)

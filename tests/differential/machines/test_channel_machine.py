@@ -1,8 +1,8 @@
-"""Channels under Hypothesis: a small model foretells every answer, on both engines at once.
+"""Hypothesis tests of channels, with a model that predicts every result on both engines.
 
-The model knows of each channel what was deposited, paid, and asked for at most, and when it ends;
-of each account what it was given and has paid. After each step rows and columns must be what the
-model says (semantics.md, 3 and 4), and the digests of the two engines must agree.
+The model tracks each channel's deposit, paid amount, highest voucher and end time, and each
+account's credits and debits. After each step, rows and columns must match the model (semantics.md,
+3 and 4), and the two engines' digests must agree.
 """
 
 from collections.abc import Callable
@@ -35,7 +35,7 @@ MAX_OPEN_CHANNELS = 3
 RETENTION_NS = 5 * SECOND_NS
 PAIRS = st.sampled_from([(0, 1), (1, 2), (2, 0), (0, 1), (1, 0), (1, 1)])  # payer, payee
 AMOUNTS = st.one_of(st.integers(0, 6), st.integers(0, START_AMOUNT + 10))
-PAYER, PAYEE = 3, 4  # of the channel, whoever that is
+PAYER, PAYEE = 3, 4  # the channel's own payer and payee
 REDEEMERS = st.sampled_from([0, 1, 2, PAYER, *[PAYEE] * 8])
 SPENDERS = st.sampled_from([0, 1, 2, PAYEE, *[PAYER] * 8])
 CLOSERS = st.sampled_from([0, 1, 2, PAYEE, *[PAYER] * 4])
@@ -82,14 +82,15 @@ class ChannelMachine(RuleBasedStateMachine):
         self.model: dict[bytes, ModelChannel] = {}
         self.given = [START_AMOUNT] * 3
         self.paid = [0] * 3
-        self.freed: list[int] = []  # by closes that the next record's effects have to tell
+        # amounts freed by closes, which the next record's effects must report
+        self.freed: list[int] = []
 
     def send(self, signer: int, make: Make) -> tuple[Code, bytes, list[int]]:
-        """Sends one record to both engines; returns code, derived id, amounts of its effects.
+        """Sends one record to both engines. Returns code, derived id and effect amounts.
 
         Args:
-            signer: Number of the person.
-            make: Makes the record for the book of that number.
+            signer: Index of the person.
+            make: Builds the record for the book with the given index.
         """
         answers = []
         self.sweep()
@@ -105,7 +106,7 @@ class ChannelMachine(RuleBasedStateMachine):
         return answers[0]
 
     def sweep(self) -> None:
-        """What log time alone does, by the time of the next record."""
+        """Updates the model for the log time that passes before the next record."""
         now_ns = self.books[0].now_ns
         due = [
             (channel.closes_at_ns, key)
@@ -243,7 +244,9 @@ class ChannelMachine(RuleBasedStateMachine):
 
     @rule(channel_id=channels, by=st.integers(-2, 2))
     def redeem_about_all(self, channel_id: bytes, by: int) -> None:
-        """A voucher at the edges: the last one again, a little less or more, the whole deposit."""
+        """Redeems a boundary voucher: the last amount, slightly less or more, or the whole
+        deposit.
+        """
         channel = self.model.get(channel_id)
         if channel is not None:
             edge = channel.deposit if by else channel.highest
@@ -282,7 +285,9 @@ class ChannelMachine(RuleBasedStateMachine):
 
     @rule(channel_id=channels, early=st.booleans())
     def wait_for_the_end(self, channel_id: bytes, early: bool) -> None:
-        """The nanosecond at which a closing channel ends, or such that it is not yet over."""
+        """Waits until the exact nanosecond at which a closing channel ends, or until just
+        before.
+        """
         channel = self.model.get(channel_id)
         if channel is None or channel.status is not ChannelStatus.CLOSING:
             return

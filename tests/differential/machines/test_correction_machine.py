@@ -1,8 +1,8 @@
-"""Corrections under Hypothesis: what each record has cost in the end, on both engines at once.
+"""Hypothesis tests of corrections, checking each record's final cost on both engines.
 
-The model knows of each record only what it paid, whether a card priced it, what was given back of
-it, and what is disputed. After each step nobody has more or less than that says, and after a new
-price a record has cost just that (semantics.md section 3).
+For each record, the model tracks the amount paid, whether a card priced it, and the amounts
+refunded and disputed. After each step all balances must match the model, and a repriced record must
+have cost exactly its new price (semantics.md section 3).
 """
 
 from collections.abc import Callable
@@ -26,7 +26,7 @@ MAXIMUM = 100_000
 DEADLINE_NS = 10_000 * SECOND_NS
 QUANTITIES = st.integers(1, 60)
 AMOUNTS = st.integers(0, 70)
-PLACES = st.integers(0, 30)  # among the records that paid
+PLACES = st.integers(0, 30)  # index among the paying records
 SLIPS = st.sampled_from([0, 0, 0, 0, 1])
 SIGNERS = st.sampled_from(["bob", "bob", "bob", "alice", "bank"])
 
@@ -35,7 +35,7 @@ Make = Callable[[Book, "Side"], bytes]
 
 @dataclass(slots=True)
 class Side:
-    """What one engine's book has made."""
+    """The objects created in one engine's book."""
 
     shop: Shop
     half: bytes  # a card at half the price
@@ -60,7 +60,7 @@ class ModelRecord:
 
 
 class CorrectionMachine(RuleBasedStateMachine):
-    """Alice pays Bob in each way; he refunds and prices again, she disputes."""
+    """Alice pays Bob in every way. He refunds and reprices, and she disputes."""
 
     @initialize()
     def start(self) -> None:
@@ -75,7 +75,7 @@ class CorrectionMachine(RuleBasedStateMachine):
         envelope_id = book.new_id()
         half = book.derived(book.bob.principal, envelope_id, 0)
         line = raw.price(half, shop.names.model, shop.names.meter, 500_000)
-        # In force long after: a new price may be that of a card to come.
+        # Takes effect much later: a reprice may use a future card.
         starts_ns = book.now_ns + 1_000 * MINUTE_NS
         head = raw.card(book.usd, starts_ns, 1, raw.lines_root([line]))
         book.ok(book.bob.key, head, line, raw.card_publish(half), envelope_id=envelope_id)
@@ -104,7 +104,7 @@ class CorrectionMachine(RuleBasedStateMachine):
 
     @rule(quantity=QUANTITIES)
     def capture(self, quantity: int) -> None:
-        """The next slice of the hold."""
+        """Captures the next slice of the hold."""
         self.captured += quantity
         total = self.captured
         self._paid(

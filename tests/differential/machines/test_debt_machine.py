@@ -1,9 +1,9 @@
-"""Holds on debt under Hypothesis: a small model foretells every answer, on both engines at once.
+"""Hypothesis tests of holds with debt, with a model that predicts every result on both engines.
 
 Alice reserves for Bob, whose card prices a meter at 1, and signs a debt limit each time. The model
-knows what she has, what each hold has captured and charged beyond, and what is left of each claim.
-After each step accounts, holds, claims, and the two limits that count them must be what the model
-says (semantics.md, 3).
+tracks her balance, each hold's captured and overrun amounts, and the remainder of each claim. After
+each step, accounts, holds, claims and the two limits that count them must match the model
+(semantics.md, 3).
 """
 
 from dataclasses import dataclass
@@ -24,7 +24,7 @@ from tallystick_ledger.state_rows import HoldStatus
 pytestmark = pytest.mark.thorough
 
 MAX_CLAIMS = 3
-RETENTION_NS = 8 * SECOND_NS  # and so the grace of late captures
+RETENTION_NS = 8 * SECOND_NS  # also the grace period for late captures
 AMOUNTS = st.one_of(st.integers(1, 9), st.integers(1, START_AMOUNT + 20))
 
 
@@ -59,7 +59,7 @@ class ModelClaim:
 
 
 class DebtMachine(RuleBasedStateMachine):
-    """Reserves, captures above and after, pays, waives, waits."""
+    """Reserves, captures above the maximum and after expiry, pays, waives and waits."""
 
     holds: Bundle[bytes] = Bundle("holds")
 
@@ -73,7 +73,7 @@ class DebtMachine(RuleBasedStateMachine):
         self.claims: dict[bytes, ModelClaim] = {}
         self.funds = START_AMOUNT
         self.earned = START_AMOUNT
-        self.spent = 0  # by transfers, and by holds that are forgotten
+        self.spent = 0  # by transfers and by pruned holds
         for book in self.books:
             alice, bob = book.alice.account, book.bob.account
             total = raw.limit(raw.OF_ACCOUNT, raw.TOTAL, alice + bytes(16), book.usd, 1 << 100)
@@ -96,7 +96,7 @@ class DebtMachine(RuleBasedStateMachine):
         return answers[0][:3]
 
     def pass_time(self, wait_ns: int = 0) -> None:
-        """What log time alone does, by the time of the next record."""
+        """Updates the model for the log time that passes before the next record."""
         now_ns = self.books[0].now_ns + wait_ns
         for key, hold in list(self.model.items()):
             if hold.ended_at_ns and hold.expires_at_ns + RETENTION_NS < now_ns:
@@ -138,7 +138,7 @@ class DebtMachine(RuleBasedStateMachine):
         return hold_id
 
     def foretold(self, hold_id: bytes, amount: int, *, final: bool) -> Code | None:
-        """The code that refuses a capture; None for one that changes something."""
+        """Predicts the code that rejects a capture, or None if the capture has an effect."""
         hold = self.model.get(hold_id)
         if hold is None:
             return Code.HOLD_NOT_FOUND
@@ -159,7 +159,7 @@ class DebtMachine(RuleBasedStateMachine):
     def capture(self, hold_id: bytes, amount: int, final: bool, above: bool) -> None:
         self.pass_time()
         hold = self.model.get(hold_id)
-        if hold is not None and above:  # about the maximum, and what lies above it
+        if hold is not None and above:  # aim around and above the maximum
             amount = hold.maximum + amount % (hold.limit + 2)
         flags = raw.FINAL if final else 0
         expected = self.foretold(hold_id, amount, final=final)
@@ -234,7 +234,7 @@ class DebtMachine(RuleBasedStateMachine):
 
     @rule(amount=AMOUNTS, back=st.booleans())
     def move(self, amount: int, back: bool) -> None:
-        """Money of Alice's comes and goes."""
+        """Moves money into and out of Alice's account."""
         self.pass_time()
         if back:
             for book in self.books:

@@ -1,9 +1,8 @@
-"""Grants under Hypothesis: a model of their money foretells every answer, on both engines at once.
+"""Hypothesis tests of grants, with a model that predicts every result on both engines.
 
-The model knows of each grant what went in and out of it, of each hold its parts and what they have
-paid, of each charge what was given back of it. After each step the columns of all accounts, the
-parts of all holds and the state of all grants must be what the model says (semantics.md
-section 4), and the digests of the two engines must agree.
+The model tracks each grant's credits and debits, each hold's shares and their payments, and each
+charge's refunds. After each step, all account columns, hold shares and grant states must match the
+model (semantics.md section 4), and the two engines' digests must agree.
 """
 
 from collections.abc import Callable, Sequence
@@ -29,7 +28,8 @@ MOST_SHARES = 4
 PERSON = st.integers(0, 2)
 # Alice uses what Carol grants and Bob sells, most of the time.
 USER = st.sampled_from([0, 0, 0, 0, 1])
-OTHER = st.sampled_from([1, 1, 1, 1, 1, 2, 2, 2, 2, 0])  # so many further; 0 is oneself
+# offset from the payer; 0 is the payer itself
+OTHER = st.sampled_from([1, 1, 1, 1, 1, 2, 2, 2, 2, 0])
 SPONSOR = st.sampled_from([2, 2, 1, 0])
 REGISTRAR = 3
 AMOUNTS = st.one_of(st.integers(0, 6), st.integers(1, 300), st.integers(1, START_AMOUNT + 10))
@@ -44,7 +44,7 @@ Make = Callable[[Book, tuple[Person, ...]], bytes]
 
 @dataclass(slots=True)
 class Column:
-    """What went into an account, and out of it."""
+    """An account's credits and debits."""
 
     given: int = 0
     paid: int = 0
@@ -56,7 +56,7 @@ class Column:
 
 @dataclass(slots=True)
 class ModelGrant:
-    """`order` is the order in which grants pay, `asks` whether relations count."""
+    """A grant in the model. `order` ranks grants for payment; `asks` enables the relation check."""
 
     sponsor: int
     grantee: int
@@ -84,7 +84,7 @@ class Part:
 
 @dataclass(slots=True)
 class ModelHold:
-    """`whole` is the maximum before it was extended: what the parts are parts of."""
+    """A hold in the model. `whole` is its maximum before extensions, which the shares divide."""
 
     payer: int
     payee: int
@@ -126,7 +126,7 @@ class Charge:
 
 
 def falls(amount: int, parts: Sequence[int], whole: int) -> list[int]:
-    """How much of an amount falls on each part: of what those before it leave, rounded down."""
+    """Splits an amount proportionally among parts, each from the remainder and rounded down."""
     found: list[int] = []
     for part in parts:
         left, of = amount - sum(found), whole - sum(parts[: len(found)])
@@ -135,7 +135,7 @@ def falls(amount: int, parts: Sequence[int], whole: int) -> list[int]:
 
 
 class GrantMachine(RuleBasedStateMachine):
-    """Three people grant, use, bill and give back; a registrar says who is related."""
+    """Three people grant, use, bill and refund, while a registrar declares relations."""
 
     grants: Bundle[bytes] = Bundle("grants")
     charges: Bundle[int] = Bundle("charges")
@@ -159,7 +159,7 @@ class GrantMachine(RuleBasedStateMachine):
         self.related: set[tuple[int, int]] = set()
         return self.set_aside(2, 0, 300, MILLION // 3, 0, 1, 60, None, True, 0)
 
-    # What every rule needs.
+    # Helpers for all rules.
 
     def send(self, signer: int, make: Make) -> tuple[Code, bytes, int]:
         """Sends one record to both engines; returns code, derived id and sequence number."""
@@ -176,7 +176,7 @@ class GrantMachine(RuleBasedStateMachine):
         return self.books[0].now_ns
 
     def pass_time(self, wait_ns: int = 0) -> None:
-        """What log time alone does, by the time of the next record: holds end, then grants."""
+        """Expires the model's holds, then its grants, as of the next record's time."""
         now_ns = self.now_ns + wait_ns
         for hold in self.held.values():
             if hold.status is HoldStatus.OPEN and hold.expires_at_ns <= now_ns:
@@ -329,7 +329,7 @@ class GrantMachine(RuleBasedStateMachine):
     # Holds.
 
     def parts(self, payer: int, payee: int, maximum: int) -> list[Part]:
-        """What grants would pay."""
+        """Returns the shares that grants would pay."""
         found: list[Part] = []
         mine = [(id_, grant) for id_, grant in self.model.items() if grant.grantee == payer]
         related = (min(payer, payee), max(payer, payee)) in self.related
@@ -379,7 +379,9 @@ class GrantMachine(RuleBasedStateMachine):
         return hold_id
 
     def open_hold(self, drawn: int) -> bytes:
-        """One of those that the next record still finds open; none has no id."""
+        """Picks a hold that is still open for the next record. Returns an empty id if there is
+        none.
+        """
         self.let_pass(0)
         now_ns = self.now_ns
         open_ = [key for key, hold in self.held.items() if hold.is_open_at(now_ns)]
@@ -390,7 +392,7 @@ class GrantMachine(RuleBasedStateMachine):
 
     @rule(drawn=st.integers(0, 9), additional=st.integers(1, 200))
     def extend(self, drawn: int, additional: int) -> None:
-        """What it adds is the payer's alone."""
+        """Extends a hold. The payer alone funds the extension."""
         hold_id = self.open_hold(drawn)
         if not hold_id:
             return
@@ -429,7 +431,7 @@ class GrantMachine(RuleBasedStateMachine):
         return sequence
 
     def pay(self, hold: ModelHold, amount: int) -> Charge:
-        """Pays a hold up to an amount, each source its part of it."""
+        """Captures a hold up to an amount, with each source paying its share."""
         charge = Charge(hold.payer, hold.payee, amount - hold.captured)
         maxima = [part.maximum for part in hold.parts]
         due = falls(min(amount, hold.whole), maxima, hold.whole)
@@ -454,7 +456,7 @@ class GrantMachine(RuleBasedStateMachine):
             assert code is Code.OK
             self.free(hold, HoldStatus.RELEASED)
 
-    # What is given back, and what else moves.
+    # Refunds and other movements.
 
     @rule(sequence=charges, percent=PERCENT)
     def refund(self, sequence: int, percent: int) -> None:
@@ -472,7 +474,7 @@ class GrantMachine(RuleBasedStateMachine):
             self.correct(charge, amount)
 
     def correct(self, charge: Charge, amount: int) -> None:
-        """Each source gets its part back, the sponsor that of a grant that is over."""
+        """Refunds each source its share. An ended grant's share goes to its sponsor."""
         maxima = [paid for _, paid in charge.parts]
         before = falls(charge.corrected, maxima, charge.amount)
         after = falls(charge.corrected + amount, maxima, charge.amount)
@@ -506,12 +508,12 @@ class GrantMachine(RuleBasedStateMachine):
 
     @rule(grant_id=grants)
     def wait_for_the_end_of_a_grant(self, grant_id: bytes) -> None:
-        """The very nanosecond, if it is still to come."""
+        """Waits until the exact nanosecond of the grant's expiry, if it is in the future."""
         grant = self.model.get(grant_id)
         if grant is not None and grant.is_open and grant.order[1] > self.now_ns:
             self.let_pass(grant.order[1] - self.now_ns)
 
-    # What must hold after each.
+    # Invariants.
 
     @invariant()
     def people_have_what_was_foretold(self) -> None:

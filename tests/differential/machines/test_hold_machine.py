@@ -1,8 +1,8 @@
-"""Holds under Hypothesis: a model of ten lines foretells every answer, on both engines at once.
+"""Hypothesis tests of holds, with a model that predicts every result on both engines.
 
-The model knows of each hold only its maximum, what was captured, its expiry and how it ended, and
-of each account what it was given and has paid. After each step the columns of all accounts must be
-what the model says (semantics.md section 4), and the digests of the two engines must agree.
+The model tracks each hold's maximum, captured amount, expiry and final status, and each account's
+credits and debits. After each step, all account columns must match the model (semantics.md section
+4), and the two engines' digests must agree.
 """
 
 from collections.abc import Callable
@@ -76,7 +76,7 @@ class HoldMachine(RuleBasedStateMachine):
         return answers[0][:3]
 
     def pass_time(self, wait_ns: int) -> None:
-        """What log time alone does, by the time of the next record."""
+        """Updates the model for the log time that passes before the next record."""
         now_ns = self.books[0].now_ns + wait_ns
         for key, hold in list(self.model.items()):
             ended = hold.status is not HoldStatus.OPEN
@@ -209,7 +209,7 @@ class HoldMachine(RuleBasedStateMachine):
 
     @rule(hold_id=holds)
     def wait_for_the_expiry(self, hold_id: bytes) -> None:
-        """The very nanosecond, if it is still to come."""
+        """Waits until the exact nanosecond of the hold's expiry, if it is in the future."""
         hold = self.model.get(hold_id)
         if hold is not None and hold.expires_at_ns > self.books[0].now_ns:
             wait_ns = hold.expires_at_ns - self.books[0].now_ns

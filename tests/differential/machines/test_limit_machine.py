@@ -1,9 +1,9 @@
-"""Limits under Hypothesis: a model that keeps every spending foretells what each limit says.
+"""Hypothesis tests of limits, with a model that predicts each limit from a list of all spending.
 
-The model knows no counters. It keeps a list of what was counted, by which limit, when and for which
-hold, takes the newest parts back when a hold ends, and adds up those of the day. After each step
-each limit must have counted just that, and never more than it allows (semantics.md, "What
-limits count"); and the digests of the two engines must agree.
+The model has no counters. It lists each counted amount with its limit, time and hold, removes the
+newest entries when a hold ends, and sums those of the current day. After each step, each limit must
+have counted exactly that and no more than it allows (semantics.md, "What limits count"), and the
+two engines' digests must agree.
 """
 
 from dataclasses import dataclass, field
@@ -29,7 +29,7 @@ AMOUNTS = st.integers(1, 60)
 
 @dataclass(slots=True)
 class Part:
-    """So much of something was counted."""
+    """One amount that a limit counted."""
 
     hold: bytes
     at_ns: int
@@ -87,7 +87,7 @@ class LimitMachine(RuleBasedStateMachine):
         return [name for name in names if name in self.bounds]
 
     def used(self, name: str) -> int:
-        """What a limit has counted in the window of now."""
+        """Returns the amount that a limit has counted in the current window."""
         bound = self.bounds[name]
         daily = name in ("agent", "tool")
         parts = [
@@ -98,7 +98,9 @@ class LimitMachine(RuleBasedStateMachine):
         return sum(part.amount for part in parts)
 
     def spend(self, signer: str, record: bytes, amount: int, hold: bytes | None = None) -> bytes:
-        """Sends a record that spends; `hold` is what it adds to, all zero for a new one."""
+        """Sends a spending record. `hold` is the hold that it extends, or all zeros for a new
+        one.
+        """
         names = self.counting(signer, pinned=hold is not None)
         over = any(self.used(name) + amount > self.bounds[name].amount for name in names)
         code, own_id = self.send(signer, record)
@@ -114,7 +116,7 @@ class LimitMachine(RuleBasedStateMachine):
         return made
 
     def give_back(self, name: str, hold: bytes, amount: int) -> None:
-        """Takes the newest parts of a hold back, as far as they are of one day."""
+        """Removes a hold's newest counted amounts, as long as they are from the same day."""
         own = [part for part in self.bounds[name].parts if part.hold == hold]
         for part in reversed(own):
             taken = min(part.amount, amount)

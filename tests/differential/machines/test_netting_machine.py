@@ -1,8 +1,8 @@
-"""Netting under Hypothesis: two grids of debts foretell every answer, on both engines at once.
+"""Hypothesis tests of netting, with two debt matrices that predict every result on both engines.
 
-The model knows who paid whom how much in the open and in the closed window, how much money each
-member has, how far it may owe and whether it failed. After each step positions and money must be
-what the model says (semantics.md section 4), and the digests of the two engines must agree.
+The model tracks the debts between members in the open and the closed window, and each member's
+funds, credit limit and failure status. After each step, positions and funds must match the model
+(semantics.md section 4), and the two engines' digests must agree.
 """
 
 from collections import Counter
@@ -31,7 +31,7 @@ Make = Callable[[Book, bytes, list[Member]], bytes]
 
 
 def balances(pairs: Counter[Pair]) -> list[int]:
-    """What each member is owed, less what it owes."""
+    """Returns each member's net position."""
     net = [0] * MEMBERS
     for (debtor, creditor), amount in pairs.items():
         net[debtor] -= amount
@@ -69,7 +69,7 @@ class NettingMachine(RuleBasedStateMachine):
         return answers[0][0].code, answers[0][0].detail
 
     def pinned(self) -> list[int]:
-        """What is due to each member in the closed window."""
+        """Returns the amount due to each member in the closed window."""
         return [max(0, net) for net in balances(self.closed or Counter())]
 
     def position(self, member: int) -> int:
@@ -109,7 +109,7 @@ class NettingMachine(RuleBasedStateMachine):
         self.window += 1
 
     def blocked(self) -> dict[int, int]:
-        """Members that cannot pay, with the place of their positions."""
+        """Maps each member that cannot pay to the index of its position."""
         net = balances(self.closed or Counter())
         due = sorted((member for member in range(MEMBERS) if net[member]), key=self.place)
         return {
@@ -163,7 +163,7 @@ class NettingMachine(RuleBasedStateMachine):
             self.limit[member] = max(0, -self.position(member))
 
     def raise_limits(self) -> None:
-        """Nobody is left below zero by what is pinned."""
+        """Raises credit limits so that reserved amounts leave no member below zero."""
         for member, pinned in enumerate(self.pinned()):
             self.limit[member] = max(self.limit[member], pinned - self.position(member))
 
@@ -194,7 +194,7 @@ class NettingMachine(RuleBasedStateMachine):
 
     @rule(member=MEMBER)
     def spend(self, member: int) -> None:
-        """A member has no money any more."""
+        """Empties a member's settlement account."""
         amount = self.money[member]
 
         def make(book: Book, _: bytes, members: list[Member]) -> bytes:

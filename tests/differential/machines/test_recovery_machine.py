@@ -1,8 +1,8 @@
-"""Recovery under Hypothesis: a model of keys foretells every answer and who may sign after it.
+"""Hypothesis tests of key recovery, with a model that predicts every result and the active keys.
 
-The model keeps the active keys of one principal by scope and what is pending; it lets a recovery
-take effect when its time is over. After each step just these keys are active on both engines, and
-the digests of the two agree (semantics.md, RECOVER and VETO).
+The model tracks one principal's active keys by scope and its pending recovery, which takes effect
+after its delay. After each step, exactly these keys must be active on both engines, and their
+digests must agree (semantics.md, RECOVER and VETO).
 """
 
 from dataclasses import dataclass
@@ -28,7 +28,7 @@ CHOICES = st.integers(0, 99)
 
 @dataclass(slots=True)
 class Pending:
-    """A recovery on its way."""
+    """A pending recovery."""
 
     key: bytes
     begun_by: bytes
@@ -48,7 +48,7 @@ class RecoveryMachine(RuleBasedStateMachine):
         self.pending: Pending | None = None
 
     def send(self, key: bytes, *records: bytes) -> Code:
-        """Sends an envelope; the code of its last record."""
+        """Sends an envelope, and returns the code of its last record."""
         answers = [book.send(key, *records) for book in self.books]
         assert answers[0].outcome == answers[1].outcome
         self.timestamp_ns = answers[0].timestamp_ns
@@ -136,7 +136,9 @@ class RecoveryMachine(RuleBasedStateMachine):
 
     @rule(before_ns=st.sampled_from([0, 1, 2]))
     def wait_until_it_is_due(self, before_ns: int) -> None:
-        """Or until just before: the next record that comes is late enough."""
+        """Waits until the recovery is due, or just before, so that the next record is late
+        enough.
+        """
         if self.pending is not None:
             for book in self.books:
                 book.now_ns = max(book.now_ns, self.pending.due_ns - before_ns)

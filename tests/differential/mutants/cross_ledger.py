@@ -1,4 +1,4 @@
-"""Wrong variants of holds with a destination, on the newest rules: see mutants_keys."""
+"""Mutants of holds with a destination, on the newest rules; see `keys`."""
 
 from collections.abc import Callable
 from dataclasses import replace

@@ -1,4 +1,4 @@
-"""Wrong variants of the rules of exchange quotes, as somebody could get them wrong."""
+"""Mutants with plausible bugs in the exchange quote rules."""
 
 from collections.abc import Callable
 

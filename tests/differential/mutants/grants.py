@@ -1,4 +1,4 @@
-"""Wrong variants of the rules of grants, as somebody could get them wrong: see test_mutants."""
+"""Mutants with plausible bugs in the grant rules; see test_mutants."""
 
 from collections.abc import Callable, Sequence
 

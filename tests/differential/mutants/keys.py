@@ -1,6 +1,6 @@
-"""Wrong variants of what the newest rules changed, as somebody could get them wrong.
+"""Mutants with plausible bugs in the changes made by the newest rules.
 
-See test_mutants: these are looked for on ledgers that follow the newest rules from the beginning.
+test_mutants runs these on ledgers that use the newest rules from the start.
 """
 
 from collections.abc import Callable

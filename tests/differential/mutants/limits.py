@@ -1,4 +1,4 @@
-"""Wrong variants of the rules of limits, as somebody could get them wrong: see test_mutants."""
+"""Mutants with plausible bugs in the limit rules; see test_mutants."""
 
 from collections.abc import Callable
 from dataclasses import replace

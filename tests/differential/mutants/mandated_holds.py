@@ -1,4 +1,4 @@
-"""Wrong variants of holds under mandates, on the newest rules: see mutants_keys."""
+"""Mutants of holds under mandates, on the newest rules; see `keys`."""
 
 from collections.abc import Callable
 

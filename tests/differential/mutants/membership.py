@@ -1,4 +1,4 @@
-"""Wrong variants of how nodes join and leave, on the newest rules: see mutants_keys."""
+"""Mutants of membership changes, on the newest rules; see `keys`."""
 
 from collections.abc import Callable
 

@@ -1,4 +1,4 @@
-"""Wrong variants of the rules of rate cards, as somebody could get them wrong: see test_mutants."""
+"""Mutants with plausible bugs in the rate card rules; see test_mutants."""
 
 from collections.abc import Callable, Iterable
 from dataclasses import replace

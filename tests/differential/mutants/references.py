@@ -1,4 +1,4 @@
-"""Wrong variants of how references are remembered, on the newest rules: see mutants_keys."""
+"""Mutants of how references are retained, on the newest rules; see `keys`."""
 
 from collections.abc import Callable
 

@@ -1,4 +1,4 @@
-"""Wrong variants of the rule of REPRICE, as somebody could get it wrong: see test_mutants."""
+"""Mutants with plausible bugs in the REPRICE rule; see test_mutants."""
 
 from collections.abc import Callable
 from dataclasses import replace

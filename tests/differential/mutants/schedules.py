@@ -1,4 +1,4 @@
-"""Wrong schedules, for mutants of the specification."""
+"""Deliberately wrong schedules, used by mutants of the specification."""
 
 import pytest
 
@@ -10,7 +10,7 @@ AT_ONCE = MAX_U64
 
 
 def forget(patch: pytest.MonkeyPatch, name: str, before: int) -> None:
-    """Makes all states forget the rows of a schedule up to a moment, whatever the time is."""
+    """Patches all states to prune a schedule's rows up to a cutoff, regardless of the time."""
     original = State._begin_orders
 
     def begin_orders(state: State) -> None:

@@ -1,4 +1,4 @@
-"""ATOMIC: all records or none, whatever the kind. semantics.md section 2."""
+"""ATOMIC envelopes apply all records or none, for every kind (semantics.md section 2)."""
 
 from collections.abc import Callable
 
@@ -17,7 +17,7 @@ FAILING = raw.release(b"no such hold....")
 
 
 def digest_without_position(book: Book) -> tuple[bytes, bytes]:
-    """What a refused record must not change: the rows of the two people and the bank's unit."""
+    """Returns the account and key rows that a rejected record must not change."""
     rows = [book.row(account) for account in (book.alice.account, book.bob.account, book.usd)]
     keys = [book.engine.key(person.key) for person in (book.alice, book.bob, book.bank)]
     return b"".join(row.encode() for row in rows), b"".join(key.encode() for key in keys if key)
@@ -42,7 +42,7 @@ def test_the_first_failure_keeps_its_code_and_aborts_all_others(book: Book) -> N
     receipt = book.send(book.alice.key, pay, raw.name(b"n" * 70), too_much, pay, atomic=True)
     expected = [Code.ATOMIC_ABORTED, Code.ATOMIC_ABORTED, Code.INSUFFICIENT_FUNDS]
     assert receipt.codes == [*expected, Code.ATOMIC_ABORTED]
-    # The failing head is the fourth record: NAME has a CONT, whose result is zero as ever.
+    # The failing head is the fourth record: NAME has a CONT, whose result is always zero.
     assert [result.detail for result in receipt.results] == [3, 3, 0, 0, 3]
     assert receipt.results[2].is_ok
     assert book.available(book.alice) == START_AMOUNT
@@ -57,7 +57,7 @@ def test_shape_refusals_abort_too(book: Book) -> None:
 
 @pytest.mark.parametrize("kind", KINDS, ids=lambda kind: kind.name)
 def test_every_kind_is_undone(kind: KindCases, engine: MakeEngine) -> None:
-    """The same envelope with a failing record at its end leaves the same state as that alone."""
+    """A record followed by a failing one leaves the same state as failing records alone."""
     digests = []
     for with_record in (True, False):
         case = new_case(kind, engine)
@@ -77,9 +77,9 @@ def test_every_kind_is_undone(kind: KindCases, engine: MakeEngine) -> None:
 
 
 def rows_but_live_ids(book: Book) -> object:
-    """All that two ledgers can share whose last envelopes differ by their headers."""
+    """Returns the state to compare for two ledgers whose last envelope headers differ."""
     digest = digest_without_position(book)
-    # Let the live ids of both be forgotten, then compare the whole.
+    # Let the live ids expire, then compare the full state.
     at_ns = book.now_ns + 200 * SECOND_NS
     envelope = book.envelope(
         book.node.key, raw.tick(), envelope_id=b"i" * 16, valid_until_ns=at_ns + SECOND_NS
@@ -146,7 +146,7 @@ def test_an_undone_end_of_a_hold_can_come_again(book: Book) -> None:
     assert book.hold(hold).status is HoldStatus.OPEN
     assert book.codes(book.bob.key, final) == [Code.OK]
     ended_at_ns = book.hold(hold).ended_at_ns
-    # Forgotten by its second end, not by the one that was undone.
+    # Retention counts from the second final capture, not the rolled-back one.
     book.send(book.node.key, raw.tick(), at_ns=ended_at_ns + 50 * SECOND_NS)
     assert book.engine.hold(hold) is not None
     book.send(book.node.key, raw.tick(), at_ns=ended_at_ns + 51 * SECOND_NS)

@@ -1,4 +1,4 @@
-"""Blocks that are refused as a whole: semantics.md section 1. The state stays as it was."""
+"""Invalid blocks are rejected whole and leave the state unchanged (semantics.md section 1)."""
 
 from collections.abc import Callable
 
@@ -121,7 +121,7 @@ def test_the_last_possible_nanosecond(book: Book) -> None:
 
 
 def test_the_digest_of_the_tests_is_that_of_the_specification() -> None:
-    """The engine of the tests reads only new rows, for speed."""
+    """The test engine reads only new rows for its digest, for speed."""
     engine = SpecEngine(genesis_for_tests().encode())
     book = Book(lambda _: engine)
     for amount in (1, 2):

@@ -1,4 +1,4 @@
-"""FAIL in random crowds: which members leave is what netting all pairs again in each round says."""
+"""FAIL among random members removes the same members as re-netting all pairs each round."""
 
 from collections import Counter
 from random import Random
@@ -17,7 +17,7 @@ CROWDS = 6
 
 
 def debts_of(pairs: Pairs) -> Counter[bytes]:
-    """What each account owes on balance."""
+    """Returns each account's net debt."""
     debts: Counter[bytes] = Counter()
     for (debtor, creditor), amount in pairs.items():
         debts[debtor] += amount
@@ -26,7 +26,7 @@ def debts_of(pairs: Pairs) -> Counter[bytes]:
 
 
 def staying(pairs: Pairs, maxima: dict[bytes, int], failed: bytes) -> tuple[Pairs, int]:
-    """The pairs that stay by the words of semantics.md, and how many members left."""
+    """Returns the pairs that remain according to semantics.md, and how many members left."""
     before, gone = debts_of(pairs), {failed}
     while True:
         left = {pair: amount for pair, amount in pairs.items() if gone.isdisjoint(pair)}
@@ -38,7 +38,7 @@ def staying(pairs: Pairs, maxima: dict[bytes, int], failed: bytes) -> tuple[Pair
 
 
 def crowd(book: Book, seed: int) -> tuple[Ring, list[Member]]:
-    """Members of a closed window who owe each other much; most have signed for little."""
+    """Members of a closed window with large mutual debts and mostly low maximum debits."""
     chance = Random(seed)
     ring = Ring(book)
     members = [book.member(book.register(), ring.unit, 2_000) for _ in range(MEMBERS)]

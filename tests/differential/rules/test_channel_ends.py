@@ -1,4 +1,4 @@
-"""The end of a channel: by the payee, by the payer and the sweep; what is undone and forgotten."""
+"""Closing channels by the payee, the payer and the sweep, with rollback and pruning."""
 
 import pytest
 from tests.differential.book import SECOND_NS, START_AMOUNT, Book, MakeEngine, genesis_for_tests
@@ -34,7 +34,7 @@ def test_close_of_a_channel_that_has_paid_all_has_no_effect(book: Book) -> None:
 
 
 def test_the_payer_closes_after_the_challenge(book: Book) -> None:
-    """While it is closing it pays, up to the nanosecond; then the sweep takes the rest."""
+    """A closing channel pays until its last nanosecond. Then the sweep returns the rest."""
     channel, key = opened(book)
     announced = book.ok(book.alice.key, raw.channel_close(channel))
     assert announced.effects == []
@@ -92,7 +92,7 @@ def test_sweeps_take_holds_first_then_channels_by_time_and_id(book: Book) -> Non
 
 
 def test_channels_due_at_once_go_by_id(book: Book) -> None:
-    """The same nanosecond: the first record closes a nanosecond before, with one more to wait."""
+    """Each record closes 1 ns later with a 1 ns shorter challenge, so all are due together."""
     key = book.channel_key(book.alice)
     accounts = (book.alice.account, book.bob.account)
     made = book.ok(
@@ -106,7 +106,7 @@ def test_channels_due_at_once_go_by_id(book: Book) -> None:
 
 
 def test_an_undone_close_leaves_no_trace(book: Book) -> None:
-    """Also not in the order of the sweep, when the payer closes again, later."""
+    """A rolled-back close does not affect the sweep order when the payer closes again."""
     first, key = opened(book, 100)
     second = book.channel(book.alice, book.bob, 100, key, 20 * SECOND_NS)
     bad = raw.top_up(raw.ZERO_ID, 1)
@@ -135,7 +135,7 @@ def test_all_of_a_channel_is_undone(book: Book) -> None:
 
 
 def test_a_channel_that_is_due_in_an_atomic_envelope_is_over(book: Book) -> None:
-    """There is no sweep inside: the money stays pinned until the next envelope."""
+    """No sweep runs inside the envelope, so the money stays reserved until the next one."""
     channel, key = opened(book, START_AMOUNT)
     book.ok(book.alice.key, raw.channel_close(channel))
     closes_at_ns = book.channel_row(channel).closes_at_ns
@@ -165,7 +165,7 @@ def test_holds_and_channels_share_a_cap(engine: MakeEngine) -> None:
 
 @pytest.mark.thorough
 def test_one_limit_for_holds_and_channels(engine: MakeEngine) -> None:
-    """10,000 a block: holds first, and what is left of the channels comes in the next."""
+    """A block sweeps 10,000: holds first, with leftover channels in the next block."""
     book = Book(engine, genesis_for_tests(hold_retention_ns=SECOND_NS))
     book.issue(book.alice.account, 20_000)
     key = book.channel_key(book.alice)
@@ -181,14 +181,14 @@ def test_one_limit_for_holds_and_channels(engine: MakeEngine) -> None:
     assert len(first.effects) == MAX_SWEPT
     assert {item.cause for item in first.effects[:half]} == {Cause.EXPIRY}
     assert [item.origin for item in first.effects[half:]] == channels[:half]
-    # What is over but not swept is over all the same, still counts, and stays pinned.
+    # An unswept channel has still ended. It still counts, and its money stays reserved.
     left = channels[half:]
     assert book.row(book.alice.account).debits_pending == len(left)
     assert {book.channel_row(channel).status for channel in left} == {ChannelStatus.CLOSING}
     second = book.send(book.bob.key, book.voucher(key, left[0], 1))
     assert second.codes == [Code.CHANNEL_ENDED]
     assert [item.origin for item in second.effects] == left
-    # Forgetting goes by (ended_at_ns, id), as many a block as holds.
+    # Pruning goes in (ended_at_ns, id) order, with the same per-block limit as holds.
     book.send(book.node.key, raw.tick(), at_ns=book.now_ns + 10 * SECOND_NS)
     assert all(book.engine.channel(channel) is None for channel in channels)
 

@@ -1,4 +1,4 @@
-"""The life of a channel: opened, topped up, redeemed voucher by voucher; who may do what."""
+"""Opening, topping up and redeeming channels, and the permissions for each."""
 
 import pytest
 from tests.differential.book import (
@@ -25,7 +25,7 @@ IDENTITY = b"\x01" + bytes(31)  # the point of order 1
 
 
 def opened(book: Book, deposit: int = 400) -> tuple[bytes, SigningKey]:
-    """A channel of Alice's for Bob."""
+    """Opens a channel from Alice to Bob."""
     key = book.channel_key(book.alice)
     return book.channel(book.alice, book.bob, deposit, key, CHALLENGE_NS), key
 
@@ -114,7 +114,7 @@ def test_every_bit_of_a_signature_counts(book: Book) -> None:
 
 
 def test_vouchers_of_one_block_are_judged_one_by_one(book: Book) -> None:
-    """Good and bad ones of many channels, one made in the same block."""
+    """Mixes valid and invalid vouchers for many channels, one opened in the same block."""
     key = book.channel_key(book.alice)
     channels = [book.channel(book.alice, book.bob, 100, key) for _ in range(3)]
     envelope_id = book.new_id()
@@ -139,7 +139,7 @@ def test_vouchers_of_one_block_are_judged_one_by_one(book: Book) -> None:
 
 
 def test_a_key_that_no_one_holds_signs_what_anybody_writes(book: Book) -> None:
-    """No honest block registers it; the equation is the same for both implementations."""
+    """No honest block registers such a key, but both engines must verify it the same way."""
     record = raw.key(raw.ADD, IDENTITY, book.alice.principal, scope=raw.CHANNEL_SCOPE)
     book.ok(book.alice.key, record)
     accounts = (book.alice.account, book.bob.account)
@@ -176,7 +176,7 @@ def test_a_channel_outlives_its_key(book: Book, end: str) -> None:
 
 
 def test_freezes(book: Book) -> None:
-    """A payer's freeze stops top-ups and nothing else; a payee's stops all but the close."""
+    """A frozen payer blocks only top-ups. A frozen payee blocks everything but closing."""
     channel, key = opened(book)
     freeze = raw.account(raw.FREEZE, account_id=book.alice.account)
     book.ok(book.alice.key, freeze)
@@ -263,7 +263,7 @@ def test_operators_keep_the_keys_of_auditors(book: Book) -> None:
     row = book.engine.key(first)
     assert row is not None
     assert row.status is KeyStatus.REVOKED
-    # The other one replaces itself, and the new one ends itself.
+    # The other key rotates itself, and the new key revokes itself.
     third = book.rotate_key(second)
     row = book.engine.key(third)
     assert row is not None
@@ -292,7 +292,7 @@ def test_keys_that_sign_nothing_but_their_own_end(book: Book, scope: int) -> Non
 
 @pytest.mark.parametrize("rules_version", [2, 3])
 def test_a_key_that_is_gone_ends_the_flow_of_money(engine: MakeEngine, rules_version: int) -> None:
-    """What is deposited can still be paid: the payee may have taken vouchers before."""
+    """The existing deposit can still be paid, since the payee may hold earlier vouchers."""
     book = Book(engine, genesis_for_tests(rules_version=rules_version))
     refused = Code.KEY_STATE if rules_version == 3 else Code.OK
     ending = book.channel_key(book.alice, book.now_ns + SECOND_NS)

@@ -1,7 +1,7 @@
-"""Which code wins when a record breaks two rules: the one that stands earlier in semantics.md.
+"""A record that breaks two rules gets the code of the rule listed first in semantics.md.
 
-For each kind, each rule alone gives its code, and each pair of rules that can be broken at once
-gives the code of the earlier one: not only of neighbours.
+For each kind, the tests break each rule alone and every pair of rules that can be broken together,
+not only adjacent ones.
 """
 
 import pytest
@@ -81,7 +81,7 @@ def test_of_two_broken_rules_the_earlier_gives_the_code(
 
 
 def test_neighbouring_rules_can_be_broken_together_or_exclude_each_other() -> None:
-    """Guards the tables: enough pairs are really tried."""
+    """Checks that the case tables exercise enough pairs of rules."""
     tried = sum(
         not (first.touches & second.touches)
         for kind in KINDS

@@ -1,7 +1,7 @@
-"""What each kind does when it is done, and the codes that are not about one record alone.
+"""The effects of each record kind, and the result codes that apply to whole envelopes.
 
-`test_check_order.py` has a case for every code of section 3; here are the codes of section 2, the
-rows that each kind leaves behind, and refusals that need a second look.
+`test_check_order.py` covers every code in section 3. This module covers the codes in section 2, the
+rows that each kind writes, and rejections that need extra checks.
 """
 
 import pytest
@@ -32,11 +32,10 @@ ENVELOPE_CODES = {
 }
 
 
-# Take a block that cites more than 256 records, and one that changes the ledger over:
-# test_corrections.py and test_upgrade.py have them.
+# These need a block that cites more than 256 records, or one that upgrades the rules. See
+# test_corrections.py and test_upgrade.py.
 BLOCK_CODES = {Code.CITATIONS_FULL, Code.RULES_STATE}
-# Since later versions of the rules: test_consent.py, test_netting_bounds.py and test_membership.py
-# have them.
+# Added in later rules versions. See test_consent.py, test_netting_bounds.py and test_membership.py.
 LATER_CODES = {
     *(Code.NOT_ADMITTED, Code.NETTING_FULL, Code.AUTHORITY_STATE),
     *(Code.NODE_NOT_FOUND, Code.NODE_EXISTS, Code.NODE_STATE, Code.NODE_UNPROVED),
@@ -166,7 +165,7 @@ def test_the_only_owner_key_may_rotate_but_not_revoke_itself(book: Book) -> None
     revoke = raw.key(raw.REVOKE, book.alice.key, book.alice.principal)
     assert book.codes(book.alice.key, revoke) == [Code.LAST_OWNER_KEY]
     new = book.rotate_key(book.alice.key, book.now_ns + 10 * SECOND_NS)
-    # The old key is in its overlap; the new one is an OWNER key too, so either may go.
+    # The old key is in its overlap period and the new one is also OWNER, so either can be revoked.
     assert book.codes(book.alice.key, revoke) == [Code.OK]
     again = raw.key(raw.REVOKE, new, book.alice.principal)
     assert book.codes(new, again) == [Code.LAST_OWNER_KEY]

@@ -1,4 +1,4 @@
-"""What version 2 of the rules asks consent for: debts, members, grants; on both engines."""
+"""Consent for debts, netting members and grants under rules version 2, on both engines."""
 
 from collections.abc import Callable
 from itertools import pairwise
@@ -22,12 +22,12 @@ def book(engine: MakeEngine) -> Book:
 
 
 def second(engine: MakeEngine) -> Book:
-    """A ledger that began with version 2."""
+    """A ledger created with rules version 2."""
     return Book(engine, genesis_for_tests(rules_version=2))
 
 
 def limited(book: Book, person: Person, account: bytes, amount: int) -> None:
-    """The account spends so much at most."""
+    """Sets a spending limit on the account."""
     record = raw.limit(raw.OF_ACCOUNT, raw.TOTAL, account + raw.ZERO_ID, book.usd, amount)
     book.ok(person.key, record)
 
@@ -49,7 +49,7 @@ def test_a_limit_counts_what_an_account_pays_of_anothers_claim(book: Book) -> No
 
 
 def owed_after_dispute(ring: Ring, paid: int, amount: int, window: int) -> int:
-    """What Alice owes Bob in a window that is closed during a new dispute."""
+    """Returns Alice's debt to Bob in a window that closes during a new dispute."""
     book = ring.book
     book.ok(ring.alice.key, raw.dispute(paid, amount, book.now_ns + 10 * SECOND_NS))
     ring.close(window)
@@ -136,7 +136,7 @@ def test_a_lower_word_of_the_issuer_holds_as_far_as_it_can(book: Book) -> None:
 
 
 def members(ring: Ring, *maxima: int) -> list[Member]:
-    """New members with plenty of money and these maximum debits."""
+    """Creates well-funded members with the given maximum debits."""
     return [ring.book.member(ring.book.customer(), ring.unit, each, 1_000) for each in maxima]
 
 

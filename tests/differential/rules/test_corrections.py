@@ -1,4 +1,4 @@
-"""REFUND, DISPUTE and DISPUTE_ANSWER, one test a promise, on both engines."""
+"""REFUND, DISPUTE and DISPUTE_ANSWER on both engines, with one test per guarantee."""
 
 from dataclasses import replace
 
@@ -24,7 +24,7 @@ def book(engine: MakeEngine) -> Book:
 
 
 def paid(book: Book, amount: int = 100) -> int:
-    """A transfer of Alice's to Bob, by its sequence number."""
+    """Transfers from Alice to Bob and returns the sequence number."""
     record = raw.transfer(book.alice.account, book.bob.account, amount)
     return book.ok(book.alice.key, record).first_sequence
 
@@ -48,7 +48,7 @@ def test_captures_vouchers_and_transfers_can_be_refunded(book: Book) -> None:
 
 
 def test_a_capture_is_refunded_by_what_itself_paid(book: Book) -> None:
-    """Captures are cumulative, but each record paid its own difference only."""
+    """Captures are cumulative, but each record paid only its own increment."""
     hold = book.reserve(book.alice, book.bob, 100)
     first = book.ok(book.bob.key, raw.capture(hold, 60)).first_sequence
     second = book.ok(book.bob.key, raw.capture(hold, 90)).first_sequence
@@ -165,7 +165,7 @@ def test_a_block_looks_up_no_more_than_256_records(book: Book) -> None:
     first = book.ok(book.alice.key, *[record] * count).first_sequence
     cited = range(first + count - 1, first - 1, -1)
     codes = book.send(book.bob.key, *(raw.refund(sequence, 1) for sequence in cited)).codes
-    # Those that come first in the block are looked up: here the last payments.
+    # Only the first citations in the block are looked up. Here those are the last payments.
     assert codes.index(Code.CITATIONS_FULL) == MAX_CITED_RECORDS
     assert book.codes(book.bob.key, raw.refund(first, 1)) in ([Code.OK], [Code.CAP_EXCEEDED])
 

@@ -1,4 +1,4 @@
-"""What limits count of holds on debt: the worst case, until nothing can be charged any more."""
+"""Limits count a debt hold at its worst case until it can no longer be charged."""
 
 import pytest
 from tests.differential.book import SECOND_NS, START_AMOUNT, Book, MakeEngine, genesis_for_tests
@@ -15,13 +15,13 @@ LIFETIME_NS = 5 * SECOND_NS
 
 @pytest.fixture
 def shop(engine: MakeEngine) -> Shop:
-    """Retention of an hour: the grace is ten minutes."""
+    """A shop with a retention of one hour, so the grace period is ten minutes."""
     book = Book(engine, genesis_for_tests(hold_retention_ns=3_600 * SECOND_NS))
     return Shop.of(book, book.bob)
 
 
 def bounds(shop: Shop, amount: int = 10 * START_AMOUNT, held: int = START_AMOUNT) -> None:
-    """A limit of Alice's spending for good, and one of what Bob keeps on hold of her account."""
+    """Sets a total spending limit for Alice, and a limit on what Bob holds from her account."""
     book = shop.book
     parties = book.alice.account + book.bob.account
     total = book.alice.account + bytes(16)
@@ -33,19 +33,19 @@ def bounds(shop: Shop, amount: int = 10 * START_AMOUNT, held: int = START_AMOUNT
 
 
 def counted(shop: Shop) -> tuple[int, int]:
-    """What was spent and what is on hold, as the two limits say."""
+    """Returns the spent and held amounts that the two limits have counted."""
     spent, held = shop.book.engine.limits(shop.book.alice.principal)
     return spent.used, held.used
 
 
 def expire(shop: Shop) -> None:
-    """Half a minute later nothing is on hold."""
+    """Advances 30 seconds, so that the holds expire."""
     shop.book.now_ns += 30 * SECOND_NS
     shop.book.ok(shop.book.node.key, raw.tick())
 
 
 def end_grace(shop: Shop, hold: bytes) -> None:
-    """The first block after which no late capture can come."""
+    """Advances to the first block after the grace period for late captures."""
     row = shop.book.engine.hold(hold)
     assert row is not None
     over_ns = row.expires_at_ns + LATE_CAPTURE_NS
@@ -141,7 +141,7 @@ def test_without_debt_expiry_gives_back_at_once(shop: Shop) -> None:
 
 
 def test_an_ended_hold_that_is_forgotten_gives_back(engine: MakeEngine) -> None:
-    """With a retention below ten minutes the grace is no longer than that."""
+    """A retention below ten minutes also shortens the grace period."""
     book = Book(engine, genesis_for_tests(hold_retention_ns=50 * SECOND_NS))
     shop = Shop.of(book, book.bob)
     bounds(shop)

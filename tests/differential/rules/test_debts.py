@@ -1,4 +1,4 @@
-"""Holds that charge on debt, and what they leave owing: one test a promise, on both engines."""
+"""Holds that charge on debt and their claims, on both engines, with one test per guarantee."""
 
 import pytest
 from tests.differential.book import SECOND_NS, START_AMOUNT, Book, MakeEngine, genesis_for_tests
@@ -153,11 +153,11 @@ def test_claims_have_a_cap_and_at_the_cap_no_debt_is_made(engine: MakeEngine) ->
         book.ok(book.bob.key, shop.used(hold, 2))
     assert book.codes(book.bob.key, shop.used(holds[2], 2))[0] is Code.CAP_EXCEEDED
     book.ok(book.bob.key, shop.used(holds[2], 1))
-    book.ok(book.bob.key, shop.used(holds[0], 3))  # it has its row already
+    book.ok(book.bob.key, shop.used(holds[0], 3))  # its row already exists
     book.ok(book.bob.key, raw.waive_claim(holds[0]))
     assert book.codes(book.bob.key, shop.used(holds[2], 2))[0] is Code.CAP_EXCEEDED
     book.now_ns += 51 * SECOND_NS
-    book.ok(book.bob.key, shop.used(holds[2], 2))  # the waived one was forgotten
+    book.ok(book.bob.key, shop.used(holds[2], 2))  # the waived one was pruned
 
 
 def test_an_open_claim_outlives_its_hold_for_good(book: Book) -> None:
@@ -177,7 +177,7 @@ def test_an_open_claim_outlives_its_hold_for_good(book: Book) -> None:
 def test_a_late_capture_has_its_grace_to_the_nanosecond(
     engine: MakeEngine, retention_s: int
 ) -> None:
-    """Ten minutes, and no longer than an ended hold is remembered."""
+    """The grace period is ten minutes, capped by the retention of ended holds."""
     genesis = genesis_for_tests(hold_retention_ns=retention_s * SECOND_NS)
     grace_ns = min(LATE_CAPTURE_NS, retention_s * SECOND_NS)
     for late_ns, code in ((grace_ns - 1, Code.OK), (grace_ns, Code.HOLD_EXPIRED)):

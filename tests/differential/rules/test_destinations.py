@@ -1,4 +1,4 @@
-"""Holds with a destination, since version 3: what a CAPTURE's receipt proves, and what stays."""
+"""Holds with a destination (version 3): what a CAPTURE receipt proves, and what is retained."""
 
 import pytest
 from tests.differential.book import SECOND_NS, START_AMOUNT, Book, MakeEngine, genesis_for_tests
@@ -69,7 +69,7 @@ def test_a_payee_that_knows_no_destinations_is_paid_and_proves_no_delivery(book:
 
 
 def test_only_the_same_capture_is_a_replay(book: Book) -> None:
-    """Otherwise the payee could get a receipt for each record of the other ledger."""
+    """Otherwise the payee could get a receipt for every record on the other ledger."""
     hold = held(book)
     book.ok(book.bob.key, delivered(hold, 100))
     assert book.ok(book.bob.key, delivered(hold, 100)).effects == []
@@ -137,13 +137,13 @@ def test_any_hold_is_released_for_any_reason(book: Book) -> None:
 
 @pytest.mark.parametrize("version", [1, 2, 3])
 def test_shapes_in_each_version(engine: MakeEngine, version: int) -> None:
-    """Before version 3 these bytes are reserved: only flags and CONTs are checked sooner."""
+    """Before version 3 these bytes are reserved. Only flags and CONTs are checked earlier."""
     book = Book(engine, genesis_for_tests(rules_version=version))
     shop, hold = Shop.of(book, book.bob), b"h" * 16
     used = raw.patched(shop.used(hold, 1, flags=raw.FINAL), 40, raw.u64(1))
     too_short = raw.used(raw.capture(hold, 1), raw.patched(raw.usage([(hold, 1)]), 32, b"\3"))
     reserved, bad = Code.RESERVED_NONZERO, Code.BAD_FIELD
-    cases = [  # the record, its code before version 3, and since then
+    cases = [  # the record, its code before version 3, and from version 3 on
         (bound(flat(book)), reserved, Code.OK),
         (bound(flat(book), destination(ledger=bytes(4))), reserved, Code.OK),
         (bound(flat(book, flags=4)), Code.UNKNOWN_FLAGS, Code.UNKNOWN_FLAGS),

@@ -1,4 +1,4 @@
-"""Exchanges: two halves or none, never more than the exact ratio, never more than the cap."""
+"""Exchanges apply both legs or neither, and never exceed the exact ratio or the cap."""
 
 from dataclasses import dataclass
 from fractions import Fraction
@@ -23,7 +23,7 @@ AMOUNTS = st.one_of(st.integers(1, 1_000), st.integers(1, MAX_U128))
 
 @dataclass
 class Desk:
-    """Bob sells tokens for the USD of Alice."""
+    """Bob sells tokens for Alice's USD."""
 
     book: Book
     key: SigningKey
@@ -68,7 +68,7 @@ class Desk:
         return None if row is None else row.given
 
     def have(self) -> tuple[int, int, int, int]:
-        """USD of Alice and Bob, tokens of Alice and Bob."""
+        """Returns Alice's and Bob's USD balances, then their token balances."""
         book = self.book
         accounts = (book.alice.account, book.bob.account, self.wallet, self.stock)
         usd, usd_of_bob, tokens, stock = (book.row(account).available for account in accounts)
@@ -97,7 +97,7 @@ def test_a_cap_holds_over_many_takes(desk: Desk) -> None:
         assert desk.given(quote) == 3 * taken
     assert book.codes(book.alice.key, desk.take(quote, 2, 3)) == [Code.QUOTE_EXCEEDED]
     assert book.codes(book.alice.key, desk.take(quote, 1, 1)) == [Code.OK]
-    # Another nonce is another quote.
+    # A different nonce makes a different quote.
     assert book.codes(book.alice.key, desk.take(desk.quote(cap=50), 2, 3)) == [Code.OK]
     assert desk.given(quote) == 49
 
@@ -212,6 +212,6 @@ def test_both_implementations_take_the_same_output_and_no_other(
         desk = Desk.on(Book(make), stock=0)
         quote = desk.quote((give, take), cap=MAX_U128)
         codes.add(desk.book.codes(desk.book.alice.key, desk.take(quote, amount, output))[0])
-    # Nobody has any tokens: what is right gets as far as that.
+    # Nobody has tokens, so a correctly priced exchange fails with MAKER_CANNOT_PAY.
     right = Code.MAKER_CANNOT_PAY if off == 0 else Code.PRICE_MISMATCH
     assert codes == {Code.ZERO_AMOUNT if output == 0 else right}

@@ -1,4 +1,4 @@
-"""EXTEND: a hold grows and lives longer, within its bounds, also while an envelope is undone."""
+"""EXTEND raises a hold's amount and expiry within bounds, and rolls back correctly."""
 
 import pytest
 from tests.differential.book import SECOND_NS, START_AMOUNT, Book, MakeEngine, genesis_for_tests
@@ -8,7 +8,7 @@ from tallystick_ledger.codes import Code
 from tallystick_ledger.results import Cause
 from tallystick_ledger.state_rows import HoldStatus
 
-LONGEST_NS = 1_000 * SECOND_NS  # a hold's life in these tests
+LONGEST_NS = 1_000 * SECOND_NS  # maximum hold lifetime in these tests
 
 
 def test_the_maximum_grows_on_both_sides(book: Book) -> None:
@@ -51,7 +51,7 @@ def test_a_later_expiry_replaces_the_first(book: Book) -> None:
 def test_a_hold_lives_no_longer_than_one_made_at_once(
     book: Book, offset_ns: int, code: Code
 ) -> None:
-    """Counted from its RESERVE, however often and however late it is extended."""
+    """The lifetime counts from the RESERVE, however often or late the hold is extended."""
     hold = book.reserve(book.alice, book.bob, 400)
     book.now_ns += 50 * SECOND_NS
     latest_ns = book.hold(hold).created_at_ns + LONGEST_NS
@@ -107,7 +107,7 @@ def test_a_spend_key_extends_and_a_meter_key_does_not(book: Book) -> None:
 
 
 def test_near_the_end_of_time_the_bounds_are_exact(engine: MakeEngine) -> None:
-    """created_at_ns + the longest life is beyond 2**64: no expiry is too far."""
+    """created_at_ns plus the maximum lifetime exceeds 2**64, so no expiry is too late."""
     end_ns = (1 << 64) - 1
     book = Book(engine, genesis_for_tests(hold_max_lifetime_ns=end_ns))
     hold = book.reserve(book.alice, book.bob, 10)

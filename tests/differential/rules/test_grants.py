@@ -1,4 +1,4 @@
-"""Grants and their shares of holds, one test a promise, on both engines."""
+"""Grants and their shares of holds on both engines, with one test per guarantee."""
 
 import pytest
 from tests.differential.book import MAX_U128, SECOND_NS, START_AMOUNT, Book, MakeEngine, Person
@@ -25,7 +25,7 @@ def sponsor(book: Book) -> Person:
 
 
 def rest(book: Book, grant: bytes) -> tuple[int, int]:
-    """What of a grant is available, and what holds pin."""
+    """Returns the grant's available amount and the amount reserved by holds."""
     row = book.row(grant)
     return row.available, row.debits_pending
 
@@ -38,7 +38,7 @@ def shares(book: Book, hold: bytes) -> list[tuple[bytes, int, int]]:
 
 
 def effects(receipt: object) -> list[tuple[str, int, bool]]:
-    """Cause, amount, and whether it is a grant's."""
+    """Returns each effect's cause, amount, and whether it belongs to a grant."""
     listed = receipt.effects  # type: ignore[attr-defined]
     return [(item.cause.name, item.amount, item.grant != NO_ID) for item in listed]
 
@@ -126,7 +126,7 @@ def test_who_has_no_money_of_their_own_can_spend_a_grant(book: Book, sponsor: Pe
 
 
 def test_many_small_captures_cost_what_one_does(book: Book, sponsor: Person) -> None:
-    """No rounding adds up, whichever way the captures go."""
+    """Rounding errors do not accumulate over captures."""
     grants = [
         book.grant(sponsor, book.alice, 50, ratio=ratio, priority=place)
         for place, ratio in enumerate((333_333, 250_000, 7))
@@ -197,7 +197,7 @@ def test_lists_of_models_and_regions_ask_for_a_card(book: Book, sponsor: Person)
     assert shares(book, book.reserve(book.alice, book.bob, 10)) == []
     both = [(of_model, 5, 0), (of_region, 5, 0)]
     assert shares(book, priced_hold(book, card, names, (here,))) == both
-    # Of a model list alone no region is asked; of a region list all that are permitted.
+    # A model list ignores regions. A region list must include all the hold's permitted regions.
     grant = book.grant(sponsor, book.alice, 100, models=models)
     for permitted in ((), tuple(sorted((here, there)))):
         assert shares(book, priced_hold(book, card, names, permitted)) == [(grant, 10, 0)]
@@ -271,7 +271,7 @@ def test_an_expired_grant_goes_back_at_its_nanosecond(book: Book, sponsor: Perso
     assert (status(book, grant), rest(book, grant)) == (GrantStatus.EXPIRED, (0, 100))
     assert book.available(sponsor) == START_AMOUNT - 100
     assert shares(book, book.reserve(book.alice, book.bob, 10)) == []
-    # What the hold pins is still paid, and what it frees follows.
+    # The reserved share is still paid, and the released rest returns to the sponsor.
     receipt = book.ok(book.bob.key, raw.capture(hold, 40, flags=raw.FINAL))
     assert effects(receipt) == [
         ("CAPTURE", 0, False),
@@ -303,7 +303,7 @@ def test_claw_back_takes_what_no_hold_pins(book: Book, sponsor: Person) -> None:
 
 
 def test_a_due_grant_pays_nothing_before_it_is_swept(book: Book, sponsor: Person) -> None:
-    """Inside an ATOMIC envelope nothing is swept."""
+    """No sweep runs inside an ATOMIC envelope."""
     grant = book.grant(sponsor, book.alice, 300)
     row = book.engine.grant(grant)
     assert row is not None
@@ -344,7 +344,7 @@ def test_an_aborted_envelope_leaves_no_trace_of_grants(book: Book, sponsor: Pers
 
 
 def paid_by_two(book: Book, sponsor: Person) -> tuple[int, bytes, bytes]:
-    """A capture of 100 of which two grants paid 30 and 20: its number, and the grants."""
+    """Captures 100, of which two grants pay 30 and 20. Returns the sequence and the grants."""
     first = book.grant(sponsor, book.alice, 300, ratio=300_000, priority=1)
     second = book.grant(sponsor, book.alice, 300, ratio=200_000, priority=2)
     hold = book.reserve(book.alice, book.bob, 100)
@@ -422,7 +422,7 @@ def test_a_frozen_pool_gets_its_money_back(book: Book, sponsor: Person) -> None:
 
 
 def test_a_pool_without_room_gets_what_fits(book: Book, sponsor: Person) -> None:
-    """The rest stays where it is: no number of a ledger leaves 128 bits."""
+    """The rest stays in the grant, because no ledger amount may exceed 128 bits."""
     grant = book.grant(sponsor, book.alice, 300)
     limit = MAX_U128 - START_AMOUNT - 100
     book.ok(book.bank.key, raw.credit_limit(book.usd, sponsor.account, limit))
@@ -462,7 +462,7 @@ def test_lists_of_all_lengths(book: Book, spoilt: str) -> None:
 
 
 def test_a_share_is_exact_in_any_size(engine: MakeEngine) -> None:
-    """Amounts near 2**128: no product is cut."""
+    """Intermediate products do not overflow for amounts near 2**128."""
     book = Book(engine)
     euro = book.unit(b"EUR")
     pool, payer, payee = (
@@ -508,7 +508,7 @@ def test_a_meter_takes_shares_at_once_and_gives_back_to_them(book: Book, sponsor
 
 
 def test_limits_count_what_grants_pay(book: Book, sponsor: Person) -> None:
-    """All of a hold is counted, also what grants pay; what is not paid is given back."""
+    """Limits count the whole hold, including grant shares, and get back the uncaptured part."""
     book.grant(sponsor, book.alice, 300, ratio=400_000)
     both = book.alice.account + book.bob.account
     held = raw.limit(raw.OF_PAYEE, raw.HELD, both, book.usd, 100)
@@ -536,14 +536,14 @@ def test_a_limit_counts_what_is_set_aside(book: Book, sponsor: Person) -> None:
     until_ns = book.now_ns + 99 * SECOND_NS
     more = raw_grants.grant(sponsor.account, book.alice.principal, 1, until_ns)
     assert book.codes(sponsor.key, more) == [Code.LIMIT_EXCEEDED]
-    book.ok(sponsor.key, raw_grants.claw_back(grant))  # gives nothing back to the limit
+    book.ok(sponsor.key, raw_grants.claw_back(grant))  # does not restore the limit
     assert book.codes(sponsor.key, more) == [Code.LIMIT_EXCEEDED]
 
 
 def test_what_a_hold_charges_beyond_its_maximum_is_the_payers_alone(
     book: Book, sponsor: Person
 ) -> None:
-    """First what is on hold, of all sources; then what the payer has; then a claim against it."""
+    """A charge uses the held funds first, then the payer's balance, then becomes a claim."""
     grant = book.grant(sponsor, book.alice, 300, ratio=400_000)
     shop = Shop.of(book, book.bob)
     payer = Person(book.alice.principal, book.alice.key, book.account(book.alice))
@@ -560,7 +560,7 @@ def test_what_a_hold_charges_beyond_its_maximum_is_the_payers_alone(
     ]
     assert [item.beyond for item in receipt.effects] == [10, 0, 0]
     assert (rest(book, grant), book.available(payer)) == ((260, 0), 0)
-    # What comes back of that charge goes to payer and grant by what each has paid of it.
+    # A refund is split between payer and grant in proportion to what each paid.
     back = book.ok(book.bob.key, raw.refund(receipt.first_sequence, 30))
     assert effects(back) == [("REFUND", 20, False), ("REFUND", 10, True)]
     last = book.ok(book.bob.key, shop.used(hold, 130, flags=raw.FINAL))

@@ -1,4 +1,4 @@
-"""The life of a hold: reserved, captured in steps, and ended once, by one of three ends."""
+"""The hold lifecycle: reserved, captured incrementally, and ended once in one of three ways."""
 
 import pytest
 from tests.differential.book import (
@@ -21,7 +21,7 @@ Columns = tuple[int, int, int, int]
 
 
 def columns(book: Book, person: Person) -> Columns:
-    """debits pending and posted, credits pending and posted."""
+    """Returns pending and posted debits, then pending and posted credits."""
     row = book.row(person.account)
     return row.debits_pending, row.debits_posted, row.credits_pending, row.credits_posted
 
@@ -123,7 +123,7 @@ def test_capture_just_before_and_at_the_expiry(book: Book) -> None:
         book.bob.key, raw.capture(hold, 1), raw.capture(hold, 2), at_ns=expires_at_ns - 1
     )
     assert receipt.codes == [Code.OK, Code.HOLD_EXPIRED]
-    # The sweep that ran before the second record took the rest.
+    # The sweep before the second record released the rest.
     assert receipt.effects[1:] == [effect(book, Cause.EXPIRY, 399, hold, index=1)]
     assert book.hold(hold).ended_at_ns == expires_at_ns
     assert columns(book, book.alice) == (0, 1, 0, START_AMOUNT)
@@ -159,7 +159,7 @@ def test_sweeps_go_by_expiry_then_id(book: Book) -> None:
 
 
 def test_several_sweeps_in_one_block(book: Book) -> None:
-    """Each head has its own sweep: three holds, due at three records of two envelopes."""
+    """A sweep runs before each head. Three holds fall due at three records in two envelopes."""
     start_ns = book.now_ns + 10 * SECOND_NS
     records = [
         raw.reserve(book.alice.account, book.bob.account, 10, start_ns + offset)
@@ -226,7 +226,7 @@ def test_bounds_of_the_expiry(book: Book, lifetime_ns: int, code: Code) -> None:
 
 
 def test_bounds_near_the_end_of_time_are_exact(engine: MakeEngine) -> None:
-    """2**64 - 1 is less than a second ahead: no time that fits the field is late enough."""
+    """With 2**64 - 1 less than a second ahead, no representable expiry is late enough."""
     end_ns = (1 << 64) - 1
     book = Book(engine, genesis_for_tests(hold_max_lifetime_ns=end_ns))
     record = raw.reserve(book.alice.account, book.bob.account, 1, end_ns)
@@ -243,6 +243,6 @@ def test_ended_holds_make_room_under_the_cap(engine: MakeEngine) -> None:
     assert book.codes(book.alice.key, record) == [Code.CAP_EXCEEDED]
     book.ok(book.bob.key, raw.release(hold))
     assert book.codes(book.alice.key, record) == [Code.OK]
-    # The payee's holds are not counted for the payee.
+    # A hold does not count against its payee's cap.
     back = raw.reserve(book.bob.account, book.alice.account, 1, book.now_ns + 9 * SECOND_NS)
     assert book.codes(book.bob.key, back) == [Code.OK]

@@ -1,4 +1,4 @@
-"""Exactly once: the same envelope, another under its id, and what does not use an id up."""
+"""Exactly-once execution: duplicate envelopes, id conflicts, and what consumes an id."""
 
 from dataclasses import replace
 
@@ -78,7 +78,7 @@ def test_duplicate_comes_before_expiry_and_revocation(book: Book) -> None:
 
 
 def test_valid_until_is_the_last_nanosecond_of_the_block(book: Book) -> None:
-    """Decided by the block's timestamp, not by those of its records."""
+    """Expiry is checked against the block's timestamp, not the records' timestamps."""
     in_time = book.envelope(book.alice.key, payment(book), valid_until_ns=book.now_ns)
     filler = book.envelope(book.node.key, raw.tick(), raw.tick())
     assert book.apply(filler, in_time)[1].codes == [Code.OK]
@@ -125,7 +125,7 @@ def test_a_refused_envelope_still_sweeps_at_its_first_record(book: Book) -> None
 
 
 def test_no_good_envelope_is_ever_executed_twice(book: Book) -> None:
-    """The tightest case: made 5 s ahead, living as long as it may, sent at its last moment."""
+    """Worst case: an id dated 5 s ahead, the maximum lifetime, resent at the last moment."""
     ahead_ns = book.now_ns + MAX_ID_AHEAD_NS
     made_ms = ahead_ns // 1_000_000
     envelope = book.envelope(
@@ -145,13 +145,13 @@ def test_no_good_envelope_is_ever_executed_twice(book: Book) -> None:
     "kind", [PRINCIPAL, NAME, ACCOUNT_OPEN, UNIT, RESERVE, CHANNEL], ids=lambda kind: kind.name
 )
 def test_a_derived_id_that_is_taken_conflicts(kind: KindCases, engine: MakeEngine) -> None:
-    """Only a colliding hash does this. Here an id's time lies, which admission refuses."""
+    """This needs a hash collision, or as here a false id timestamp, which admission rejects."""
     case = new_case(kind, engine)
     book = case.book
     case.key, envelope_id = case.signer.key, book.new_id()
     first = case.build(case, envelope_id)
     assert book.send(case.key, first, envelope_id=envelope_id).codes == [Code.OK]
-    book.now_ns += 70 * SECOND_NS  # the live id is forgotten, what was made is not
+    book.now_ns += 70 * SECOND_NS  # the live id is pruned, the created row is not
     offset, content = {
         "PRINCIPAL": (8, b"k" * 32),
         "NAME": (16, b"b"),

@@ -1,4 +1,4 @@
-"""The end and the revocation of a key hold for all that grew from it, since version 2."""
+"""Since version 2, a key's expiry and revocation also apply to all keys derived from it."""
 
 from dataclasses import replace
 
@@ -37,7 +37,7 @@ def active(book: Book, *keys: bytes) -> list[bool]:
 
 
 def rotated(book: Book, until_ns: int = 0) -> bytes:
-    """A ROTATE of one of Alice's keys to a fresh one."""
+    """Builds a ROTATE from one of Alice's keys to a new key."""
     return raw.key(raw.ROTATE, book.fresh_key(), book.alice.principal, until_ns=until_ns)
 
 
@@ -90,7 +90,7 @@ def test_older_keys_of_a_line_stay(book: Book) -> None:
 
 
 def test_an_owner_is_left(book: Book) -> None:
-    """What counts is who is left after the whole revocation."""
+    """The check looks at the owners that remain after the whole revocation."""
     owner = book.alice.key
     heir = book.rotate_key(owner, later(book))
     assert book.codes(owner, revoked(book, owner)) == [Code.LAST_OWNER_KEY]

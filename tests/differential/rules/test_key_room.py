@@ -1,4 +1,4 @@
-"""Keys never run out for good: since version 3 those that have ended make room for others."""
+"""Since version 3, ended keys are evicted, so a principal never runs out of key slots."""
 
 from dataclasses import replace
 from itertools import chain
@@ -35,7 +35,7 @@ def rotated(book: Book) -> bytes:
 
 
 def used_up(book: Book) -> list[bytes]:
-    """All keys that Alice may have at a time, but for her OWNER key revoked."""
+    """Fills Alice's key slots, then revokes the keys other than her OWNER key."""
     keys = [book.add_key(book.alice, raw.CHANNEL_SCOPE) for _ in range(KEYS - 1)]
     while len(keys) < ALL - 1:
         book.revoke_key(book.alice, keys[-1])
@@ -78,7 +78,7 @@ def test_what_was_forgotten_never_comes_back(book: Book) -> None:
 
 
 def test_the_oldest_goes_first_and_nothing_but_one(book: Book) -> None:
-    """A record that forgot thousands would cost all nodes as much as 10,000 payments, each time."""
+    """Evicting thousands of keys in one record would cost as much as 10,000 payments."""
     keys = used_up(book)
     book.now_ns += KEY_MEMORY_NS + SECOND_NS
     for gone in range(1, 4):
@@ -88,7 +88,7 @@ def test_the_oldest_goes_first_and_nothing_but_one(book: Book) -> None:
 
 
 def test_a_block_makes_room_so_often(book: Book) -> None:
-    """Each time takes a look at all keys, even if it is undone: a full block would take seconds."""
+    """Each eviction scans all keys, even if rolled back, so a full block would take seconds."""
     used_up(book)
     keys = [book.fresh_key() for _ in range(MAX_KEY_SEARCHES + 1)]
     revoked = [raw.key(raw.REVOKE, key, book.alice.principal) for key in keys]
@@ -114,7 +114,7 @@ def test_an_undone_record_forgets_nothing(book: Book) -> None:
 
 
 def test_a_thief_takes_the_room_of_nobody_else(book: Book) -> None:
-    """The stolen key rotates as often as it can; the others still can, at once."""
+    """After a stolen key uses up its rotations, other keys can still rotate immediately."""
     honest, stolen = (book.add_key(book.alice, raw.SPEND) for _ in range(2))
     thief = book.rotate_key(book.rotate_key(stolen))
     assert book.codes(thief, rotated(book)) == [Code.CAP_EXCEEDED]
@@ -123,7 +123,7 @@ def test_a_thief_takes_the_room_of_nobody_else(book: Book) -> None:
 
 
 def test_a_key_can_be_replaced_again_and_again(book: Book) -> None:
-    """Its line keeps its first key, and forgets those between."""
+    """A rotation chain keeps its first key and evicts the intermediate ones."""
     first = newest = book.add_key(book.alice, raw.SPEND)
     for _ in range(5):
         newest = book.rotate_key(newest)
@@ -134,7 +134,7 @@ def test_a_key_can_be_replaced_again_and_again(book: Book) -> None:
 
 
 def test_a_line_goes_by_its_first_key_as_long_as_it_lives(book: Book) -> None:
-    """So its limits and what stands above it stay, however old the first key is."""
+    """The chain's limits and parent key therefore persist, however old its first key is."""
     above, first = (book.add_key(book.alice, raw.SPEND) for _ in range(2))
     book.ok(book.alice.key, raw.delegate(first, above))
     book.ok(book.alice.key, raw.limit(raw.OF_KEY, raw.TOTAL, first, book.usd, 10))
@@ -146,7 +146,7 @@ def test_a_line_goes_by_its_first_key_as_long_as_it_lives(book: Book) -> None:
     assert book.codes(second, pay) == [Code.LIMIT_EXCEEDED]
     book.ok(book.alice.key, raw.kill(above))
     churn(book)
-    for _ in range(4):  # first what nothing else needs
+    for _ in range(4):  # unreferenced keys are evicted first
         book.now_ns += KEY_MEMORY_NS + SECOND_NS
         churn(book)
     assert [book.engine.key(key) for key in (above, first, second)] == [None] * 3
@@ -154,7 +154,7 @@ def test_a_line_goes_by_its_first_key_as_long_as_it_lives(book: Book) -> None:
 
 
 def churn(book: Book) -> None:
-    """Adds and revokes so many keys that all which can go have gone."""
+    """Adds and revokes keys until every evictable key has been evicted."""
     for _ in range(ALL):
         key = book.fresh_key()
         revoked = raw.key(raw.REVOKE, key, book.alice.principal)

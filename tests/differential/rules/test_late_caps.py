@@ -1,4 +1,4 @@
-"""A last CAPTURE comes late with overrun CAP, too, since version 3; limits tell what holds keep."""
+"""Late final captures with overrun CAP (version 3), and limits that report held amounts."""
 
 import pytest
 from tests.differential.book import SECOND_NS, START_AMOUNT, Book, MakeEngine, genesis_for_tests
@@ -18,7 +18,7 @@ def ledger(engine: MakeEngine, rules_version: int = 3) -> Book:
 
 
 def capped(shop: Shop, maximum: int) -> bytes:
-    """A hold of Alice's that bills its maximum at most, for 5 seconds."""
+    """Creates a 5-second hold for Alice whose charge is capped at its maximum."""
     book = shop.book
     accounts = book.alice.account, shop.provider.account
     flat = raw.reserve(*accounts, maximum, book.now_ns + 5 * SECOND_NS)
@@ -55,7 +55,7 @@ def test_what_the_account_lacks_is_owed(engine: MakeEngine) -> None:
 
 
 def test_a_limit_tells_what_may_come_back(engine: MakeEngine) -> None:
-    """While a hold is open, or may come late, what it counts may be given back."""
+    """While a hold is open or can be captured late, the limit may get its amount back."""
     book = ledger(engine)
     subject = book.alice.principal + bytes(16)
     limit = raw.limit(LimitTarget.PRINCIPAL, LimitWindow.TOTAL, subject, book.usd, 100)

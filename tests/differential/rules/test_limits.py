@@ -1,4 +1,4 @@
-"""Limits, zones and lines of keys: each promise of semantics.md on both engines."""
+"""Limits, time zones and key hierarchies: each guarantee in semantics.md on both engines."""
 
 from dataclasses import replace
 
@@ -24,7 +24,7 @@ def one(owner: bytes) -> bytes:
 
 
 def agent(book: Book, above: bytes | None = None) -> Person:
-    """A SPEND key of Alice's."""
+    """Adds a SPEND key for Alice."""
     key = book.add_key(book.alice, raw.SPEND)
     if above is not None:
         book.ok(book.alice.key, raw.delegate(key, above))
@@ -40,7 +40,7 @@ def pays(book: Book, amount: int) -> bytes:
 
 
 def used(book: Book) -> list[int]:
-    """What Alice's limits have counted, in the order of their rows."""
+    """Returns the usage of Alice's limits in row order."""
     return [row.used for row in book.engine.limits(book.alice.principal)]
 
 
@@ -103,7 +103,7 @@ def test_what_is_not_captured_comes_back(book: Book) -> None:
     book.ok(book.alice.key, raw.extend(hold, 30))
     assert book.codes(book.alice.key, pays(book, 1)) == [Code.LIMIT_EXCEEDED]
     book.ok(book.bob.key, raw.capture(hold, 60))
-    assert used(book) == [100]  # the worst case counts until the end
+    assert used(book) == [100]  # the maximum counts until the hold ends
     book.ok(book.bob.key, raw.capture(hold, 65, flags=raw.FINAL))
     assert used(book) == [65]
 
@@ -131,7 +131,7 @@ def test_each_end_gives_back(book: Book, end: str) -> None:
 
 
 def test_nothing_comes_back_to_another_window(book: Book) -> None:
-    """Both parts of a hold count on their day; what is left belongs to the second."""
+    """Each part of a hold counts on its own day. Only the current day's part is given back."""
     zone = publish(book, 1, 90 * DAY_S, before_midnight_s=10)
     subject = one(book.alice.principal)
     book.ok(
@@ -168,7 +168,7 @@ def test_a_rotation_does_not_give_a_second_budget(book: Book) -> None:
     for key in (old.key, new, child.key):
         assert book.codes(key, pays(book, 1)) == [Code.LIMIT_EXCEEDED]
     assert used(book) == [100]
-    # The limit can be named by any key of the line.
+    # Any key in the rotation chain identifies the limit.
     limit(book, raw.OF_KEY, raw.TOTAL, new, 101)
     assert used(book) == [100]
     assert book.codes(child.key, pays(book, 1)) == [Code.OK]
@@ -177,7 +177,7 @@ def test_a_rotation_does_not_give_a_second_budget(book: Book) -> None:
 def test_a_revoked_or_expired_key_stops_those_under_it(book: Book) -> None:
     parent = agent(book)
     child = agent(book, parent.key)
-    new = book.rotate_key(parent.key)  # revokes the old one; the line goes on
+    new = book.rotate_key(parent.key)  # revokes the old key; the chain continues
     book.ok(child.key, pays(book, 1))
     book.revoke_key(book.alice, new)
     assert book.codes(child.key, pays(book, 1)) == [Code.KEY_REVOKED]
@@ -255,7 +255,7 @@ def test_a_limit_begun_anew_does_not_know_older_holds(book: Book) -> None:
     hold = book.reserve(book.alice, book.bob, 80)
     end = raw.limit(raw.OF_PRINCIPAL, raw.TOTAL, subject, book.usd, operation=raw.END)
     book.ok(book.alice.key, end)
-    book.ok(book.alice.key, end)  # there is none any more
+    book.ok(book.alice.key, end)  # the limit is already gone
     limit(book, raw.OF_PRINCIPAL, raw.TOTAL, subject, 100)
     book.ok(book.alice.key, pays(book, 50))
     book.ok(book.bob.key, raw.release(hold))
@@ -276,7 +276,7 @@ def test_a_lower_limit_refuses_and_a_higher_one_goes_on(book: Book) -> None:
 
 
 def test_a_window_that_has_begun_keeps_its_end(book: Book) -> None:
-    """A new table of the zone, and another zone, count from the next window on."""
+    """A new zone table or a different zone takes effect from the next window."""
     zone = publish(book, 1, 90 * DAY_S, before_midnight_s=10)
     subject = one(book.alice.principal)
     record = raw.limit(raw.OF_PRINCIPAL, raw.DAY, subject, book.usd, 9, zone_id=zone)
@@ -307,7 +307,7 @@ def test_caps(engine: MakeEngine) -> None:
     ]
     book.ok(book.alice.key, *records[:MAX_LIMITS])
     assert book.codes(book.alice.key, records[MAX_LIMITS]) == [Code.CAP_EXCEEDED]
-    book.ok(book.alice.key, records[0])  # one that is there
+    book.ok(book.alice.key, records[0])  # an existing limit
     zones = [raw.zone(b"Zone/%d" % number, 1, 1, 2, 0) for number in range(1_025)]
     assert book.codes(book.operator.key, *zones)[-2:] == [Code.OK, Code.CAP_EXCEEDED]
     again = raw.zone(b"Zone/0", 2, 1, 2, 0)
@@ -315,7 +315,7 @@ def test_caps(engine: MakeEngine) -> None:
 
 
 def test_a_hold_counts_against_at_most_64_limits(book: Book) -> None:
-    """Of ever other keys: each has three."""
+    """Extends the hold with many different keys, each of which has three limits."""
     hold = book.reserve(book.alice, book.bob, 1)
     key = book.channel_key(book.alice)
     channel = book.channel(book.alice, book.bob, 1, key)

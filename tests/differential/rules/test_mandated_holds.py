@@ -1,6 +1,6 @@
-"""A payee puts a payer's money on hold under a mandate, since version 3: within what bounds?
+"""Bounds on holds that a payee places under a mandate (since version 3).
 
-Each test is a way to misuse that: by the payee, by who stole its METER key, or by the payer.
+Each test is an attempted misuse by the payee, a thief of its METER key, or the payer.
 """
 
 from dataclasses import dataclass
@@ -98,7 +98,7 @@ def test_a_server_needs_its_own_key_only(service: Service) -> None:
 
 
 def test_older_rules_know_no_such_record(engine: MakeEngine) -> None:
-    """Whatever else is wrong with it: they refused its flag before they read on."""
+    """Older rules reject the flag before checking anything else in the record."""
     book = Book(engine, genesis_for_tests(rules_version=2))
     hold = book.reserve(book.alice, book.bob, 5)
     reserve = raw.reserve(book.alice.account, book.alice.account, 0, 0, mode=9)
@@ -113,7 +113,7 @@ def test_older_rules_know_no_such_record(engine: MakeEngine) -> None:
 
 
 def test_many_holds_do_not_get_around_the_cap(service: Service) -> None:
-    """What is held counts with what was charged. What is not charged can be held again."""
+    """Held and charged amounts both count. Uncharged amounts can be held again."""
     first, _ = service.hold(60), service.hold(30)
     more = [service.record(11), service.meter(11), service.record(10), service.meter(1)]
     exceeded = Code.MANDATE_EXCEEDED
@@ -133,7 +133,7 @@ def test_extending_does_not_either(service: Service) -> None:
 
 
 def test_money_comes_back_within_an_hour_of_the_end(service: Service) -> None:
-    """However long a hold may live, and however often a payee extends one."""
+    """This is true whatever the maximum hold lifetime and however often the payee extends."""
     invalid = Code.EXPIRY_INVALID
     assert service.codes(service.record(5, HOUR_NS + SECOND_NS)) == [invalid]
     hold = service.hold(50, HOUR_NS - SECOND_NS)
@@ -163,7 +163,7 @@ def test_no_hold_outlives_its_mandate(service: Service) -> None:
 
 
 def test_a_payer_that_ends_the_mandate_pays_what_is_held(service: Service) -> None:
-    """The payee has served for it. Its account may be frozen, and the mandate forgotten."""
+    """The payee has delivered, so it is paid even if the payer's account is frozen."""
     hold, released = service.hold(50, HOUR_NS - SECOND_NS), service.hold(10, HOUR_NS - SECOND_NS)
     service.end()
     book = service.book
@@ -174,7 +174,7 @@ def test_a_payer_that_ends_the_mandate_pays_what_is_held(service: Service) -> No
 
 
 def test_a_payee_makes_no_debts(service: Service) -> None:
-    """Neither by its terms, nor by a late charge of what the payer has spent meanwhile."""
+    """Neither debt terms nor a late capture of already spent funds creates a claim."""
     book = service.book
     debt = service.record(5, overrun=raw.DEBT, debt=5)
     assert service.codes(debt) == [Code.BAD_FIELD]
@@ -188,7 +188,7 @@ def test_a_payee_makes_no_debts(service: Service) -> None:
 
 
 def test_what_may_come_late_counts_until_it_may_not(service: Service) -> None:
-    """Else a payee could hold the same money again and again, and charge for all of it later."""
+    """Otherwise a payee could hold the same money repeatedly and charge for all of it later."""
     hold, _ = service.hold(50), service.hold(40)
     service.book.now_ns += 2 * MINUTE_NS
     assert service.codes(service.record(11)) == [Code.MANDATE_EXCEEDED]
@@ -233,7 +233,7 @@ def test_each_side_extends_its_own_holds(service: Service) -> None:
 
 
 def test_it_has_to_have_a_price(service: Service) -> None:
-    """The payee would else name any amount. The card is the one that the mandate names."""
+    """Otherwise the payee could charge any amount. The card must match the mandate's."""
     book, unnamed = service.book, mandated(service.record(5), raw.ZERO_ID)
     flat = raw.reserve(book.alice.account, book.bob.account, 5, book.now_ns + MINUTE_NS)
     assert service.codes(mandated(flat), unnamed) == [Code.BAD_FIELD] * 2
@@ -245,7 +245,7 @@ def test_it_has_to_have_a_price(service: Service) -> None:
 
 
 def test_a_quote_prices_it_too(service: Service) -> None:
-    """Both bound it, the mandate first."""
+    """Both the mandate and the quote limit the hold. The mandate is checked first."""
     book, deal = service.book, Deal.of(service.book)
     quoted = [mandated(deal.reserve(maximum), service.mandate) for maximum in (61, 50, 20)]
     assert service.codes(*quoted[:2]) == [Code.MANDATE_EXCEEDED, Code.OK]
@@ -255,7 +255,7 @@ def test_a_quote_prices_it_too(service: Service) -> None:
 
 
 def test_limits_of_the_payer_count_it(service: Service) -> None:
-    """Also what one payee holds at a time; the key that signs is the payee's, and has none."""
+    """The per-payee hold limit applies too. Key limits do not, since the payee's key signs."""
     book = service.book
     pair = book.alice.account + book.bob.account
     book.ok(book.alice.key, raw.limit(raw.OF_PAYEE, raw.HELD, pair, book.usd, 10))
@@ -266,7 +266,7 @@ def test_limits_of_the_payer_count_it(service: Service) -> None:
 
 
 def test_an_undone_envelope_leaves_no_trace() -> None:
-    """Both implementations agree on it, and a kernel that starts again goes on as before."""
+    """Both engines agree, and a restarted kernel continues correctly."""
     services = [Service.of(make) for make in (SpecEngine, KernelEngine)]
     for service in services:
         book, hold = service.book, service.hold(20)

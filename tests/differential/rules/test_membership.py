@@ -1,7 +1,7 @@
-"""Nodes join, leave and change their keys by order; the leader follows step by step.
+"""Nodes join, leave and rotate keys by proposal, and the leader applies each change in turn.
 
-The second half asks what somebody could do with the new records who has a key that is not his to
-use so: a node's operator, one operator alone, or a leader that lies.
+The second half tests misuse of these records by a node's operator, a single ledger operator, or a
+dishonest leader.
 """
 
 from collections.abc import Callable
@@ -31,7 +31,7 @@ from tallystick_ledger.limits import MAX_AUTHORITIES, MAX_LIVING_NODES, MAX_NODE
 from tallystick_ledger.records import Node, NodeDetails, NodeOperation, NodeRole
 from tallystick_ledger.state_rows import AuthorityRow, NodeRow, Table
 
-FIRST = 7  # the node of the genesis
+FIRST = 7  # the node in the genesis
 
 
 @pytest.fixture
@@ -55,7 +55,7 @@ def roles(book: Book) -> dict[int, NodeRole]:
 
 
 def step(book: Book, role: int, raft_id: int, by: bytes | None = None) -> Code:
-    """The leader writes the next configuration, as the table of nodes has it."""
+    """Has the leader write the next configuration from the node table."""
     present = rows(book)
     number = 1 + max(row.number for row in present.values())
     record = members(role, raft_id, number, present[raft_id].next_keys.encode())
@@ -119,7 +119,7 @@ def test_an_invitation_is_called_off(book: Book) -> None:
 
 
 def test_a_living_node_gets_new_keys(book: Book) -> None:
-    """Both work until the next configuration, so that the node can change over by a restart."""
+    """Old and new keys both work until the next configuration, so the node can restart."""
     new = new_node(book, FIRST, seed=1)
     book.ok(book.operator.key, new.change(b"moved:1 moved:2 other:2"))
     row = rows(book)[FIRST]
@@ -285,7 +285,7 @@ def test_both_keep_the_same_through_undone_envelopes_and_restarts() -> None:
     assert len({book.engine.digest() for book in books}) == 1
 
 
-# What somebody does who should not.
+# Misuse.
 
 
 def test_one_operator_without_the_quorum_changes_nothing(engine: MakeEngine) -> None:
@@ -297,7 +297,7 @@ def test_one_operator_without_the_quorum_changes_nothing(engine: MakeEngine) -> 
     assert list(rows(book)) == [FIRST]
     assert book.codes(made.key, raw.tick()) == [Code.UNKNOWN_KEY]
     assert book.engine.rows(Table.AUTHORITY) == []
-    # Another one signs the same invitation, and no other: the head commits to keys and addresses.
+    # The head commits to keys and addresses, so a second operator signs the same invitation.
     forged = new_node(book, 8, seed=1).invite()
     assert book.ok(book.operators[1].key, forged).results[0].detail == 1
     assert book.ok(book.operators[1].key, made.invite()).results[0].detail == 0
@@ -318,7 +318,7 @@ LIES: dict[str, Callable[[Book, dict[int, NodeRow]], bytes]] = {
 
 @pytest.mark.parametrize("lie", LIES)
 def test_a_leader_that_lies_is_refused(book: Book, lie: str) -> None:
-    """It does what operators wish, in the right order, or nothing."""
+    """The leader can only apply approved changes, in the right order."""
     join(book, 8)
     book.ok(book.operator.key, new_node(book, 9).invite(), new_node(book, 10).invite(LEARNER))
     assert step(book, LEARNER, 10) == Code.OK
@@ -328,7 +328,7 @@ def test_a_leader_that_lies_is_refused(book: Book, lie: str) -> None:
 
 
 def test_a_step_is_alone_in_its_block(book: Book) -> None:
-    """Consensus knows such a block by its first record."""
+    """The consensus layer recognises such a block by its first record."""
     book.ok(book.operator.key, new_node(book, 8).invite())
     record = members(LEARNER, 8, 1, rows(book)[8].keys.encode())
     assert book.codes(book.node.key, record, raw.tick()) == [Code.NODE_STATE, Code.OK]
@@ -338,7 +338,7 @@ def test_a_step_is_alone_in_its_block(book: Book) -> None:
 
 
 def test_only_voters_make_configurations(book: Book) -> None:
-    """The operators of newcomers and of removed nodes have keys, too, and so have others."""
+    """Keys of new nodes, removed nodes and other principals cannot write a configuration."""
     gone, learner, invited = (new_node(book, raft_id) for raft_id in (8, 9, 10))
     operator = book.operator.key
     book.ok(operator, gone.invite(), learner.invite(), invited.invite())
@@ -357,7 +357,7 @@ def test_only_voters_make_configurations(book: Book) -> None:
 
 
 def test_nobody_joins_with_the_keys_of_somebody_else(book: Book) -> None:
-    """Else a provider could count as a second cosigner, or take over what another key signs."""
+    """Otherwise a provider could count as a second cosigner, or claim another key's signatures."""
     victim, made = new_node(book, 9), new_node(book, 8)
     for part, whose in ((1, victim.key), (2, victim.cosigner.public_key)):
         keys = made.keys[: 32 * part] + whose + made.keys[32 * part + 32 :]

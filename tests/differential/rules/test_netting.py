@@ -1,4 +1,4 @@
-"""Netting on both engines: what each record leaves behind, and the promises of a window."""
+"""Netting on both engines: the effects of each record and the guarantees of a window."""
 
 import pytest
 from tests.differential.book import SECOND_NS, Book, Member
@@ -21,7 +21,7 @@ MONEY = 1_000
 
 
 class Ring:
-    """Three members of a deferred unit, each of whom may owe 100 and has money."""
+    """Three funded members of a deferred unit, each of which may owe 100."""
 
     def __init__(self, book: Book, money: int = MONEY) -> None:
         self.book = book
@@ -31,7 +31,7 @@ class Ring:
         self.alice, self.bob, self.carol = self.members
 
     def pay(self, debtor: Member, creditor: Member, amount: int) -> int:
-        """Sequence number of the TRANSFER."""
+        """Sends a TRANSFER and returns its sequence number."""
         record = raw.transfer(debtor.account, creditor.account, amount)
         return self.book.ok(debtor.key, record).first_sequence
 
@@ -70,7 +70,7 @@ class Ring:
         return next(row for row in rows if row.account == member.account)
 
     def spend(self, member: Member) -> None:
-        """The member has no money to settle with any more."""
+        """Spends the member's money, so that it cannot settle."""
         away = raw.transfer(member.settlement, member.person.account, self.money(member))
         self.book.ok(member.key, away)
 

@@ -1,4 +1,4 @@
-"""What an issuer may net in a block since version 3 of the rules, on both engines."""
+"""Per-block limits on an issuer's netting since rules version 3, on both engines."""
 
 import pytest
 from tests.differential.book import SECOND_NS, Book, MakeEngine, genesis_for_tests
@@ -29,7 +29,7 @@ def crowded(engine: MakeEngine, version: int) -> Ring:
 
 
 def turns(ring: Ring, first: int, count: int) -> list[bytes]:
-    """Closes and settles so many empty windows."""
+    """Closes and settles the given number of empty windows."""
     return [
         record
         for window in range(first, first + count)
@@ -46,7 +46,7 @@ def test_a_block_closes_and_settles_only_so_much(engine: MakeEngine) -> None:
     ring.spend(ring.alice)
     ring.close(TURNS + 1)
     fail = raw.fail(ring.unit, TURNS + 1, ring.alice.account)
-    # What is undone has been looked at all the same.
+    # Rolled-back work still counts.
     undone = [book.envelope(bank, fail, fail, atomic=True) for _ in range(2 * TURNS)]
     receipts = book.apply(*undone, book.envelope(bank, fail))
     assert {receipt.codes[1] for receipt in receipts[:-1]} == {Code.MEMBER_CAN_PAY}

@@ -1,4 +1,4 @@
-"""What operators decide together, on the specification and on the kernel."""
+"""Operator proposals and quorums, on the specification and on the kernel."""
 
 import pytest
 from tests.differential.book import SECOND_NS, Book, MakeEngine, Person, genesis_for_tests
@@ -15,12 +15,12 @@ MAX_ORDERS = 16
 
 @pytest.fixture
 def book(engine: MakeEngine) -> Book:
-    """A ledger whose three operators decide by two."""
+    """A ledger with three operators and a quorum of two."""
     return Book(engine, genesis_for_tests(operators=3, quorum=2, rules_version=2))
 
 
 def signed(book: Book, person: Person, record: bytes) -> tuple[Code, int]:
-    """What an operator's signature gives: code, and how many are missing."""
+    """Signs as an operator and returns the code and the number of missing signatures."""
     receipt = book.send(person.key, record)
     return receipt.codes[0], receipt.results[0].detail
 

@@ -1,4 +1,4 @@
-"""What is forgotten, to the nanosecond, and the two limits of 10,000 rows a block."""
+"""Pruning times to the nanosecond, and the two limits of 10,000 rows per block."""
 
 import pytest
 from tests.differential.book import (
@@ -16,8 +16,8 @@ from tallystick_ledger.genesis import Caps
 from tallystick_ledger.limits import MAX_ID_AHEAD_NS, MAX_PRUNED_ROWS, MAX_SWEPT
 from tallystick_ledger.state_rows import HoldStatus
 
-WINDOW_NS = 100 * SECOND_NS  # of references
-RETENTION_NS = 50 * SECOND_NS  # of ended holds
+WINDOW_NS = 100 * SECOND_NS  # for references
+RETENTION_NS = 50 * SECOND_NS  # for ended holds
 
 
 def tick(book: Book, at_ns: int) -> Receipt:
@@ -43,7 +43,7 @@ def test_live_ids_go_by_the_time_of_their_block(book: Book) -> None:
 
 
 def test_references_are_forgotten_after_the_window(book: Book) -> None:
-    """Seen from the block's time: a record later in the block does not forget more."""
+    """Pruning uses the block's timestamp, so later records in the block prune nothing more."""
     pay = raw.transfer(book.alice.account, book.bob.account, 1, 7, flags=raw.UNIQUE)
     other = raw.transfer(book.alice.account, book.bob.account, 1, 8, flags=raw.UNIQUE)
     first_ns = book.ok(book.alice.key, other, pay).timestamp_ns
@@ -88,7 +88,7 @@ def test_without_retention_a_hold_is_forgotten_by_the_next_later_block(
 
 
 def many_holds(book: Book, count: int, expires_at_ns: int) -> list[bytes]:
-    """Holds of 1, in blocks of 6,000."""
+    """Creates holds of amount 1, in blocks of 6,000."""
     holds: list[bytes] = []
     record = raw.reserve(book.alice.account, book.bob.account, 1, expires_at_ns)
     for start in range(0, count, 6_000):
@@ -105,7 +105,7 @@ def test_a_block_sweeps_and_forgets_at_most_10_000_holds(engine: MakeEngine) -> 
     holds = many_holds(book, MAX_SWEPT + extra, expires_at_ns)
     assert book.available(book.alice) == START_AMOUNT + 10_000 - extra
 
-    # Two heads, one limit. What is left over is expired all the same, but still pinned.
+    # Both heads share one limit. Unswept holds are expired, but their money stays reserved.
     pay = raw.transfer(book.alice.account, book.bob.account, START_AMOUNT + 20_000)
     receipt = book.send(book.alice.key, pay, pay, at_ns=expires_at_ns)
     assert receipt.codes == [Code.FUNDS_HELD, Code.FUNDS_HELD]
@@ -118,7 +118,7 @@ def test_a_block_sweeps_and_forgets_at_most_10_000_holds(engine: MakeEngine) -> 
     assert receipt.codes == [Code.HOLD_EXPIRED]
     assert [item.origin for item in receipt.effects] == left
 
-    # Forgetting goes in the order in which they ended, as many a block.
+    # Holds are pruned in the order in which they ended, with the same per-block limit.
     tick(book, book.now_ns + 10 * SECOND_NS)
     remembered = [hold for hold in holds if book.engine.hold(hold) is not None]
     assert sorted(remembered) == left

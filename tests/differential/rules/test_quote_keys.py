@@ -1,4 +1,4 @@
-"""A quote ends with the key that has signed it, since version 3."""
+"""Since version 3, a quote becomes invalid when its signing key is revoked or expires."""
 
 from dataclasses import dataclass
 
@@ -18,7 +18,7 @@ DAY_NS = 86_400 * SECOND_NS
 
 @dataclass(slots=True)
 class Deal:
-    """A quote of Bob's for Alice: 1 a meter for 300 days."""
+    """A quote from Bob to Alice: 1 per metered unit, valid for 300 days."""
 
     book: Book
     key: SigningKey
@@ -63,7 +63,7 @@ def expected(book: Book) -> Code:
 
 
 def test_a_revoked_key_ends_its_quotes(book: Book) -> None:
-    """What holds have reserved is still paid, at the quote's price."""
+    """Existing holds are still paid at the quoted price."""
     deal = Deal.of(book)
     hold = book.ok(book.alice.key, deal.reserve()).ids[0]
     assert deal.codes(deal.meter(along=False), raw.extend(hold, 1)) == [Code.OK] * 2
@@ -92,7 +92,7 @@ def test_a_key_that_replaces_another_signs_again(book: Book) -> None:
 
 
 def test_older_quotes_come_along_once_more() -> None:
-    """Version 2 did not keep their keys. What is on hold under them can be extended."""
+    """Version 2 stored no key, so a quote must be attached again. Its holds can be extended."""
     books = [Book(make, genesis_for_tests(rules_version=2)) for make in (SpecEngine, KernelEngine)]
     for book in books:
         deal = Deal.of(book)

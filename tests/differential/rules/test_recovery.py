@@ -1,4 +1,4 @@
-"""Recovery of a principal: what a RECOVERY key begins, a veto ends, and time lets happen."""
+"""Key recovery: started by a RECOVERY key, cancelled by a veto, effective after a delay."""
 
 import pytest
 from tests.differential.book import SECOND_NS, Book, MakeEngine, Person, genesis_for_tests
@@ -50,7 +50,7 @@ def test_the_row_says_what_is_to_come(book: Book) -> None:
 
 
 def test_it_takes_effect_on_its_nanosecond(book: Book) -> None:
-    """Within one envelope: the record a nanosecond before is the old key's last."""
+    """In one envelope, the record 1 ns before the due time is the old key's last valid one."""
     second = book.add_key(book.alice, raw.OWNER)
     spend = book.add_key(book.alice, raw.SPEND)
     recovery_key = begin(book, book.alice)
@@ -65,7 +65,7 @@ def test_it_takes_effect_on_its_nanosecond(book: Book) -> None:
     assert row is not None
     assert (row.principal, row.scope, row.until_ns) == (book.alice.principal, Scope.OWNER, 0)
     assert row.registered_at == receipt.first_sequence + 1
-    # All others stay: it is for the new owner to revoke them.
+    # Other keys stay valid until the new owner revokes them.
     assert book.codes(spend, pay(book)) == [Code.OK]
     assert book.codes(PENDING_KEY, pay(book)) == [Code.OK]
     revoke = raw.key(raw.REVOKE, recovery_key, book.alice.principal)
@@ -89,7 +89,7 @@ def test_an_envelope_of_strangers_is_enough(book: Book) -> None:
 
 
 def test_inside_an_atomic_envelope_nothing_takes_effect(book: Book) -> None:
-    """The old owner's records pass, but no veto of what is due."""
+    """The old owner's records succeed, except a veto of a recovery that is already due."""
     begin(book, book.alice)
     records = [pay(book), pay(book)]
     receipt = book.send(book.alice.key, *records, atomic=True, at_ns=due_ns(book) - 1)
@@ -123,12 +123,12 @@ def test_a_veto_ends_it_and_revokes_the_key_that_began_it(book: Book) -> None:
     again = raw_recovery.recover(PENDING_KEY, book.alice.principal)
     assert book.codes(thief, again) == [Code.KEY_REVOKED]
     assert book.codes(book.alice.key, pay(book), at_ns=last_ns + SECOND_NS) == [Code.OK]
-    # The key that was announced is free again, and other RECOVERY keys are as good as before.
+    # The announced key is available again, and other RECOVERY keys still work.
     assert book.codes(other, again) == [Code.OK]
 
 
 def test_revoking_the_key_that_began_it_is_refused(book: Book) -> None:
-    """By its owner and by itself: VETO alone ends a recovery, so nobody believes it is ended."""
+    """Only VETO cancels a recovery, so a revocation must not appear to have done so."""
     recovery_key = begin(book, book.alice)
     revoke = raw.key(raw.REVOKE, recovery_key, book.alice.principal)
     assert book.codes(book.alice.key, revoke) == [Code.RECOVERY_PENDING]
@@ -138,7 +138,7 @@ def test_revoking_the_key_that_began_it_is_refused(book: Book) -> None:
 
 
 def test_a_recovery_key_does_not_rotate(book: Book) -> None:
-    """Or a thief would make a second one of it before the first is vetoed."""
+    """Otherwise a thief could create a second recovery key before the first is vetoed."""
     recovery_key = book.add_key(book.alice, raw.RECOVERY)
     until_ns = book.now_ns + 100 * SECOND_NS
     rotate = raw.key(raw.ROTATE, book.fresh_key(), book.alice.principal, until_ns=until_ns)
@@ -156,7 +156,7 @@ def test_kill_spares_recovery_keys(book: Book) -> None:
 
 
 def test_it_outlives_the_key_that_began_it(book: Book) -> None:
-    """As a hold does: what a good key has signed stays."""
+    """As with a hold, a record signed by a then-valid key stays in effect."""
     recovery_key = book.add_key(book.alice, raw.RECOVERY, book.now_ns + 10 * SECOND_NS)
     record = raw_recovery.recover(PENDING_KEY, book.alice.principal)
     book.ok(recovery_key, record)
@@ -214,7 +214,7 @@ def test_a_rollback_brings_back_what_was_vetoed(book: Book) -> None:
     assert receipt.codes == [Code.ATOMIC_ABORTED, Code.ZERO_AMOUNT]
     assert pending(book) == before
     assert is_active(book, recovery_key)
-    assert book.engine.digest() != digest  # log time went on
+    assert book.engine.digest() != digest  # log time advanced
     other = book.add_key(book.bob, raw.RECOVERY)
     begun = raw_recovery.recover(b"another key that was not known..", book.bob.principal)
     bad = raw.patched(begun, 120, bytes(8))

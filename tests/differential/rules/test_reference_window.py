@@ -1,4 +1,4 @@
-"""Operators change for how long references are remembered, and no promise is broken by it."""
+"""Operators can change the reference retention window without breaking idempotency."""
 
 from random import Random
 
@@ -16,12 +16,12 @@ DAY_NS = 86_400 * SECOND_NS
 
 @pytest.fixture
 def book(engine: MakeEngine) -> Book:
-    """A ledger that remembers references for 100 s, and two of each principal."""
+    """A ledger that retains references for 100 s, at most two per principal."""
     return Book(engine, genesis_for_tests(Caps(references=2), rules_version=3))
 
 
 def pay(book: Book, reference: int, after_s: int = 0) -> Code:
-    """Pays with a reference so long after the last block."""
+    """Pays with a reference, the given time after the last block."""
     record = raw.transfer(book.alice.account, book.bob.account, 1, reference, flags=raw.UNIQUE)
     return book.codes(book.alice.key, record, at_ns=book.now_ns + after_s * SECOND_NS)[0]
 
@@ -61,7 +61,7 @@ def test_the_cap_goes_with_it(book: Book) -> None:
 
 @pytest.mark.parametrize("seed", range(3))
 def test_no_row_of_orders_lets_a_reference_through_too_soon(engine: MakeEngine, seed: int) -> None:
-    """Each is refused at least as long as the window that was in force when it was used."""
+    """A reused reference is rejected for at least the window in force at its first use."""
     rng = Random(seed)
     book = Book(engine, genesis_for_tests(Caps(references=1_000), rules_version=3))
     window_s, until_ns = 100, {}

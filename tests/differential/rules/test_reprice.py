@@ -1,4 +1,4 @@
-"""REPRICE, one test a promise, on both engines."""
+"""REPRICE on both engines, with one test per guarantee."""
 
 import pytest
 from tests.differential.book import SECOND_NS, START_AMOUNT, Book
@@ -22,7 +22,7 @@ def used(names: Names, quantity: int) -> bytes:
 
 
 def metered(shop: Shop, amount: int, payer: bytes = b"", payee: bytes = b"") -> int:
-    """A METER of Alice's for Bob at 1 each, by its sequence number."""
+    """Sends a METER from Alice to Bob at a price of 1 and returns its sequence number."""
     book, names = shop.book, shop.names
     accounts = (payer or book.alice.account, payee or book.bob.account)
     content = raw.metered(shop.card, names.model, used(names, amount))
@@ -77,7 +77,7 @@ def test_what_became_a_claim_is_no_part_of_it(book: Book, shop: Shop) -> None:
     book.ok(book.alice.key, raw.transfer(book.alice.account, book.customer().account, 900))
     hold = shop.reserve(book.alice, 60, 90)
     cited = book.ok(book.bob.key, shop.used(hold, 130, flags=raw.FINAL)).first_sequence
-    # 60 were on hold, 40 there, 30 are owed.
+    # 60 were on hold, 40 were available, and 30 are owed.
     assert book.codes(book.bob.key, again(shop, cited, 100, 100)) == [Code.PRICE_NOT_LOWER]
     (effect,) = book.ok(book.bob.key, again(shop, cited, 99, 99)).effects
     assert effect.amount == 1

@@ -1,4 +1,4 @@
-"""Limits of METER keys count what these give back, since version 2; claims since version 3."""
+"""Limits on METER keys count refunds (since version 2) and waived claims (since version 3)."""
 
 import pytest
 from tests.differential.book import SECOND_NS, Book, MakeEngine, genesis_for_tests
@@ -19,7 +19,7 @@ def book(engine: MakeEngine) -> Book:
 
 @pytest.fixture
 def gateway(book: Book) -> bytes:
-    """A METER key of Bob's that may give back 50."""
+    """Bob's METER key, with a refund limit of 50."""
     key = book.add_key(book.bob, raw.METER_SCOPE)
     book.ok(book.bob.key, limit(book, key))
     return key
@@ -30,7 +30,7 @@ def limit(book: Book, key: bytes, window: int = raw.TOTAL) -> bytes:
 
 
 def paid(book: Book) -> int:
-    """100 of Alice's to Bob, by the sequence number."""
+    """Transfers 100 from Alice to Bob and returns the sequence number."""
     record = raw.transfer(book.alice.account, book.bob.account, 100)
     return book.ok(book.alice.key, record).first_sequence
 
@@ -90,7 +90,7 @@ def test_another_day_gives_more(book: Book) -> None:
 
 @pytest.mark.parametrize("rules_version", [2, 3])
 def test_claims_count_that_are_waived(engine: MakeEngine, rules_version: int) -> None:
-    """A hold that is released and a channel that is closed do not: nobody knows what they owe."""
+    """Released holds and closed channels do not count, because the amount owed is unknown."""
     book = Book(engine, genesis_for_tests(rules_version=rules_version))
     shop = Shop.of(book, book.bob)
     small, large = shop.claim(book.alice, 20), shop.claim(book.customer(), 40)

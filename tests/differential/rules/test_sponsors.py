@@ -1,4 +1,4 @@
-"""Several sponsors of one grantee, under version 2 of the rules: no grant keeps another's out."""
+"""Under rules version 2, one sponsor's grants cannot crowd out another's for a grantee."""
 
 from random import Random
 

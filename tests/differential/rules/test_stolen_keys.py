@@ -1,4 +1,4 @@
-"""What thieves and owners cannot make of the third version's rules, on both engines."""
+"""Attempts by key thieves and owners to abuse rules version 3, on both engines."""
 
 from collections.abc import Callable
 from dataclasses import replace
@@ -22,12 +22,12 @@ LINE = KEYS // 4
 
 @pytest.fixture
 def book(engine: MakeEngine) -> Book:
-    """A ledger whose principals have room for 12 keys, and for 3 in a line."""
+    """A ledger that allows 12 keys per principal and 3 per rotation chain."""
     return Book(engine, genesis_for_tests(replace(Caps(), keys=KEYS), rules_version=3))
 
 
 def until_forgotten(book: Book, key: bytes) -> None:
-    """The owner adds and revokes other keys until this one has made room."""
+    """Adds and revokes other keys until `key` is evicted."""
     book.now_ns += KEY_MEMORY_NS + SECOND_NS
     for _ in range(4 * KEYS):
         book.revoke_key(book.alice, book.add_key(book.alice, raw.READ))
@@ -38,7 +38,7 @@ def until_forgotten(book: Book, key: bytes) -> None:
 
 @pytest.mark.parametrize("scope", [raw.SPEND, raw.METER_SCOPE, raw.PRICE_SCOPE, raw.CHANNEL_SCOPE])
 def test_a_thief_cannot_push_out_what_revokes_him(book: Book, scope: int) -> None:
-    """The stolen key is forgotten. The first of its line is not, and takes his newest along."""
+    """The stolen key is evicted, but revoking the chain's first key revokes the thief's."""
     first = book.add_key(book.alice, scope)
     stolen = book.rotate_key(first)
     thief = book.rotate_key(stolen)
@@ -52,7 +52,7 @@ def test_a_thief_cannot_push_out_what_revokes_him(book: Book, scope: int) -> Non
 
 
 def test_thieves_of_all_other_keys_leave_the_owner_room(book: Book) -> None:
-    """Each lets old and new keys live on together, so that as many as possible are active."""
+    """Each thief rotates with an overlap, to keep as many keys active as possible."""
     until_ns = book.now_ns + 10**9 * SECOND_NS
     stolen = [book.add_key(book.alice, raw.SPEND) for _ in range(KEYS - 1)]
     for key in stolen:
@@ -100,7 +100,7 @@ def test_a_thief_of_an_owner_key_takes_no_room_with_what_has_ended(
 
 
 def test_nor_longer_than_it_lives_with_what_has_not(book: Book) -> None:
-    """The owner revokes what the thief has made, and has room at once, without a week's wait."""
+    """Revoking the thief's keys frees slots immediately, without a week's wait."""
     honest = book.add_key(book.alice, raw.SPEND)
     stolen = newest = book.add_key(book.alice, raw.OWNER)
     made = [book.add_key(replace(book.alice, key=stolen), raw.SPEND) for _ in range(KEYS - 4)]
@@ -119,7 +119,7 @@ def test_nor_longer_than_it_lives_with_what_has_not(book: Book) -> None:
 
 
 def test_a_meter_key_keeps_its_limit_when_it_is_replaced(book: Book) -> None:
-    """A thief waives what others owe up to the limit, once, and not again with each new key."""
+    """A thief can waive claims up to the limit once, not again after each rotation."""
     shop = Shop.of(book, book.bob)
     claims = [shop.claim(book.customer(), 10) for _ in range(2)]
     meter = book.add_key(book.bob, raw.METER_SCOPE)
@@ -130,9 +130,9 @@ def test_a_meter_key_keeps_its_limit_when_it_is_replaced(book: Book) -> None:
 
 
 def test_no_quote_outlives_a_forgotten_key(book: Book) -> None:
-    """Neither one that was redeemed before, nor one that comes along for the first time."""
+    """This covers both an already redeemed quote and one attached for the first time."""
     shop = Person(book.alice.principal, book.alice.key, book.alice.account)
-    book.alice, book.bob = book.bob, shop  # it is Bob who sells
+    book.alice, book.bob = book.bob, shop  # Bob is the seller
     known, fresh = Deal.of(book), Deal.of(book)
     assert known.codes(known.meter()) == [Code.OK]
     book.alice, book.bob = shop, book.alice
@@ -160,7 +160,7 @@ def test_nor_does_an_exchange_quote(book: Book) -> None:
 
 
 def test_a_suspended_owner_gets_nothing_back_or_settled(book: Book) -> None:
-    """Not by refunds to his other accounts, nor by owing them in a unit that is netted."""
+    """Neither refunds nor netting can move money to the owner's other accounts."""
     first = book.customer()
     second = Person(first.principal, first.key, book.account(first))
     book.issue(second.account, 100)

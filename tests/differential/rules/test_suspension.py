@@ -1,4 +1,4 @@
-"""Operators suspend an account by order: its owner cannot pay or be paid, nor undo it."""
+"""An account suspended by operators cannot pay or be paid, and its owner cannot resume it."""
 
 import pytest
 from tests.differential.book import SECOND_NS, Book, MakeEngine, Person, genesis_for_tests
@@ -11,12 +11,12 @@ from tallystick_ledger.codes import Code
 
 @pytest.fixture
 def book(engine: MakeEngine) -> Book:
-    """A ledger whose two operators decide together."""
+    """A ledger with two operators and a quorum of two."""
     return Book(engine, genesis_for_tests(operators=2, quorum=2, rules_version=2))
 
 
 def order(book: Book, record: bytes) -> list[Code]:
-    """What the ledger tells both operators."""
+    """Sends the record as each operator and returns the result codes."""
     return [book.codes(each.key, record)[0] for each in book.operators]
 
 
@@ -75,7 +75,7 @@ def test_version_1_knows_no_such_record(engine: MakeEngine) -> None:
 
 @pytest.fixture(params=[2, 3])
 def debtor(engine: MakeEngine, request: pytest.FixtureRequest) -> tuple[Book, Person, Person]:
-    """Somebody whose first account will be suspended, and the same with a second account."""
+    """A customer's account that will be suspended, and the same customer's second account."""
     book = Book(engine, genesis_for_tests(rules_version=request.param))
     first = book.customer()
     return book, first, Person(first.principal, first.key, book.account(first))
@@ -100,7 +100,7 @@ def test_an_owner_does_not_pay_himself(debtor: tuple[Book, Person, Person]) -> N
 
 
 def test_nor_by_what_comes_late(debtor: tuple[Book, Person, Person]) -> None:
-    """What a hold may charge on debt becomes no claim of his own, either."""
+    """A late charge on debt cannot create a claim in the owner's favour either."""
     book, first, second = debtor
     shop = Shop.of(book, second)
     hold = shop.reserve(first, 10, 20, lifetime_ns=10 * SECOND_NS)
@@ -110,7 +110,7 @@ def test_nor_by_what_comes_late(debtor: tuple[Book, Person, Person]) -> None:
 
 
 def test_nor_by_grants(debtor: tuple[Book, Person, Person]) -> None:
-    """What they have promised to others is paid; they promise nothing new until the order ends."""
+    """Grants still pay existing shares to others, but take no new shares until resumed."""
     book, first, second = debtor
     friend = book.customer(100)
     book.grant(first, friend, 100)
@@ -127,7 +127,7 @@ def test_nor_by_grants(debtor: tuple[Book, Person, Person]) -> None:
 
 
 def test_nor_by_netting(debtor: tuple[Book, Person, Person]) -> None:
-    """He cannot have what is due to him paid elsewhere."""
+    """The owner cannot redirect settlement to another account."""
     book, first, second = debtor
     unit = book.deferred_unit()
     member = book.member(first, unit, 100, 50)

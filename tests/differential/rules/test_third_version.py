@@ -1,4 +1,4 @@
-"""What ended by the rules of version 2 does not come back with version 3."""
+"""Holds and keys that ended under rules version 2 stay ended under version 3."""
 
 from dataclasses import replace
 
@@ -34,7 +34,7 @@ def change_over(book: Book) -> None:
 
 @pytest.mark.parametrize("is_swept", [True, False])
 def test_a_hold_that_has_expired_stays_so(engine: MakeEngine, is_swept: bool) -> None:
-    """Also where no record came between its expiry and the change."""
+    """This is true even if no record was applied between the expiry and the upgrade."""
     book = ledger(engine)
     shop = Shop.of(book, book.bob)
     expired, lasting = capped(shop, 100), capped(shop, 100)
@@ -67,7 +67,7 @@ def test_what_limits_count_of_it_comes_back_when_it_was_to(engine: MakeEngine) -
 
 @pytest.mark.parametrize("until_s", [0, 10**9])
 def test_a_revoked_key_is_remembered_for_a_week_after_it(engine: MakeEngine, until_s: int) -> None:
-    """So that its owner, who knows only this one, finds what a thief has replaced it by."""
+    """This lets an owner who knows only the old key find the thief's replacement."""
     book = ledger(engine)
     until_ns = book.now_ns + until_s * SECOND_NS if until_s else 0
     stolen = book.rotate_key(book.add_key(book.alice, raw.SPEND, until_ns))

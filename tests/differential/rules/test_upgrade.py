@@ -1,4 +1,4 @@
-"""A ledger changes over to newer rules with its operators' consent, and in no other way."""
+"""A ledger upgrades to newer rules only with its operators' approval."""
 
 import pytest
 from tests.differential.book import OPERATORS, Book, MakeEngine, genesis_for_tests
@@ -13,7 +13,7 @@ from tallystick_ledger.signing.keys import SigningKey
 
 @pytest.fixture
 def book(engine: MakeEngine) -> Book:
-    """A ledger that began with version 1, whose three operators decide by two."""
+    """A ledger created with rules version 1, with three operators and a quorum of two."""
     return Book(engine, genesis_for_tests(operators=3, quorum=2))
 
 
@@ -86,12 +86,12 @@ def test_both_agree_on_the_state_and_a_checkpoint_keeps_the_rules() -> None:
     assert kernel.kernel.verify_invariants() == []
 
 
-# -- to version 3, where the operators in office decide -------------------------------------------
+# -- version 3, which the current operators must approve ------------------------------------------
 
 
 @pytest.fixture
 def second_version(engine: MakeEngine) -> Book:
-    """A ledger that follows version 2, whose three operators decide by two."""
+    """A ledger on rules version 2, with three operators and a quorum of two."""
     return Book(engine, genesis_for_tests(rules_version=2, operators=3, quorum=2))
 
 
@@ -100,7 +100,7 @@ def to_third(book: Book, *keys: SigningKey) -> Code:
 
 
 def is_third(book: Book) -> bool:
-    """Whether the ledger knows what only version 3 has."""
+    """Whether the ledger accepts a record that only version 3 has."""
     codes = book.codes(OPERATORS[0].public_key, reference_window(book.now_ns % 10**9 + 10**9))
     assert codes in ([Code.OK], [Code.UNKNOWN_KIND])
     return codes == [Code.OK]
@@ -116,7 +116,7 @@ def leaves(book: Book, key: SigningKey) -> None:
 
 
 def test_who_has_left_does_not_count(second_version: Book) -> None:
-    """His approval is still good, and so is his key in the genesis: the older rules go on."""
+    """A former operator's approval is valid against the genesis, but the old rules stay."""
     book, (first, gone, second) = second_version, OPERATORS[:3]
     leaves(book, gone)
     assert to_third(book, first, gone) == Code.RULES_STATE
@@ -129,7 +129,7 @@ def test_who_has_left_does_not_count(second_version: Book) -> None:
 
 
 def test_who_has_joined_counts_and_each_once(second_version: Book) -> None:
-    """The keys of the genesis let the version in, and who is in office agrees to it."""
+    """Genesis keys admit the new block version, and the current operators activate its rules."""
     book, (first, lost, third) = second_version, OPERATORS[:3]
     new, other = SigningKey(b"n" * 32), SigningKey(b"o" * 32)
     for key in (new, other):

@@ -1,8 +1,8 @@
-"""What disputes hold back of netting, by chance: both engines agree after each envelope.
+"""Random disputes that defer netting: both engines must agree after each envelope.
 
-The kernel keeps ready what the specification looks up at each cut-off. Here disputes are partly
-accepted and opened again, so that more is disputed than is left; they lapse between cut-offs, and
-envelopes that did all that are undone.
+The kernel caches what the specification looks up at each cut-off. The tests partly accept and
+reopen disputes so that more is disputed than remains, let disputes lapse between cut-offs, and roll
+back envelopes.
 """
 
 from random import Random
@@ -21,7 +21,7 @@ MAXIMUM: Final = 10**6
 
 
 class Story:
-    """One principal issues the unit and has all accounts in it: an envelope can do everything."""
+    """One principal issues the unit and owns all accounts, so one key can sign any record."""
 
     def __init__(self, seed: int, rules_version: int) -> None:
         genesis = genesis_for_tests(rules_version=rules_version)
@@ -40,7 +40,7 @@ class Story:
         self.cut_short = 0
 
     def send(self, records: list[bytes], *, atomic: bool = False) -> int:
-        """Returns the first sequence number."""
+        """Sends the records to both engines and returns the first sequence number."""
         receipts = [book.send(book.bank.key, *records, atomic=atomic) for book in self.books]
         assert receipts[0].results == receipts[1].results
         assert receipts[0].effects == receipts[1].effects
@@ -62,7 +62,7 @@ class Story:
         return raw.window_close(self.unit, self.window)
 
     def settle(self) -> bytes:
-        """As the rows say, which need not be right within an envelope."""
+        """Builds a SETTLE from the current rows, which may be stale within an envelope."""
         rows = map(PairRow.decode, self.book.engine.rows(Table.PAIR))
         closed = [
             (row.debtor_account, row.creditor_account, int(row.amount))
@@ -72,7 +72,7 @@ class Story:
         return self.book.settle(self.unit, max(1, self.window - 1), closed)
 
     def step(self) -> None:
-        """Some records, or an envelope of several that is undone."""
+        """Sends random records, sometimes in an envelope that is rolled back."""
         kinds = (
             *(self.pay, self.dispute, self.dispute, self.dispute),
             *(self.answer, self.answer, self.close, self.settle),
@@ -90,7 +90,7 @@ class Story:
         self.look()
 
     def look(self) -> None:
-        """Notes the open window, and disputes for which nothing was left at a cut-off."""
+        """Tracks the open window and counts disputes with nothing left at a cut-off."""
         (unit,) = map(DeferredUnitRow.decode, self.book.engine.rows(Table.DEFERRED_UNIT))
         rows = map(DisputeRow.decode, self.book.engine.rows(Table.DISPUTE))
         waiting = {row.cited for row in rows if row.rolled and row.is_open_at(self.book.now_ns)}
@@ -107,6 +107,6 @@ def test_both_engines_hold_back_the_same(rules_version: int) -> None:
         kernel = story.book.engine
         assert isinstance(kernel, KernelEngine)
         if step % 5 == 0:
-            # A restart derives anew what is kept ready, and compares it.
+            # A restart rebuilds the cached data and compares it.
             assert kernel.restarted().digest() == kernel.digest()
     assert story.cut_short > 0

@@ -1,9 +1,9 @@
-"""Loads, while a node's process has one thread, what Python would load later on.
+"""Preloads modules while a node's process is still single-threaded.
 
-libfiu's wrappers look functions up with dlsym, holding a lock of their own; the dynamic loader,
-which holds the lock that dlsym needs, opens files through those wrappers. A shared library that is
-loaded while other threads run can thus stop the process for ever: now and then a start did, in
-`getaddrinfo` of the metrics port. Nodes without libfiu are not concerned.
+libfiu's wrappers call dlsym while holding their own lock. The dynamic loader holds the lock that
+dlsym needs, and opens files through those wrappers. Loading a shared library while other threads
+run can therefore deadlock, as happened occasionally at startup in `getaddrinfo` for the metrics
+port. Nodes without libfiu are not affected.
 """
 
 import encodings.idna  # noqa: F401 - for its effect

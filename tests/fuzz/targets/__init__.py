@@ -1,8 +1,8 @@
-"""The targets in Python, one module each, with `run(data)`; the native ones are in `core/fuzz`.
+"""Python fuzz targets, one module each with `run(data)`. Native targets are in `core/fuzz`.
 
-A target takes any bytes and raises when something is wrong: an error that the code under test did
-not promise, or an answer that breaks a property which the module describes. They are imported by
-name, because a fuzzer instruments what is imported after it.
+A target accepts any bytes and raises on an undocumented error or a violation of a property that its
+module describes. Targets are imported by name, because the fuzzer instruments only modules imported
+after it.
 """
 
 from typing import Final

@@ -1,8 +1,8 @@
-"""The readable half of the formats: envelope, block, genesis and read token in Python.
+"""Fuzzes the Python decoders for envelopes, blocks, the genesis and read tokens.
 
-Input: one byte that chooses the format, then its bytes. Properties: only the promised errors are
-raised; what is taken is written back as exactly these bytes; Python and the native core agree about
-every genesis and every block, down to the code.
+Input: one byte that selects the format, then its bytes. Properties: only documented errors are
+raised, accepted input re-encodes to the same bytes, and Python and the native core return the same
+code for every genesis and block.
 """
 
 from collections.abc import Callable

@@ -1,8 +1,8 @@
-"""What strangers hand over off the ledger, and what a node that lies could answer.
+"""Fuzzes the decoders for untrusted off-ledger documents and node responses.
 
-Input: one byte that chooses the reader, then the bytes: a voucher, a quote, an exchange quote, the
-same as text, a record with its CONTs, a row of state (one more byte chooses the table). Properties:
-only the promised errors are raised; what is taken is written back as exactly these bytes.
+Input: one byte that selects the decoder, then a voucher, quote or exchange quote (as bytes or hex),
+a record with its CONTs, or a state row (one more byte selects the table). Properties: only
+documented errors are raised, and accepted input re-encodes to the same bytes.
 """
 
 from collections.abc import Callable
@@ -59,11 +59,11 @@ def _record(data: bytes) -> None:
 
 
 def _with_grid(data: bytes) -> bytes:
-    """The bytes as a head with as many CONTs as they are long, which nobody guesses."""
+    """Frames the bytes as a head with valid CONTs, which the fuzzer could not guess."""
     size = limits.RECORD_BYTES
     parts = [bytearray(data[at : at + size].ljust(size, b"\0")) for at in range(0, len(data), size)]
     for part in parts:
-        part[127] |= 1  # a nonce is not zero
+        part[127] |= 1  # the nonce must be nonzero
     head, conts = (parts or [bytearray(size)])[0], parts[1:][: limits.MAX_CONT_COUNT]
     for cont in conts:
         cont[: len(_CONT)] = _CONT

@@ -1,11 +1,11 @@
-"""A fault that only coverage leads to: four bytes, one after the other, out of 2^32.
+"""A planted fault that needs coverage guidance to find: one 4-byte sequence out of 2^32.
 
-Whoever does not find it in a minute does not look at coverage, and would find nothing else either.
+A fuzzer that misses it for a minute is not using coverage, and would find nothing else.
 """
 
 
 class PlantedFaultError(Exception):
-    """What is to be found."""
+    """The planted fault that the fuzzer must find."""
 
 
 def run(data: bytes) -> None:

@@ -1,8 +1,8 @@
-"""What proves something to whoever has a genesis: notes, keys of signers, checkpoints, receipts.
+"""Fuzzes the parsers for signed notes, signer keys, checkpoints and receipts.
 
-Input: one byte that chooses the reader, then a text; with the last reader the bytes of a receipt's
-extra line, in a receipt that is else in order. Properties: only the promised error is raised, also
-by verifying; what is taken is written back as the same text; nothing but the samples verifies.
+Input: one byte that selects the parser, then text. For the last parser, the bytes are the extra
+line of an otherwise valid receipt. Properties: parsing and verifying raise only the documented
+error, accepted input re-encodes to the same text, and only the samples verify.
 """
 
 import base64

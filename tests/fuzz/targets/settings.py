@@ -1,7 +1,7 @@
-"""The files that people write: a node's settings, a client's profile, a key file.
+"""Fuzzes the parsers for node settings, client profiles and key files.
 
-Input: one byte that chooses the file, then its content. Properties: only the promised error is
-raised; a key file that is taken is taken again when it is written back.
+Input: one byte that selects the file, then its content. Properties: only the documented error is
+raised, and an accepted key file is accepted again after being rewritten.
 """
 
 import tempfile
@@ -15,7 +15,7 @@ from tallystick.profile import CLUSTER_FILE, load_profile
 from tallystick_node.config import CONFIG_FILE, NodeConfig
 from tallystick_node.errors import ConfigError
 
-# Kept while the process lives: the file is written anew for each input.
+# Kept for the life of the process. The file is overwritten for each input.
 _DIRECTORY: Final = tempfile.TemporaryDirectory(prefix="tallystick-fuzz-")
 
 

@@ -1,9 +1,9 @@
-"""The hand-written protobuf of Submit against the generated one.
+"""Fuzzes the hand-written Submit protobuf codec against the generated one.
 
-Input: one byte (request or response), then the message. Properties: only `WireError` is raised;
-what is taken, the generated decoder takes too and finds the same fields in it; what is encoded
-again, both decode to the same. (The other way round it need not hold: a field of another type and
-the groups of old are refused here, where the generated code skips them.)
+Input: one byte (request or response), then the message. Properties: only `WireError` is raised, the
+generated decoder finds the same fields in any accepted input, and both decode the re-encoded
+message identically. The converse need not hold: we reject mistyped fields and legacy groups, which
+the generated code skips.
 """
 
 from google.protobuf.message import DecodeError

@@ -1,4 +1,4 @@
-"""The specification's own face: what `apply_block` returns, and the order of the two heaps."""
+"""The specification's interface: what `apply_block` returns, and the order of the two heaps."""
 
 from dataclasses import replace
 

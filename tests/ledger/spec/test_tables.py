@@ -1,4 +1,4 @@
-"""Tables, their look-ups, and the journal: against a model, and when they are misused."""
+"""Tests tables, their lookups and the journal against a model, and under misuse."""
 
 from dataclasses import dataclass
 
@@ -25,7 +25,7 @@ def new_table() -> tuple[Journal, Table[int, Thing]]:
 
 
 def snapshot(table: Table[int, Thing]) -> object:
-    """All that can be asked of a table whose keys, groups and aliases are 0 to 5."""
+    """Returns the result of every query on a table whose keys, groups and aliases are 0 to 5."""
     numbers = range(6)
     return (
         sorted(row.key for row in table),

@@ -1,4 +1,4 @@
-"""Nodes that decide alone, trust too much, or keep the lead when they cannot lead."""
+"""Planted consensus faults: deciding alone, trusting too much, or failing to step down."""
 
 import asyncio
 

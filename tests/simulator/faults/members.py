@@ -1,4 +1,4 @@
-"""Nodes that join and leave without a guard of consensus/membership.py, or without care."""
+"""Planted membership faults, such as disabling a guard in consensus/membership.py."""
 
 from dataclasses import replace
 
@@ -45,7 +45,7 @@ def guard_4_a_candidate_counts_on(patch: pytest.MonkeyPatch) -> None:
 
 @planted(says="applied another entry", scene=members.two_restart_with_old_members)
 def guard_5_commit_indexes_are_not_written_with_entries(patch: pytest.MonkeyPatch) -> None:
-    """Nor with what the kernel has applied, which says the same a little later."""
+    """Also omits them from the apply path, which would record them slightly later."""
     add = Writes.add
 
     def add_entries_only(writes: Writes, ready: Ready, _: int) -> Persist | None:

@@ -1,11 +1,11 @@
-"""Planted faults: what must be noticed, and what notices it.
+"""Registers planted faults and the checks that must detect them.
 
     @planted(says="voted for", scene=elections.a_voter_restarts)
     def a_start_forgets_the_vote(patch: pytest.MonkeyPatch) -> None:
         patch.setattr(...)
 
-A fault breaks the product by a patch. A scene finds it, or random trouble does within so many
-seeds; `says` is what the check says that is there for it.
+A fault patches a bug into the product. A scene must find it, or random simulation must find it
+within a given number of seeds. `says` matches the message of the check that should detect it.
 """
 
 from collections.abc import Callable
@@ -20,13 +20,13 @@ Plant = Callable[[pytest.MonkeyPatch], None]
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """One of them.
+    """A planted fault and the way to detect it.
 
     Attributes:
-        plant: Breaks the product.
-        says: What the check says that notices it; a regular expression.
-        scene: What finds it.
-        seeds: Without a scene: how many seeds of random trouble find it, at most.
+        plant: Patches the bug into the product.
+        says: A regular expression for the message of the check that detects it.
+        scene: The scene that finds it.
+        seeds: Without a scene, the maximum number of random seeds needed to find it.
     """
 
     plant: Plant
@@ -43,7 +43,7 @@ FAULTS: Final[list[Fault]] = []
 
 
 def planted(*, says: str, scene: Scene | None = None, seeds: int = 0) -> Callable[[Plant], Plant]:
-    """Adds a fault to the list; see `Fault`."""
+    """Registers the decorated function as a `Fault`."""
 
     def add(plant: Plant) -> Plant:
         FAULTS.append(Fault(plant, says, scene, seeds))

@@ -1,4 +1,4 @@
-"""A consensus shell that promises or hands out what it should not."""
+"""Planted faults in which the consensus shell acknowledges or releases what it must not."""
 
 from collections.abc import Iterable, Sequence
 

@@ -1,4 +1,4 @@
-"""Reads that miss what was acknowledged before."""
+"""Planted faults in which reads miss earlier acknowledged writes."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -21,7 +21,7 @@ from tallystick_proto.v1.ledger_pb2 import WatchRequest, WatchResponse
 @planted(says="was acknowledged before it asked", scene=reads.a_former_leader_is_asked)
 def reads_do_not_ask_the_leader(patch: pytest.MonkeyPatch) -> None:
     async def wait(*_: Any, **__: Any) -> None:
-        """It has what it has."""
+        """Skips the wait, so the read uses the node's local state."""
 
     patch.setattr(Reads, "wait_for_state", wait)
 
@@ -29,7 +29,7 @@ def reads_do_not_ask_the_leader(patch: pytest.MonkeyPatch) -> None:
 @planted(says="was acknowledged before it asked", scene=reads.a_slow_follower_is_asked)
 def reads_do_not_wait_until_it_is_applied(patch: pytest.MonkeyPatch) -> None:
     async def wait(*_: Any) -> None:
-        """It is committed, after all."""
+        """Skips the wait for committed entries to be applied."""
 
     patch.setattr(Reads, "wait_for_index", wait)
 

@@ -1,4 +1,4 @@
-"""Nodes that come back empty, and promise at once; others that take whoever comes."""
+"""Planted recovery faults: emptied nodes vote too early, or peers accept any incarnation."""
 
 import pytest
 from tests.simulator.faults.planting import planted

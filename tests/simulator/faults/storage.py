@@ -1,4 +1,4 @@
-"""Disks and stores that forget, or say that something is safe too early."""
+"""Planted storage faults: losing writes, or reporting them durable too early."""
 
 from collections.abc import Sequence
 from dataclasses import replace

@@ -1,4 +1,4 @@
-"""Payers that are told the wrong thing, by a node or by the SDK."""
+"""Planted faults in which a node or the SDK reports the wrong outcome to a payer."""
 
 from typing import Any
 
@@ -92,7 +92,7 @@ def the_sdk_takes_not_yet_for_never(patch: pytest.MonkeyPatch) -> None:
 @planted(says="was refused: ", scene=clocks.clocks_were_an_hour_ahead)
 def the_sdk_does_not_learn_the_time(patch: pytest.MonkeyPatch) -> None:
     async def ask_time(_: Confirmer) -> None:
-        """It has a clock."""
+        """Skips asking for the ledger's time, so the SDK uses its own clock."""
 
     patch.setattr(Confirmer, "ask_time", ask_time)
 

@@ -1,4 +1,4 @@
-"""What payers are told, and what they do when they are told nothing."""
+"""Scenes about the outcomes that payers receive, and what they do without a response."""
 
 import asyncio
 
@@ -13,21 +13,21 @@ from tallystick_ledger.codes import Code
 
 
 async def all_lose_power(simulation: Simulation) -> None:
-    """Right after a payment was acknowledged."""
+    """All nodes lose power right after a payment is acknowledged."""
     await simulation.customers.pay()
     for node in simulation.nodes.values():
         node.crash()
 
 
 async def many_pay_at_once(simulation: Simulation) -> None:
-    """While disks are slow, so that they share a block. Each gets its own receipt."""
+    """Slow disks make many payments share a block. Each payer gets its own receipt."""
     await _with_slow_disks(simulation)
     pay = simulation.customers.pay
     await asyncio.gather(*(pay(payer, 3, amount=payer + 1) for payer in (0, 1, 2) * 3))
 
 
 async def one_pays_over_a_link(simulation: Simulation) -> None:
-    """Several times, before the first payment is answered."""
+    """A payer sends several payments on a direct connection before the first response."""
     pay = simulation.customers.pay
     for _ in range(4):
         await pay()
@@ -42,7 +42,7 @@ async def one_pays_over_a_link(simulation: Simulation) -> None:
 
 
 async def _with_slow_disks(simulation: Simulation) -> SimNode:
-    """Returns the leader, which clients know by then."""
+    """Slows the disks and returns the leader, which clients know by then."""
     await simulation.customers.pay()
     for node in simulation.nodes.values():
         node.machine.sync_s = 0.05
@@ -50,7 +50,7 @@ async def _with_slow_disks(simulation: Simulation) -> SimNode:
 
 
 async def answers_are_lost(simulation: Simulation) -> None:
-    """All of one block. The payers send the same bytes again, and another node leads by then."""
+    """All responses for a block are lost. Payers resend the same bytes to a new leader."""
     leader = await _with_slow_disks(simulation)
     simulation.network.cut(leader.raft_id, CLIENT)
     pay = simulation.customers.pay
@@ -61,7 +61,7 @@ async def answers_are_lost(simulation: Simulation) -> None:
 
 
 async def a_payer_gives_up(simulation: Simulation) -> None:
-    """It has heard nothing before its deadline. The payment was ordered all the same."""
+    """A payer times out without a response, but the payment is committed anyway."""
     leader = await simulation.leader()
     await simulation.customers.pay()
     simulation.network.cut(leader.raft_id, CLIENT)
@@ -69,7 +69,7 @@ async def a_payer_gives_up(simulation: Simulation) -> None:
 
 
 async def a_payer_asks_a_day_later(simulation: Simulation) -> None:
-    """It was never answered. Its envelope has expired, and no node has its id in memory."""
+    """A payer asks about an unanswered, expired envelope whose id no node has in memory."""
     leader = await simulation.leader()
     simulation.network.cut(leader.raft_id, CLIENT)
     payment = await simulation.customers.pay(deadline_s=0.5)
@@ -84,7 +84,7 @@ async def a_payer_asks_a_day_later(simulation: Simulation) -> None:
 
 
 async def a_payment_expires_under_way(simulation: Simulation) -> None:
-    """The leader has it in its log, and no other node hears of it before its time is over."""
+    """A payment is in the leader's log, but expires before any other node receives it."""
     leader = await simulation.leader()
     simulation.network.stops = lambda sender, _, frame: (
         sender == leader.raft_id and bool(frame) and RaftCore.peek(frame).entry_count > 0

@@ -1,17 +1,17 @@
-"""Clocks that are wrong, and time that has to pass although nobody pays."""
+"""Scenes with wrong clocks, and with time that must advance on an idle ledger."""
 
 from tests.simulator.simulation import Simulation
 
 
 async def a_leader_ahead_meets_the_third(simulation: Simulation) -> None:
-    """Of two clocks nobody knows which is right. The third decides, and the leader hears it last.
+    """Two clocks disagree. The third node breaks the tie, and the leader learns that last.
 
-    So it orders a payment at a time that the others refuse by then.
+    The leader therefore gives a payment a timestamp that the others already reject.
     """
     leader = await simulation.leader()
     third = (await simulation.followers())[0]
     third.kill()
-    await simulation.sleep(12.0)  # what the third has said of its clock is old by then
+    await simulation.sleep(12.0)  # the third node's clock report is stale by then
     leader.machine.ahead_s = 15.0
     await simulation.sleep(2.0)
     simulation.network.stops = lambda sender, to, frame: (
@@ -26,7 +26,7 @@ async def a_leader_ahead_meets_the_third(simulation: Simulation) -> None:
 
 
 async def a_hold_expires_while_nobody_pays(simulation: Simulation) -> None:
-    """Its payer gets the money back, and has to do nothing for it."""
+    """A hold expires on an idle ledger, and its payer gets the money back automatically."""
     payer, payee = simulation.customers.parties[:2]
     client = simulation.client(payer.signer)
     await client.holds.reserve(payer.account, payee.account, 100, expires_in_s=5.0)
@@ -37,7 +37,7 @@ async def a_hold_expires_while_nobody_pays(simulation: Simulation) -> None:
 
 
 async def clocks_were_an_hour_ahead(simulation: Simulation) -> None:
-    """All of them, and they were set right. The ledger's time cannot go back, and people pay on."""
+    """All clocks are corrected by an hour. Log time cannot go back, but payments continue."""
     for node in simulation.nodes.values():
         node.machine.ahead_s = 3600.0
     await simulation.sleep(3.0)

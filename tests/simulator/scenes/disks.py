@@ -1,4 +1,4 @@
-"""Disks that forget, fail, fill up, or are put back from a back-up."""
+"""Scenes in which disks lose data, fail, fill up, or are restored from a backup."""
 
 from tests.simulator.disk import SIZE_BYTES
 from tests.simulator.node import SimNode
@@ -8,7 +8,7 @@ from tallystick.errors import StorageFull
 
 
 async def a_disk_has_lost_what_was_synced(simulation: Simulation) -> None:
-    """Its node must not start: the last payment would be on one disk of three. Then it is found."""
+    """A node that lost synced writes must not start, or a payment would be on only one disk."""
     simulation.may_complain.append("synced writes are missing")
     leader, follower, away = await _pay_without_one(simulation)
     older = follower.disk.copy()
@@ -25,7 +25,7 @@ async def a_disk_has_lost_what_was_synced(simulation: Simulation) -> None:
 
 
 async def a_back_up_is_put_back(simulation: Simulation) -> None:
-    """It lacks the last payment, and so does the node that wants to be elected by it."""
+    """A restored node lacks the last payment, and so does the candidate that asks for its vote."""
     leader, follower, away = await _pay_without_one(simulation)
     back_up = follower.back_up()
     await simulation.customers.pay()
@@ -38,7 +38,7 @@ async def a_back_up_is_put_back(simulation: Simulation) -> None:
 
 
 async def a_voter_is_put_back(simulation: Simulation) -> None:
-    """It has forgotten whom it elected, and meets the leader before, which knows of no other."""
+    """A restored node forgets its vote and meets the old leader, which is unaware of the new."""
     former = await simulation.leader()
     back_ups = {node: node.back_up() for node in await simulation.followers()}
     everybody = list(simulation.nodes)
@@ -56,7 +56,7 @@ async def a_voter_is_put_back(simulation: Simulation) -> None:
 
 
 async def _pay_without_one(simulation: Simulation) -> tuple[SimNode, SimNode, SimNode]:
-    """Returns the leader, a follower that has a payment, and one that is off and has not."""
+    """Returns the leader, a follower with a payment, and a stopped follower without it."""
     leader = await simulation.leader()
     follower, away = await simulation.followers()
     away.kill()
@@ -65,7 +65,7 @@ async def _pay_without_one(simulation: Simulation) -> tuple[SimNode, SimNode, Si
 
 
 async def syncs_fail(simulation: Simulation) -> None:
-    """On both followers: they end, and nothing is acknowledged until they are back."""
+    """Syncs fail on both followers. They exit, and nothing is acknowledged until they return."""
     simulation.may_complain.append("Input/output error")
     followers = await simulation.followers()
     for node in followers:
@@ -79,7 +79,7 @@ async def syncs_fail(simulation: Simulation) -> None:
 
 
 async def a_follower_has_no_room(simulation: Simulation) -> None:
-    """It falls behind and goes on voting, until there is room again."""
+    """A follower with a full disk falls behind but keeps voting until it has space again."""
     follower = (await simulation.followers())[0]
     follower.disk.others_bytes = SIZE_BYTES - follower.disk.used_bytes - 2_000
     for _ in range(5):
@@ -87,7 +87,7 @@ async def a_follower_has_no_room(simulation: Simulation) -> None:
 
 
 async def a_leader_has_no_room(simulation: Simulation) -> None:
-    """The others have, so one of them takes its place."""
+    """The leader's disk is full, so another node takes over."""
     leader = await simulation.leader()
     leader.disk.others_bytes = int(0.95 * SIZE_BYTES)
     await simulation.sleep(1.0)
@@ -95,7 +95,7 @@ async def a_leader_has_no_room(simulation: Simulation) -> None:
 
 
 async def power_fails_behind_a_checkpoint(simulation: Simulation) -> None:
-    """A start from it does not write again what it has: that must be on the disk before."""
+    """Restarting from a snapshot does not rewrite earlier rows, so they must be durable first."""
     leader = await simulation.leader()
     while not leader.running.store.checkpoint_bytes:
         await simulation.customers.pay()
@@ -108,7 +108,7 @@ async def power_fails_behind_a_checkpoint(simulation: Simulation) -> None:
 
 
 async def a_leader_has_a_slow_disk(simulation: Simulation) -> None:
-    """The others have not, so one of them takes its place."""
+    """The leader's disk is slow, so another node takes over."""
     leader = await simulation.leader()
     leader.machine.sync_s = 0.5
     for _ in range(10):
@@ -118,7 +118,7 @@ async def a_leader_has_a_slow_disk(simulation: Simulation) -> None:
 
 
 async def nobody_has_room(simulation: Simulation) -> None:
-    """Payers hear that soon, and nothing is paid, until there is room again."""
+    """All disks are full. Payers promptly get an error until there is space again."""
     await simulation.leader()
     for node in simulation.nodes.values():
         node.disk.others_bytes = int(0.95 * SIZE_BYTES)

@@ -1,4 +1,4 @@
-"""Who leads, and what becomes of those who led."""
+"""Scenes about elections and former leaders."""
 
 from tallystick_core import RaftCore, RaftMessageType
 from tests.simulator.scenes.liars import order, payment_of
@@ -8,7 +8,7 @@ _VOTES = (RaftMessageType.REQUEST_VOTE, RaftMessageType.REQUEST_PRE_VOTE)
 
 
 async def a_voter_restarts(simulation: Simulation) -> None:
-    """Node 1 is elected by 3 alone and never heard again. 3 restarts, and 2 wants its vote."""
+    """Node 1 is elected by node 3 alone and goes silent. 3 restarts, and 2 asks for its vote."""
 
     def stops(sender: int, to: int, frame: bytes) -> bool:
         is_vote = bool(frame) and RaftCore.peek(frame).msg_type in _VOTES
@@ -25,7 +25,7 @@ async def a_voter_restarts(simulation: Simulation) -> None:
 
 
 async def nodes_restart_in_turn(simulation: Simulation) -> None:
-    """As for an update, while somebody pays. No payment waits for an election."""
+    """A rolling restart during payments. No payment waits for an election."""
 
     async def restart() -> None:
         for node in simulation.nodes.values():
@@ -42,7 +42,7 @@ async def nodes_restart_in_turn(simulation: Simulation) -> None:
 
 
 async def a_leader_hands_over(simulation: Simulation) -> None:
-    """To the follower that has the whole log: the other one gets nothing but heartbeats."""
+    """Leadership goes to the up-to-date follower. The other one receives only heartbeats."""
     leader = await simulation.leader()
     late = (await simulation.followers())[0]
     simulation.network.stops = lambda _, to, frame: (
@@ -54,7 +54,7 @@ async def a_leader_hands_over(simulation: Simulation) -> None:
 
 
 async def the_host_sleeps(simulation: Simulation) -> None:
-    """All nodes stop for a while and go on. None was silent by its own time: the leader stays."""
+    """All nodes pause and resume. None saw a timeout on its own clock, so the leader stays."""
     await simulation.customers.pay()
     for _ in range(3):
         for node in simulation.nodes.values():
@@ -66,7 +66,7 @@ async def the_host_sleeps(simulation: Simulation) -> None:
 
 
 async def a_follower_was_long_away(simulation: Simulation) -> None:
-    """What it lacks is on the leader's disk only: that one has started since."""
+    """A follower needs entries that the restarted leader has only on disk."""
     follower = (await simulation.followers())[0]
     follower.kill()
     for _ in range(10):
@@ -80,7 +80,7 @@ async def a_follower_was_long_away(simulation: Simulation) -> None:
 
 
 async def a_former_leader_has_more(simulation: Simulation) -> None:
-    """Three blocks that nobody else took. The log that replaces them is shorter; then it starts."""
+    """A former leader's three unreplicated blocks are replaced by a shorter log. It restarts."""
     former = await simulation.leader()
     await simulation.customers.pay()
     simulation.network.isolate(former.raft_id, list(simulation.nodes))
@@ -95,7 +95,7 @@ async def a_former_leader_has_more(simulation: Simulation) -> None:
 
 
 async def a_former_leader_leads_again(simulation: Simulation) -> None:
-    """What it ordered alone has been replaced, and the others leave the lead to it."""
+    """A former leader whose unreplicated blocks were replaced becomes leader again."""
     former = await simulation.leader()
     simulation.network.isolate(former.raft_id, list(simulation.nodes))
     await simulation.customers.pay(deadline_s=1.0)

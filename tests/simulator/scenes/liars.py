@@ -1,4 +1,4 @@
-"""Leaders that lie: to payers, or to the other nodes."""
+"""Scenes in which a leader lies to payers or to other nodes."""
 
 from typing import Final
 
@@ -16,7 +16,7 @@ _YEAR_NS: Final = 365 * 86_400 * 1_000_000_000
 
 
 async def a_leader_lies(simulation: Simulation) -> None:
-    """It says that a payment came too late, and has it ordered."""
+    """The leader reports a payment as too late, but commits it."""
     pipeline = (await simulation.leader()).running.pipeline
     submit = pipeline.submit
 
@@ -29,20 +29,20 @@ async def a_leader_lies(simulation: Simulation) -> None:
 
 
 async def a_leader_forges_a_payment(simulation: Simulation) -> None:
-    """It changes the amount that a payer has signed, and orders that."""
+    """The leader changes the amount of a signed payment and proposes it."""
     signed = payment_of(simulation, 0x1111)
     await _order(simulation, signed.replace(b"\x11\x11", b"\x99\x99"))
 
 
 async def a_leader_makes_a_year_pass(simulation: Simulation) -> None:
-    """It dates a block so late that every hold and quote of the ledger would expire."""
+    """The leader dates a block so far ahead that every hold and quote would expire."""
     leader = await _order(simulation, payment_of(simulation), later_ns=_YEAR_NS)
     if leader.running.reads.log_time_ns > leader.machine.clock_ns():
         simulation.checks.fail("the ledger's time is far ahead of all clocks")
 
 
 def payment_of(simulation: Simulation, amount: int = 1) -> bytes:
-    """An envelope that a payer has signed."""
+    """Returns an envelope signed by a payer."""
     payer, payee = simulation.customers.parties[:2]
     draft = simulation.customers.client_of(payer).draft()
     draft.add(Transfer(payer.account, payee.account, amount))
@@ -50,8 +50,8 @@ def payment_of(simulation: Simulation, amount: int = 1) -> bytes:
 
 
 async def _order(simulation: Simulation, envelope: bytes, later_ns: int = 0) -> SimNode:
-    """Has the leader put an envelope into a block, whatever it is; returns it some time later."""
-    simulation.may_complain.append("accuses")  # the others are right
+    """Makes the leader propose an envelope unchecked, and returns it after a delay."""
+    simulation.may_complain.append("accuses")  # the accusation is justified
     leader = await simulation.leader()
     leader.do(lambda: order(leader, envelope, later_ns))
     await simulation.sleep(5.0)
@@ -59,7 +59,7 @@ async def _order(simulation: Simulation, envelope: bytes, later_ns: int = 0) -> 
 
 
 def order(leader: SimNode, envelope: bytes, later_ns: int = 0) -> None:
-    """Proposes a block of one envelope with one record. In the leader's process."""
+    """Proposes a block with one single-record envelope. Must run in the leader's process."""
     replica, tip = leader.running.replica, leader.running.replica.tip
     time_ns = tip.min_next_timestamp_ns + later_ns
     block = build_block(

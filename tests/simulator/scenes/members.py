@@ -1,6 +1,6 @@
-"""Nodes that join, leave, and come back, and what goes wrong meanwhile.
+"""Scenes with faults while nodes join, leave and return.
 
-Nodes 1, 2 and 3 begin; 4, 5 and 6 may join.
+Nodes 1, 2 and 3 are the initial members. Nodes 4, 5 and 6 may join.
 """
 
 import itertools
@@ -30,7 +30,7 @@ _WORDS: Final = (
 
 
 def _tells(frame: bytes, commit_index: int) -> bool:
-    """Whether somebody says unasked that an entry is committed."""
+    """Whether a frame is a Raft request that announces `commit_index` as committed."""
     if not frame:
         return False
     told = RaftCore.peek(frame)
@@ -38,7 +38,7 @@ def _tells(frame: bytes, commit_index: int) -> bool:
 
 
 def _part(simulation: Simulation, *groups: tuple[int, ...]) -> None:
-    """Cuts all links between groups of nodes."""
+    """Partitions the nodes into the given groups."""
     for group in groups:
         others = [raft_id for other in groups if other is not group for raft_id in other]
         for raft_id in group:
@@ -55,7 +55,7 @@ async def _pay_on_both_sides(simulation: Simulation) -> None:
 
 @with_newcomers
 async def all_nodes_are_replaced(simulation: Simulation) -> None:
-    """4, 5 and 6 join, and 1, 2 and 3 leave, while everybody pays. No payment waits for long."""
+    """Nodes 4, 5 and 6 replace 1, 2 and 3 during payments. No payment waits long."""
 
     async def replace() -> None:
         for newcomer, leaver in ((4, 1), (5, 2), (6, 3)):
@@ -73,7 +73,7 @@ async def all_nodes_are_replaced(simulation: Simulation) -> None:
 
 @with_newcomers
 async def two_restart_with_old_members(simulation: Simulation) -> None:
-    """4 joins and 1 leaves. Then 1 and 2 lose power, and see neither 3 nor 4 any more."""
+    """Node 4 joins and 1 leaves. Then 1 and 2 lose power and are partitioned from 3 and 4."""
     await lead(simulation, 3)
     await join(simulation, 4)
     await change(simulation, NodeRole.GONE, 1)
@@ -86,7 +86,7 @@ async def two_restart_with_old_members(simulation: Simulation) -> None:
 
 @with_newcomers
 async def a_change_waits_for_the_kernel(simulation: Simulation) -> None:
-    """The leader's kernel lags when 4 gets a vote: 1 cannot leave before it has applied that."""
+    """Node 1 cannot be removed until the leader's slow kernel has applied node 4's promotion."""
     leader = await lead(simulation, 3)
     await join(simulation, 4, votes=False)
     number = leader.membership.newest.number
@@ -101,7 +101,9 @@ async def a_change_waits_for_the_kernel(simulation: Simulation) -> None:
 
 @with_newcomers
 async def a_voter_has_a_slow_kernel(simulation: Simulation) -> None:
-    """3 knows that 4 has joined and 1 has left, and has applied neither when it sees 1 alone."""
+    """Node 3 has committed but not applied two changes when it is partitioned with removed node
+    1.
+    """
     await lead(simulation, 2)
     await join(simulation, 4, votes=False)
     simulation[3].machine.apply_s = 4.0
@@ -114,7 +116,7 @@ async def a_voter_has_a_slow_kernel(simulation: Simulation) -> None:
 
 @with_newcomers
 async def a_candidate_hears_of_a_change(simulation: Simulation) -> None:
-    """2 alone knows that 4 votes. It says so when it refuses 1, before 3 elects 1."""
+    """Only node 2 knows that 4 is a voter. It tells 1 in a vote rejection, before 3 elects 1."""
     leader = await lead(simulation, 2)
     await join(simulation, 4, votes=False)
     change_index = leader.running.replica.last_index + 1
@@ -136,7 +138,7 @@ async def a_candidate_hears_of_a_change(simulation: Simulation) -> None:
 
 @with_newcomers
 async def a_node_was_away_when_another_joined(simulation: Simulation) -> None:
-    """3 does not know 4, which has the longest log when 1 is lost. The others have to elect it."""
+    """Node 3 does not know node 4, which has the longest log and must be elected after 1 fails."""
     simulation[3].kill()
     await join(simulation, 4)
     await lead(simulation, 4)
@@ -155,7 +157,7 @@ async def a_node_was_away_when_another_joined(simulation: Simulation) -> None:
 
 @with_newcomers
 async def a_node_returns_to_strangers(simulation: Simulation) -> None:
-    """Both others were replaced while 3 was off. It takes the log from 4, and votes with it."""
+    """Both peers are replaced while node 3 is down. It catches up from node 4 and votes with it."""
     simulation[3].kill()
     for newcomer, leaver in ((4, 1), (5, 2)):
         await join(simulation, newcomer)
@@ -168,7 +170,7 @@ async def a_node_returns_to_strangers(simulation: Simulation) -> None:
 
 @with_newcomers
 async def two_nodes_become_one(simulation: Simulation) -> None:
-    """2 leads and cannot say that it is gone. 1 needs its vote once more, and then loses power."""
+    """Leader 2 cannot announce its own removal. Node 1 needs its vote again, then loses power."""
     await leave(simulation, 3)
     leader = await lead(simulation, 2)
     change_index, number = (
@@ -189,7 +191,7 @@ async def two_nodes_become_one(simulation: Simulation) -> None:
 
 @with_newcomers
 async def a_leader_removes_itself(simulation: Simulation) -> None:
-    """It asks another node to lead, and goes on as a node that only votes."""
+    """A removed leader transfers leadership and afterwards only votes."""
     leader = await simulation.leader()
     await simulation.customers.pay()
     await change(simulation, NodeRole.GONE, leader.raft_id)
@@ -199,7 +201,7 @@ async def a_leader_removes_itself(simulation: Simulation) -> None:
 
 @with_newcomers
 async def an_order_is_written_twice(simulation: Simulation) -> None:
-    """A new leader repeats that 4 joins, which has got a vote meanwhile. It keeps that."""
+    """A leader repeats node 4's addition as a learner after its promotion. Node 4 stays a voter."""
     await join(simulation, 4)
     leader = await simulation.leader()
     await propose_change(simulation, leader, NodeRole.LEARNER, 4, 1)
@@ -210,7 +212,7 @@ async def an_order_is_written_twice(simulation: Simulation) -> None:
 
 @with_newcomers
 async def a_learner_lacks_much(simulation: Simulation) -> None:
-    """Nobody gives it a vote before it has followed for some seconds."""
+    """A lagging learner is not promoted until it has kept up for some seconds."""
     for _ in range(30):
         await simulation.customers.pay()
     simulation.network.stops = lambda _, to, frame: to == 4 and len(frame) > 300
@@ -227,7 +229,7 @@ async def a_learner_lacks_much(simulation: Simulation) -> None:
 
 @with_newcomers
 async def a_removed_node_comes_back(simulation: Simulation) -> None:
-    """From an image of its first day, keys and all. It disturbs nobody, and leads nobody."""
+    """A removed node restarts from an old image with its keys, and must not disrupt the leader."""
     image = simulation[1].back_up()
     await join(simulation, 4)
     await leave(simulation, 1)
@@ -243,11 +245,11 @@ async def a_removed_node_comes_back(simulation: Simulation) -> None:
 
 @with_newcomers
 async def a_newcomer_copies_the_log(simulation: Simulation) -> None:
-    """It gets old log at the rate that the settings allow, and nobody waits longer to pay."""
+    """A new node gets the old log at the configured rate, without delaying payments."""
     for node in simulation.members:
         work = node.config.work.model_copy(update={"newcomer_bytes_per_s": 1024})
         node.config = node.config.model_copy(update={"work": work})
-        node.kill()  # what a leader has in memory it would send at once
+        node.kill()  # entries in a leader's memory are not throttled
         node.start()
     leader = await simulation.leader()
     store, wanted = leader.running.store, leader.running.replica.last_index

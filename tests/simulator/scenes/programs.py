@@ -1,4 +1,4 @@
-"""What programs go through that do more than pay: they watch an account, or serve requests."""
+"""Scenes for programs that watch an account or serve metered requests."""
 
 import asyncio
 from collections import Counter
@@ -7,7 +7,7 @@ from tests.simulator.simulation import Simulation
 
 
 async def a_watcher_changes_nodes(simulation: Simulation) -> None:
-    """One node after the other ends under it. It sees each payment once."""
+    """The watcher's nodes die one after another, and it still sees each payment once."""
     party = simulation.customers.parties[1]
     seen = Counter[int]()
 
@@ -32,7 +32,7 @@ async def a_watcher_changes_nodes(simulation: Simulation) -> None:
 
 
 async def a_request_is_served(simulation: Simulation) -> None:
-    """Its hold, its charge and its end each meet a leader that ends. It is billed once."""
+    """The leader dies during a request's hold, charge and release. It is billed once."""
     payer, payee = simulation.customers.parties[:2]
     client = simulation.client(payer.signer)
     reserved = client.holds.reserve(payer.account, payee.account, 100, payee=payee.signer)
@@ -49,7 +49,7 @@ async def a_request_is_served(simulation: Simulation) -> None:
 
 
 async def _end_the_leader(simulation: Simulation) -> None:
-    """In a moment, and for a while."""
+    """Stops the leader after a short delay, for a limited time."""
     leader = await simulation.leader()
 
     async def end() -> None:

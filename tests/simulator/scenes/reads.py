@@ -1,4 +1,4 @@
-"""What somebody sees who looks at an account: at least all that was acknowledged before."""
+"""Scenes that check that a read sees everything acknowledged before it."""
 
 from tallystick_core import RaftCore, RaftMessageType
 from tests.simulator.node import SimNode
@@ -8,7 +8,7 @@ from tallystick_node.consensus.replica import Role
 
 
 async def a_former_leader_is_asked(simulation: Simulation) -> None:
-    """It is cut off from the others, who have gone on without it, but not from its clients."""
+    """A deposed leader is partitioned from the other nodes, but not from its clients."""
     former = await simulation.leader()
     await simulation.customers.pay()
     simulation.network.isolate(former.raft_id, list(simulation.nodes))
@@ -18,7 +18,7 @@ async def a_former_leader_is_asked(simulation: Simulation) -> None:
 
 
 async def a_leader_was_asleep(simulation: Simulation) -> None:
-    """For longer than an election, and does not know it when the first one asks."""
+    """The leader is paused for longer than an election, and gets a read before it notices."""
     former = await simulation.leader()
     await simulation.customers.pay()
     simulation.network.isolate(former.raft_id, list(simulation.nodes))
@@ -32,7 +32,7 @@ async def a_leader_was_asleep(simulation: Simulation) -> None:
 
 
 async def a_new_leader_is_asked(simulation: Simulation) -> None:
-    """Nobody has told it that the last payment is committed, and it cannot commit anything yet."""
+    """A new leader does not know that the last payment is committed, and cannot commit yet."""
     former = await simulation.leader()
     await simulation.customers.pay()
     known = former.running.replica.status().commit_index
@@ -54,7 +54,7 @@ async def a_new_leader_is_asked(simulation: Simulation) -> None:
 
 
 async def a_slow_follower_is_asked(simulation: Simulation) -> None:
-    """It hears what is committed long before it has applied that."""
+    """A follower learns of a commit long before it applies it."""
     follower = (await simulation.followers())[0]
     follower.machine.work_s = 1.0
     await simulation.customers.pay()
@@ -63,7 +63,7 @@ async def a_slow_follower_is_asked(simulation: Simulation) -> None:
 
 
 async def a_second_reader_comes(simulation: Simulation) -> None:
-    """The first one's question is with the leader when a payment is acknowledged."""
+    """A payment is acknowledged while the first reader's read index request is in flight."""
     follower = (await simulation.followers())[0]
     follower.machine.work_s = 0.3
     simulation.network.stops = lambda _, __, frame: (
@@ -74,7 +74,7 @@ async def a_second_reader_comes(simulation: Simulation) -> None:
     await simulation.customers.pay()
     second = simulation.start(simulation.customers.look(at=follower))
     await simulation.sleep(0.02)
-    # The leader can answer again, but the follower does not hear that the payment is committed.
+    # The leader can respond again, but the follower does not learn that the payment is committed.
     stops = simulation.network.stops
     simulation.network.stops = lambda sender, to, frame: (
         to == follower.raft_id and stops(sender, to, frame)

@@ -1,4 +1,4 @@
-"""Nodes that have lost their disks and come back empty, under their own ids."""
+"""Scenes in which nodes lose their disks and are recovered empty under the same ids."""
 
 from tests.simulator.changes import join, leave, with_newcomers
 from tests.simulator.lost_disks import come_back, is_refused, lose_disk, sign, until_it_votes
@@ -7,7 +7,7 @@ from tests.simulator.trouble import PROFILES, Trouble
 
 
 async def a_disk_is_lost(simulation: Simulation) -> None:
-    """Its node comes back while customers pay. Then it is as good as before: another may fail."""
+    """A node is recovered during payments. Afterwards the cluster tolerates another failure."""
     leader = await simulation.leader()
     lost = (await simulation.followers())[0]
     lose_disk(lost)
@@ -22,7 +22,7 @@ async def a_disk_is_lost(simulation: Simulation) -> None:
 
 
 async def an_emptied_node_is_asked_to_elect(simulation: Simulation) -> None:
-    """It had the last payments, as the leader has. The third node lacks them, and wants to lead."""
+    """The emptied node had the last payments. A candidate that lacks them asks for its vote."""
     leader = await simulation.leader()
     lost, behind = await simulation.followers()
     behind.kill()
@@ -44,7 +44,7 @@ async def an_emptied_node_is_asked_to_elect(simulation: Simulation) -> None:
 
 
 async def two_of_three_are_emptied(simulation: Simulation) -> None:
-    """What they had acknowledged may be nowhere, so neither comes back. Then one disk is found."""
+    """Neither may recover, since acknowledged data could be lost. Then one disk is found."""
     await simulation.leader()
     first, second = await simulation.followers()
     await simulation.customers.pay()
@@ -58,7 +58,7 @@ async def two_of_three_are_emptied(simulation: Simulation) -> None:
 
 
 async def a_lost_disk_is_found_again(simulation: Simulation) -> None:
-    """Its node has come back without it. What the disk knows is old, so nobody talks to it."""
+    """A lost disk reappears after its node was recovered. It is stale, so peers reject it."""
     simulation.may_complain.append("known here with another incarnation")
     lost = (await simulation.followers())[0]
     find_old = lose_disk(lost)
@@ -77,8 +77,8 @@ async def a_lost_disk_is_found_again(simulation: Simulation) -> None:
 
 
 async def a_disk_is_lost_in_trouble(simulation: Simulation) -> None:
-    """Nodes crash, clocks are wrong, and the network is bad, before and while the node copies."""
-    # A leader learns later that a node is empty; and nobody starts without a directory.
+    """Crashes, wrong clocks and a bad network occur before and while the node catches up."""
+    # A leader learns late that a node is empty, and no node starts without a directory.
     simulation.may_complain += ["in a log of", "SYNCED is missing"]
     everything, elections, _, bad_network, *_ = PROFILES
     lost = simulation.chance.choice(list(simulation.nodes.values()))
@@ -96,7 +96,7 @@ async def a_disk_is_lost_in_trouble(simulation: Simulation) -> None:
 
 @with_newcomers
 async def a_first_node_returns_to_others(simulation: Simulation) -> None:
-    """Its disk is lost after node 4 has joined and node 2 has left; its log begins with node 2."""
+    """An original node loses its disk after 4 joined and 2 left. Its log starts with node 2."""
     await join(simulation, 4)
     await leave(simulation, 2)
     lost = simulation[1]
@@ -110,7 +110,7 @@ async def a_first_node_returns_to_others(simulation: Simulation) -> None:
 
 @with_newcomers
 async def a_newcomer_loses_its_disk(simulation: Simulation) -> None:
-    """It comes back like any other node. Who joins after that is taken, too."""
+    """A node that joined later recovers like any other, and further nodes can still join."""
     await join(simulation, 4)
     await simulation.customers.pay()
     lose_disk(simulation[4])

@@ -1,4 +1,4 @@
-"""Ledgers that go on with new nodes."""
+"""Scenes in which a ledger is restored onto new nodes."""
 
 import shutil
 from collections.abc import Callable
@@ -21,7 +21,7 @@ Result = TypeVar("Result")
 
 
 async def a_ledger_goes_on_from_all_its_logs(simulation: Simulation) -> None:
-    """All nodes lose power. The longest log has three blocks that nobody else took."""
+    """All nodes lose power. The longest log has three blocks that were never replicated."""
     former = await simulation.leader()
     await simulation.customers.pay()
     simulation.network.isolate(former.raft_id, list(simulation.nodes))
@@ -36,9 +36,9 @@ async def a_ledger_goes_on_from_all_its_logs(simulation: Simulation) -> None:
 
 
 async def a_decision_is_used_again(simulation: Simulation) -> None:
-    """Two disks of the restored ledger are lost, and somebody makes their nodes as before.
+    """Two disks of a restored ledger are lost, and the old restore decision is used again.
 
-    The third node, which is away, has what they have acknowledged since.
+    The third node, which is unreachable, has what they have acknowledged since.
     """
     simulation.may_complain.append("known here with another incarnation")
     await simulation.customers.pay()
@@ -61,7 +61,7 @@ async def a_decision_is_used_again(simulation: Simulation) -> None:
 
 
 async def _all_logs(simulation: Simulation) -> list[bytes]:
-    """The most complete log of all nodes, none of which runs."""
+    """Returns the most complete log among the stopped nodes."""
     stores = {raft_id: _offline(node, _open) for raft_id, node in simulation.nodes.items()}
     chosen = stores[final_backup.most_complete(stores)]
     blocks = list(NodeBlocks(chosen, chosen.last_index))
@@ -74,7 +74,7 @@ async def _all_logs(simulation: Simulation) -> list[bytes]:
 
 
 def _make_all(simulation: Simulation, blocks: list[bytes]) -> None:
-    """Makes all nodes as `tallystick restore` does it."""
+    """Creates all nodes as `tallystick restore` does."""
     simulation.checks.was_restored()
     for node in simulation.nodes.values():
         shutil.rmtree(node.directory / DATABASE_DIRECTORY)
@@ -93,7 +93,7 @@ def _open(node: SimNode) -> Store:
 
 
 def _offline(node: SimNode, work: Callable[[SimNode], Result]) -> Result:
-    """Does something on a node's machine while the node does not run."""
+    """Runs a function on a node's machine while the node is stopped."""
     node.process = process = Process(node.simulation.loop, node.name)
     try:
         return process.context.run(work, node)

@@ -1,4 +1,4 @@
-"""Old log leaves the database while nodes work, crash and lag."""
+"""Scenes in which the old log moves to segments while nodes run, crash and lag."""
 
 from functools import partial
 from unittest.mock import patch
@@ -10,7 +10,7 @@ from tallystick_node.applying.sealer import Sealer
 
 
 async def old_log_is_sealed(simulation: Simulation) -> None:
-    """Nodes die on the way, and one that was away is fed from segments."""
+    """Nodes crash during sealing, and a lagging node catches up from segments."""
     with patch.object(apply, "Sealer", partial(Sealer, segment_entries=6)):
         for node in simulation.nodes.values():
             node.kill()
@@ -26,7 +26,7 @@ async def old_log_is_sealed(simulation: Simulation) -> None:
                 leader.start()
         away.start()
         await simulation.until(away.has_caught_up, "the node that was away has all")
-        for _ in range(12):  # a node begins once enough have come since it last looked
+        for _ in range(12):  # sealing starts once enough entries have arrived
             if not _all_have_sealed(simulation):
                 await simulation.customers.pay()
                 await simulation.sleep(1.0)
@@ -34,7 +34,7 @@ async def old_log_is_sealed(simulation: Simulation) -> None:
 
 
 def _all_have_sealed(simulation: Simulation) -> bool:
-    """Whether the nodes have the same segments, and rows of what is behind them only."""
+    """Whether all nodes have the same segments, and rows only for later entries."""
     nodes = list(simulation.nodes.values())
     names = {tuple(path.name for path in node.running.store.segments.paths()) for node in nodes}
     return len(names) == 1 and all(

@@ -1,1 +1,1 @@
-"""The subcommands of `tallystick`, one module for each command or group of commands."""
+"""The CLI commands, one module per command or command group."""

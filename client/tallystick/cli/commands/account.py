@@ -1,4 +1,4 @@
-"""`tallystick account`: accounts and what is on them."""
+"""`tallystick account`: commands that open, inspect and manage accounts."""
 
 from pathlib import Path
 from typing import Annotated, Any
@@ -37,7 +37,7 @@ def open_account(
         str, typer.Option(help="A name for the address book. Default: OWNER.UNIT, as alice.usd.")
     ] = "",
 ) -> None:
-    """Open an account for the signer's principal, or one for each owner."""
+    """Open an account for the signer, or one for each OWNER."""
     if owners and (options.key is not None or (name and len(owners) > 1)):
         raise InvalidArgument(
             "Each owner opens its account with its own key.", advice="Leave out --key and --name."
@@ -52,7 +52,7 @@ def open_account(
 
 
 def _open(profile: Path | None, key: Path | None, unit: str, name: str) -> dict[str, Any]:
-    """Opens an account with a key and notes it; returns what `--json` says of it."""
+    """Opens one account for the key's principal and returns its JSON report."""
     if name:
         require_name(name)
     with session(profile, key, sends=True) as opened:
@@ -113,9 +113,9 @@ def introduce(
         str, typer.Option("--as", help="The name to suggest to payers, such as provider@north.")
     ] = "",
 ) -> None:
-    """Write a signed file that makes your account known to payers on other ledgers.
+    """Write a signed introduction file so that payers on other ledgers can pay you.
 
-    An agent writes one for payers on the same ledger, with the key that signs its offers.
+    A relayer writes one for payers on its own ledger, using the key that signs its offers.
     """
     with options.session(sends=True, owner=account) as opened:
         name, _, ledger_name = name.partition("@")
@@ -133,7 +133,10 @@ def introduce(
 
 @app.command()
 def show(options: Options, account: _Account) -> None:
-    """Show what an account can spend, and its four columns. For its owner and auditors."""
+    """Show an account's available, posted and pending amounts.
+
+    Requires a key of the account's owner or of an auditor.
+    """
     with options.session(owner=account) as opened:
         row = _row(opened, opened.book.account(account))
         unit = row.unit
@@ -162,9 +165,9 @@ def show(options: Options, account: _Account) -> None:
 
 @app.command(name="list")
 def list_accounts(options: Options) -> None:
-    """List the accounts of the address book and what they can spend.
+    """List the accounts in the address book with their balances.
 
-    Without -k, each account is read with a key of its owner, if that is in keys/.
+    Without -k, each account is read with its owner's key from keys/, if there is one.
     """
     with options.session() as opened:
         names = list(opened.book.accounts)
@@ -195,7 +198,7 @@ def list_accounts(options: Options) -> None:
 
 @app.command()
 def freeze(options: Options, account: _Account) -> None:
-    """Freeze one of your accounts: it cannot pay or be paid."""
+    """Freeze one of your accounts, blocking payments to and from it."""
     with options.session(sends=True, owner=account) as opened:
         receipt = opened.client.accounts.freeze(opened.book.account(account))
     options.signed(receipt, f"Froze {account}.", account=account)
@@ -214,7 +217,7 @@ _Reference = Annotated[str, typer.Option(help="The court's or authority's number
 
 @app.command()
 def suspend(options: Options, account: _Account, reference: _Reference) -> None:
-    """Suspend any account, by an order of the operators."""
+    """Suspend any account. Requires the operators' approval."""
     with options.session(sends=True) as opened:
         found = opened.book.account(account)
         receipt = opened.client.accounts.suspend(found, reference)
@@ -223,7 +226,7 @@ def suspend(options: Options, account: _Account, reference: _Reference) -> None:
 
 @app.command()
 def resume(options: Options, account: _Account, reference: _Reference) -> None:
-    """Lift the suspension of an account, by an order of the operators."""
+    """Lift an account's suspension. Requires the operators' approval."""
     with options.session(sends=True) as opened:
         found = opened.book.account(account)
         receipt = opened.client.accounts.resume(found, reference)
@@ -232,7 +235,7 @@ def resume(options: Options, account: _Account, reference: _Reference) -> None:
 
 @app.command()
 def close(options: Options, account: _Account) -> None:
-    """Close one of your accounts, for good. It must be empty."""
+    """Permanently close one of your accounts. The account must be empty."""
     with options.session(sends=True, owner=account) as opened:
         receipt = opened.client.accounts.close(opened.book.account(account))
     options.signed(receipt, f"Closed {account}.", account=account)

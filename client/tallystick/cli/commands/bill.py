@@ -1,4 +1,4 @@
-"""`tallystick bill`: what customers were charged in a month, and for what."""
+"""`tallystick bill`: monthly charges by customer or by model."""
 
 import time
 from collections.abc import Mapping
@@ -31,7 +31,7 @@ from tallystick_ledger.ids import AccountId
 
 app = typer.Typer(help="Print what customers were charged in a month.")
 
-_LAST = 1 << 16  # behind all meters that have a number
+_LAST = 1 << 16  # sorts after all numbered meters
 _Bills = dict[tuple[bytes, tuple[str, int]], Bill]
 
 
@@ -47,11 +47,11 @@ def bill(
     zone: ZoneOption = "UTC",
     rebuild: RebuildOption = False,
 ) -> None:
-    """Print a customer's bill, or the month's total by customer.
+    """Show one customer's monthly bill, or the totals for all customers.
 
-    With a seller's key (-k), it shows what that seller charged. With a customer's own name and key,
-    it shows what all sellers charged that customer. It covers the key's accounts that are in the
-    address book.
+    With a seller's key (-k), shows that seller's charges. With a customer's own name and key, shows
+    that customer's charges from all sellers. Only the key's accounts in the address book are
+    included.
     """
     month = month or in_zone(time.time_ns(), parse_zone(zone)).strftime("%Y-%m")
     period = period_of(*_bounds(month), zone)
@@ -116,7 +116,7 @@ def _bounds(month: str) -> tuple[str, str]:
 
 
 def _accounts(opened: Session, customer: str) -> set[AccountId]:
-    """Returns the accounts that a customer's name means: `acme` has `acme.USD` and the like."""
+    """Returns a customer's accounts, such as `acme.USD` for the name `acme`."""
     if not customer:
         return set()
     known = opened.book.accounts.items()
@@ -166,7 +166,7 @@ def _amounts(bill: Bill) -> tuple[int, int, int, int]:
 
 
 def _total(bills: _Bills, amount: Literal["total", "estimated"]) -> str:
-    """Formats the sum of one amount of all bills, for each unit."""
+    """Formats the total or estimated amount of the bills, one sum per unit."""
     sums: dict[tuple[str, int], int] = {}
     for (_, unit), each in bills.items():
         sums[unit] = sums.get(unit, 0) + getattr(each, amount)

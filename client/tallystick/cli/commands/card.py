@@ -1,4 +1,4 @@
-"""`tallystick card`: publish rate cards out of price books, and read those of all providers."""
+"""`tallystick card`: commands that publish, withdraw and inspect rate cards."""
 
 import time
 from typing import Annotated, Any, Final
@@ -83,13 +83,13 @@ def publish(
     free_zeros: FreeZerosOption = False,
     same_as_parents: SameAsOption = False,
 ) -> None:
-    """Publish a provider's prices out of a price book. Signed by OWNER, or PRICE.
+    """Publish a provider's prices from a price catalog as a rate card.
 
-    The prices are those of the day on which the card begins.
+    Requires an OWNER or PRICE key. The card uses the catalog's prices for the day it takes effect.
 
-    Missing names are registered, which needs an OWNER key. Prices that do not fit into one card
-    make several. You can repeat the command: a card with exactly these prices is not published
-    again. If prices have changed, the old card ends when the new one begins.
+    Missing names are registered, which requires an OWNER key. Prices that do not fit on one card
+    are split across several. The command is idempotent: a card with identical prices is not
+    published again. If prices changed, the old card expires when the new one takes effect.
     """
     policy = ImportPolicy(repair, free_zeros, same_as_parents)
     book = open_source(source, policy, Seller(provider, unit))
@@ -112,7 +112,7 @@ def publish(
             supersedes=old,
             effective_in_s=seconds,
             later=later,
-            doubtful=True,  # asked above
+            doubtful=True,  # already checked above
         )
     notes = odd_names(models) + gap_notes(book, card, models)
     notes += [] if later else change_notes(card, changes, models)
@@ -174,9 +174,9 @@ def end(
         float, typer.Option("--in", min=0, max=MAX_SECONDS, help=_NOTICE_HELP)
     ] = DEFAULT_NOTICE_S,
 ) -> None:
-    """Withdraw one of your cards, so that no new hold can use its prices.
+    """Withdraw one of your rate cards, so that new holds cannot use it.
 
-    Until then it stays in force. Existing holds keep its prices.
+    The card stays in effect until the notice period ends. Existing holds keep its prices.
     """
     with options.session(sends=True) as opened:
         row = read_card(opened, card).row
@@ -249,7 +249,7 @@ def list_cards(
 
 
 def _is_end(opened: Session, row: CardRow) -> bool:
-    """Whether a card only ends another one; such a card has a single line."""
+    """Returns whether the card exists only to withdraw the card it supersedes."""
     listed = (
         opened.client.cards.read(row.card) if row.line_count == 1 and any(row.supersedes) else None
     )
@@ -262,7 +262,7 @@ def show(
     card: Annotated[str, typer.Argument(help="The card's id.")],
     model: Annotated[str, typer.Option(help="Only the lines of this model.")] = "",
 ) -> None:
-    """Show a rate card with its lines; prices are per million."""
+    """Show a rate card and its prices, per million metered units."""
     with options.session() as opened:
         listed = read_card(opened, card)
         lines = [line for line in listed.lines if model in ("", listed.text(line.model))]
@@ -289,11 +289,7 @@ LINE_COLUMNS: Final = ("model", "meter", "tier", "region", "above>", "window", "
 
 
 def read_card(opened: Session, card: str) -> ListedCard:
-    """Reads a card that an argument names.
-
-    Raises:
-        CommandFailed: This key can read no such card.
-    """
+    """Fetches a rate card by ID, or raises `CommandFailed` if it is not found."""
     listed = opened.client.cards.read(CardId(id_of("card", card)))
     if listed is None:
         raise CommandFailed(
@@ -304,7 +300,7 @@ def read_card(opened: Session, card: str) -> ListedCard:
 
 
 def line_cells(opened: Session, card: ListedCard, line: PriceLineRow) -> tuple[str, ...]:
-    """A price line for people."""
+    """Formats a price line as table cells, in the order of `LINE_COLUMNS`."""
     window = Window(line.window.start_minute, line.window.end_minute, line.window.weekdays)
     if line.flags & Flags.SAME_AS:
         whose = card.text(line.same_as)
@@ -325,7 +321,7 @@ def line_cells(opened: Session, card: ListedCard, line: PriceLineRow) -> tuple[s
 
 
 def line_data(card: ListedCard, line: PriceLineRow) -> dict[str, Any]:
-    """A price line for programs."""
+    """Returns a price line as JSON data."""
     window = line.window
     return {
         "model": card.text(line.model),

@@ -1,13 +1,15 @@
-"""`tallystick channel`: deposits for vouchers, which are signed without the ledger.
+"""`tallystick channel`: commands for payment channels and their vouchers.
 
-    tallystick channel open till shop 100 USD -k alice          the payer; prints CHANNEL and a key
-    tallystick channel voucher CHANNEL 12.50 USD -k alice       signs VOUCHER; asks no node
-    tallystick channel show CHANNEL -k bob                      the payee, before it serves
-    tallystick channel check VOUCHER --channel-key HEX          the payee; asks no node
-    tallystick channel redeem VOUCHER … -k bob                  the last one of each channel
+Vouchers are signed off-ledger. A typical session:
 
-`open` makes the channel's key and keeps it in `keys/channel-CHANNEL.key` by the profile, where
-`voucher` looks for it.
+    tallystick channel open alice.usd shop 100 USD -k alice     payer; prints CHANNEL and a key
+    tallystick channel voucher CHANNEL 12.50 USD -k alice       payer, offline; prints VOUCHER
+    tallystick channel show CHANNEL -k bob                      payee, before serving requests
+    tallystick channel check VOUCHER --channel-key HEX          payee, offline
+    tallystick channel redeem VOUCHER … -k bob                  the latest voucher per channel
+
+`open` saves a new channel key as `keys/channel-CHANNEL.key` next to the profile, where `voucher`
+looks for it.
 """
 
 import os
@@ -76,16 +78,16 @@ def open_(
     unique: UniqueOption = False,
     idempotency_key: IdempotencyKeyOption = None,
 ) -> None:
-    """Deposit AMOUNT of your account for vouchers.
+    """Open a payment channel with a deposit from the payer's account.
 
-    Signed by the payer's OWNER key; with --key-of a SPEND key is enough.
+    Requires the payer's OWNER key. With --key-of, a SPEND key is sufficient.
     """
     reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
     with options.session(sends=True, owner=payer) as opened:
         debit, credit = opened.book.account(payer), opened.book.account(payee)
         parsed = opened.amount(amount, debit)
         unit = opened.unit_of(debit)
-        # Write the key first: if it were lost, the deposit could pay nobody.
+        # Save the key first: without it, no voucher could be signed against the deposit.
         held, unnamed = _keep_key(opened.directory, _key_note(unit), key_of)
         try:
             channel = opened.client.channels.open(
@@ -115,7 +117,7 @@ def open_(
 def _opened(
     opened: Session, channel: Channel, path: Path, more: Sequence[tuple[str, str]]
 ) -> Report:
-    """Reports a new channel with its deposit, as the ledger has it."""
+    """Builds the report for a newly opened channel."""
     row = afterwards(lambda: opened.client.channels.get([channel.id])[0], None)
     deposit = channel.deposit if row is None else row.deposit
     written = opened.written_for(deposit, channel.payer_account)
@@ -150,9 +152,9 @@ def voucher(
         typer.Option(help="The channel's key file. Default: keys/channel-CHANNEL.key"),
     ] = None,
 ) -> None:
-    """Sign a voucher for AMOUNT in total, with earlier vouchers. Works offline.
+    """Sign a voucher for a cumulative AMOUNT, which includes all earlier vouchers.
 
-    If the key file does not name the channel's unit, the ledger is asked first.
+    Works offline, unless the channel's unit is missing from the key file and must be looked up.
     """
     channel_id = _channel_id(channel)
     with options.session() as opened:
@@ -164,7 +166,7 @@ def voucher(
             held.key, opened.client.ledger_id, channel_id, parsed.steps, commitment
         )
         written = opened.written(signed.cumulative, unit)
-    if not options.as_json:  # what is printed is the voucher alone: it goes into a pipe
+    if not options.as_json:  # stdout carries only the voucher, so that it can be piped
         typer.echo(f"This voucher pays {written} in all.", err=True)
     options.report(_voucher_data(signed), signed.hex())
 
@@ -177,7 +179,7 @@ def check(
     ],
     as_json: JsonOption = False,
 ) -> None:
-    """Check that a channel's key signed a voucher. Works offline."""
+    """Verify a voucher's signature offline."""
     signed = Voucher.from_hex(voucher)
     signed.verify(_public_key(channel_key))
     Report(
@@ -194,7 +196,7 @@ def redeem(
         list[str], typer.Argument(help="Vouchers of any channels; `-` reads them from stdin.")
     ],
 ) -> None:
-    """Redeem vouchers; only the latest one of each channel counts. Signed by the payee."""
+    """Redeem vouchers as the payee. Only the latest voucher of each channel counts."""
     signed = [Voucher.from_hex(text) for text in _lines(vouchers)]
     if not signed:
         raise InvalidArgument("There is no voucher.")
@@ -216,7 +218,7 @@ def redeem(
 
 @app.command("top-up", cls=AmountCommand)
 def top_up(options: AmountOptions, channel: _Channel, amount: AmountArgument) -> None:
-    """Add AMOUNT to a channel's deposit. Signed by the payer."""
+    """Add AMOUNT to a channel's deposit. Requires the payer's key."""
     channel_id = _channel_id(channel)
     with options.session(sends=True, owner=_side_of(channel_id, of_payer=True)) as opened:
         unit = _unit_of(opened, channel_id, amount)
@@ -234,7 +236,11 @@ def top_up(options: AmountOptions, channel: _Channel, amount: AmountArgument) ->
 
 @app.command()
 def close(options: Options, channel: _Channel) -> None:
-    """Close a channel. The payee closes it immediately, the payer after the challenge period."""
+    """Close a payment channel and return the unspent deposit to the payer.
+
+    If the payee closes it, this takes effect immediately. If the payer does, it takes effect after
+    the challenge period.
+    """
     channel_id = _channel_id(channel)
     with options.session(sends=True, owner=_side_of(channel_id)) as opened:
         receipt = opened.client.channels.close(channel_id)
@@ -250,7 +256,7 @@ def close(options: Options, channel: _Channel) -> None:
 
 @app.command()
 def show(options: Options, channel: _Channel) -> None:
-    """Show a channel: its key, its accounts and what is left of the deposit. Both sides see it."""
+    """Show a channel's key, accounts and remaining deposit, as its payer or payee."""
     channel_id = _channel_id(channel)
     with options.session(owner=_side_of(channel_id)) as opened:
         (row,) = opened.client.channels.get([channel_id])
@@ -280,7 +286,7 @@ def _key_path(directory: Path, channel: str) -> Path:
 
 
 def _keep_key(directory: Path, note: str, key_of: str) -> tuple[KeyFile, Path]:
-    """Makes a key for a channel, or copies that of another one, and writes it to a file."""
+    """Saves a new or reused channel key under a temporary file name."""
     held = new_key_file(os.urandom(SEED_BYTES), note)
     if key_of:
         earlier = _key_path(directory, _channel_id(key_of).hex())
@@ -292,7 +298,7 @@ def _keep_key(directory: Path, note: str, key_of: str) -> tuple[KeyFile, Path]:
 
 
 def _key_note(unit: UnitId | None) -> str:
-    """The name of a channel's key, which says the channel's unit to `voucher`, offline."""
+    """Returns a key name that records the channel's unit, for offline use by `voucher`."""
     return "channel" if unit is None else f"channel in unit {unit.hex()}"
 
 
@@ -302,10 +308,10 @@ def _noted_unit(held: KeyFile) -> UnitId | None:
 
 
 def _unit_of(opened: Session, channel: ChannelId, words: Sequence[str]) -> UnitId | None:
-    """Asks the ledger for a channel's unit.
+    """Looks up the channel's unit, or returns None if no local key can read it.
 
     Raises:
-        InvalidArgument: It is not known, and the amount is not in smallest steps.
+        InvalidArgument: The unit is unknown and the amount is not in minor units.
     """
     signer = afterwards(lambda: find_signer(opened, _side_of(channel)), None)
     if signer is not None:
@@ -323,7 +329,7 @@ def _unit_of(opened: Session, channel: ChannelId, words: Sequence[str]) -> UnitI
 
 
 def _side_of(channel: ChannelId, *, of_payer: bool | None = None) -> Owns:
-    """Returns a test for keys of the channel's payer or payee; None for either side."""
+    """Returns a predicate for keys of the channel's payer, payee or (if None) either."""
     return side_of(
         lambda opened, signer: opened.client.channels.get([channel], signer=signer)[0],
         of_payer=of_payer,
@@ -331,7 +337,7 @@ def _side_of(channel: ChannelId, *, of_payer: bool | None = None) -> Owns:
 
 
 def _received(opened: Session, done: Sequence[Redeemed]) -> str:
-    """Returns a text with what each account received, read from the ledger."""
+    """Describes how much each account received from the redeemed vouchers."""
     paid: Counter[AccountId] = Counter()
     for effect in effects_of(opened.client, [each.receipt for each in done]):
         if effect.cause is Cause.VOUCHER:

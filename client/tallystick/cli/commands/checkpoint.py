@@ -1,4 +1,4 @@
-"""`tallystick checkpoint`: saves a signed checkpoint, and checks the log against the old one."""
+"""`tallystick checkpoint`: checks that the log only grows between checkpoints."""
 
 from pathlib import Path
 from typing import Annotated
@@ -32,11 +32,12 @@ def checkpoint(
     profile: ProfileOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Save a signed checkpoint of the log in FILE, and prove that it extends the one there.
+    """Save a signed checkpoint to FILE and verify that it extends the previous one.
 
-    If the log does not contain the old checkpoint, the exit code is 1: FILE stays as it is, and
-    both checkpoints are written beside it as evidence. If that is because the operators have
-    restored the ledger from a back-up, the command says so, and begins anew.
+    If the log does not contain the previous checkpoint, the command exits with code 1, leaves FILE
+    unchanged and saves both checkpoints next to it as evidence. If the cause is that the operators
+    restored the ledger from a backup, the command reports this and starts over from the new
+    checkpoint.
     """
     with session(profile) as opened:
         if opened.client.genesis is None:
@@ -84,10 +85,10 @@ def _report(file: Path, endorsement: Endorsement, old_size: int) -> Report:
 
 
 def _kept(file: Path, history: History) -> Note | None:
-    """Returns the checkpoint in the file; None if there is no file.
+    """Reads and verifies the saved checkpoint. Returns None if the file is missing.
 
     Raises:
-        ConfigurationError: The file holds something else.
+        ConfigurationError: The file is unreadable or is not a checkpoint of this ledger.
     """
     try:
         note = parse_sent(file.read_bytes(), Note.parse)
@@ -105,9 +106,9 @@ def _kept(file: Path, history: History) -> Note | None:
 
 
 def _begun_anew(file: Path, error: LedgerRestored, note: Note) -> CommandFailed:
-    """Keeps the old checkpoint and the operators' decision beside the new one; returns the error.
+    """Saves the evidence of a restore from backup and returns the error to raise.
 
-    It is an error once: the next checkpoint extends the new one.
+    The error occurs only once, because the next run compares against the new checkpoint.
     """
     old, decisions = (file.with_name(f"{file.name}.{end}") for end in ("before", "RESTORED"))
     for path, text in ((old, error.notes[0]), (decisions, error.decisions), (file, note.encode())):
@@ -120,7 +121,7 @@ def _begun_anew(file: Path, error: LedgerRestored, note: Note) -> CommandFailed:
 
 
 def _evidence(file: Path, error: LedgerForked) -> CommandFailed:
-    """Writes both checkpoints beside the file; returns the error."""
+    """Saves the two conflicting checkpoints of a fork and returns the error to raise."""
     paths = [file.with_name(f"{file.name}.fork-{number}") for number in (1, 2)]
     for path, note in zip(paths, error.notes, strict=True):
         write_text(path, note)

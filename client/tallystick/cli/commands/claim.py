@@ -1,4 +1,4 @@
-"""`tallystick claim list|pay|waive`: debts that remain after holds with a debt limit."""
+"""`tallystick claim`: manages claims, the debts left when charges exceed a hold."""
 
 import time
 from typing import Annotated
@@ -27,7 +27,7 @@ def list_claims(
     options: Options,
     every: Annotated[bool, typer.Option("--all", help="List paid and waived ones, too.")] = False,
 ) -> None:
-    """List what you owe and are owed, with its age."""
+    """List the open claims in which you are the payer or the payee."""
     with options.session() as opened:
         rows = [row for row in opened.client.claims() if every or row.is_open]
         now_ns = time.time_ns()
@@ -71,7 +71,7 @@ def pay(
         str | None, typer.Option("--from", help="Your account that pays. Default: the claim's.")
     ] = None,
 ) -> None:
-    """Pay a claim, or a part of it. Signed by the payer."""
+    """Pay a claim in full or in part, as its payer."""
     claim_id = _claim_id(claim)
     with options.session(sends=True, owner=_side_of(claim_id, of_payer=True)) as opened:
         row = _row(opened, claim_id)
@@ -87,7 +87,7 @@ def pay(
 
 @app.command()
 def waive(options: Options, claim: _Claim) -> None:
-    """Waive what is left of a claim. Signed by the payee."""
+    """Waive the unpaid part of a claim, as its payee."""
     claim_id = _claim_id(claim)
     with options.session(sends=True, owner=_side_of(claim_id, of_payer=False)) as opened:
         receipt = opened.client.claims.waive(claim_id)
@@ -97,7 +97,7 @@ def waive(options: Options, claim: _Claim) -> None:
 
 
 def _side_of(claim: ClaimId, *, of_payer: bool) -> Owns:
-    """Returns a test for keys of the claim's payer or payee."""
+    """Returns a predicate that matches the keys of the claim's payer or payee."""
 
     def find(opened: Session, signer: Signer) -> ClaimRow | None:
         rows = opened.client.claims(signer.principal, signer=signer)
@@ -107,7 +107,7 @@ def _side_of(claim: ClaimId, *, of_payer: bool) -> Owns:
 
 
 def _written(opened: Session, row: ClaimRow, steps: int) -> str:
-    """In the unit, as seen from the side that this key may read."""
+    """Formats an amount in the claim's unit, using whichever account is readable."""
     is_payers = opened.row_of(row.payer_account) is not None
     return opened.written_for(steps, row.payer_account if is_payers else row.payee_account)
 

@@ -1,4 +1,4 @@
-"""`tallystick refund`, `tallystick reprice` and `tallystick dispute open|accept|reject|list`."""
+"""The `refund`, `reprice` and `dispute` commands, which correct past payments."""
 
 import time
 from collections.abc import Sequence
@@ -63,7 +63,7 @@ def refund(
     unique: UniqueOption = False,
     idempotency_key: IdempotencyKeyOption = None,
 ) -> None:
-    """Return some or all of what a record paid you. Signed by the payee."""
+    """Refund all or part of a payment that you received."""
     reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
     with options.session(sends=True, owner=_side_of(cited, of_payee=True)) as opened:
         steps, account = _amount(opened, cited, amount, of_payee=True)
@@ -99,9 +99,9 @@ def reprice(
     ] = "",
     region: Annotated[str, typer.Option(help="The region that served it, likewise.")] = "",
 ) -> None:
-    """Recalculate a charge, and refund the difference. Signed by the payee.
+    """Recalculate a charge and refund the difference, as its payee.
 
-    With --usage the command computes the new amount.
+    With --usage, the new amount is computed for you.
     """
     if bool(usage) == bool(used) or (usage and amount):
         raise InvalidArgument(
@@ -133,7 +133,7 @@ def reprice(
 
 @dataclass(frozen=True, slots=True)
 class _Repriced:
-    """The corrected charge."""
+    """The corrected amount, rate card, model and usage of a charge."""
 
     amount: int
     card: CardId
@@ -148,11 +148,11 @@ def _priced_again(
     usage: str,
     options: tuple[str, str, str, str],
 ) -> _Repriced:
-    """Prices a usage with the terms of the charge, except where options change them.
+    """Prices the corrected usage, by default with the original card and model.
 
     Raises:
-        InvalidArgument: The terms of the charge are not known, or the card has no such model.
-        Unpriced: The card has no price for it.
+        InvalidArgument: The original pricing is unavailable, or the model is not on the card.
+        Unpriced: The card has no price for the usage.
     """
     card, model, tier, region = options
     if account is None:
@@ -187,7 +187,7 @@ def open_(
         typer.Option(min=0.001, max=MAX_DAYS, help="How many days the payee has to answer."),
     ] = 7.0,
 ) -> None:
-    """Ask for some or all of what a record paid. Signed by the payer; no money moves yet."""
+    """Dispute all or part of a payment that you made. No funds move yet."""
     with options.session(sends=True, owner=_side_of(cited, of_payee=False)) as opened:
         steps, account = _amount(opened, cited, amount, of_payee=False)
         receipt = opened.client.disputes.open(
@@ -201,7 +201,7 @@ def open_(
 
 @dispute_app.command(cls=AmountCommand)
 def accept(options: AmountOptions, cited: _Cited, amount: AmountArgument) -> None:
-    """Return the disputed amount, or a part of it. Signed by the payee."""
+    """Accept a dispute as the payee, and refund all or part of the disputed amount."""
     with options.session(sends=True, owner=_side_of(cited, of_payee=True)) as opened:
         steps, account = _amount(opened, cited, amount, of_payee=True)
         if steps == 0:
@@ -216,7 +216,7 @@ def accept(options: AmountOptions, cited: _Cited, amount: AmountArgument) -> Non
 
 @dispute_app.command()
 def reject(options: Options, cited: _Cited) -> None:
-    """Reject a dispute and return nothing. Signed by the payee."""
+    """Reject a dispute as the payee, without a refund."""
     with options.session(sends=True, owner=_side_of(cited, of_payee=True)) as opened:
         receipt = opened.client.disputes.answer(cited, 0)
     options.posted(receipt, f"Rejected the dispute of record {cited}", cited=cited, amount="0")
@@ -229,7 +229,7 @@ def list_disputes(
         bool, typer.Option("--all", help="List answered and lapsed ones, too.")
     ] = False,
 ) -> None:
-    """List open disputes with their age and deadline. Both sides see them."""
+    """List the open disputes in which you are the payer or the payee."""
     with options.session() as opened:
         now_ns = time.time_ns()
         rows = [row for row in opened.client.disputes() if every or row.is_open_at(now_ns)]
@@ -269,14 +269,17 @@ def list_disputes(
 
 
 def _state(row: DisputeRow, now_ns: int) -> str:
-    """A missed deadline is a rejection; the row does not say so by itself."""
+    """Returns the dispute's status, or "lapsed" if it is open past its deadline.
+
+    A missed deadline counts as a rejection, but the stored row is not updated.
+    """
     if row.status is DisputeStatus.OPEN and not row.is_open_at(now_ns):
         return "lapsed"
     return row.status.name.lower()
 
 
 def _side_of(cited: int, *, of_payee: bool) -> Owns:
-    """Returns a test for keys of the record's payer or payee."""
+    """Returns a predicate that matches the keys of the cited record's payer or payee."""
     return lambda opened, signer: (
         cited_account(opened, cited, of_payee=of_payee, signer=signer) is not None
     )
@@ -285,12 +288,13 @@ def _side_of(cited: int, *, of_payee: bool) -> Owns:
 def _amount(
     opened: Session, cited: int, words: Sequence[str], *, of_payee: bool
 ) -> tuple[int, AccountId | None]:
-    """Reads an amount of what a record paid; also returns the signer's side of the payment.
+    """Parses an amount in the cited record's unit; returns it and a readable account.
 
-    Where the signer is on the other side, the ledger refuses the record. The unit is the same.
+    The account is the signer's side of the payment. If that is the wrong side for the command, the
+    unit is still correct and the ledger rejects the record.
 
     Raises:
-        InvalidArgument: It is not an amount, or of another unit than the record.
+        InvalidArgument: The amount is invalid or not in the record's unit.
     """
     account = cited_account(opened, cited, of_payee=of_payee)
     account = account or cited_account(opened, cited, of_payee=not of_payee)

@@ -1,4 +1,4 @@
-"""`tallystick transfer` to another ledger, and `tallystick outcome`."""
+"""Cross-ledger payments: `transfer` to a remote payee, and `outcome`."""
 
 import sys
 from collections.abc import Iterator, Sequence
@@ -43,7 +43,7 @@ _OutOption: TypeAlias = Annotated[
 
 @dataclass(frozen=True, slots=True)
 class Terms:
-    """The options of `transfer` that only a payment to another ledger has; None where not given."""
+    """The cross-ledger options of `transfer`. None means that an option was omitted."""
 
     at_most: str | None = None
     via: str | None = None
@@ -62,7 +62,7 @@ def transfer(
     *,
     unique: bool,
 ) -> None:
-    """Shows the route, pays, and waits for both receipts."""
+    """Pays an account on another ledger through a relayer and saves the receipts."""
     (payer, name), out = sides, _directory(terms.out or Path())
     with options.session(sends=True, owner=payer) as opened:
         account, payee = opened.book.account(payer), RemoteAddressBook(opened.directory).get(name)
@@ -93,7 +93,7 @@ def transfer(
                     advice="Nothing was paid. If that is right, add --at-most with that total.",
                 )
             _confirm(options, opened, offer)
-            # Not `route=`: its offer may have expired while the person read it.
+            # Do not pass `route=`: its offer may have expired during the confirmation prompt.
             begun = bridges.begin(
                 name,
                 route.amount,
@@ -121,9 +121,10 @@ def outcome(
     ] = 0,
     out: _OutOption = Path(),
 ) -> None:
-    """Show what became of a payment to another ledger, and save both receipts if it arrived.
+    """Show the outcome of a cross-ledger payment and save its signed receipts.
 
-    Exit code 3 if the money came back; 4 if it is under way, or its arrival is not proved.
+    Receipts are saved only if the payment arrived. Exits with code 3 if the funds were returned, or
+    4 if the payment is in progress or its delivery is unproven.
     """
     out = _directory(out)
     with options.session(owner=account) as opened, _advising(account):
@@ -145,7 +146,10 @@ def _amounts(
     words: Sequence[str],
     at_most: str | None,
 ) -> tuple[ParsedAmount, int | None]:
-    """Reads AMOUNT, in the payee's unit or else in the payer's, and `--at-most`."""
+    """Parses the payment amount and the `--at-most` limit, which may be None.
+
+    The amount may be in the payee's unit or the payer's; the payee's takes precedence.
+    """
     unit = opened.unit_of(account)
     own = None if unit is None else opened.measure(unit)
     units = {} if own is None else {own.symbol: own.exponent}
@@ -165,9 +169,9 @@ def _amounts(
 def _require_same(
     first: BegunPayment, payee: Introduction, steps: int, reference: str, *, spend: bool
 ) -> None:
-    """Requires that the command asks for the payment that the reference began."""
+    """Raises if the idempotency key was already used for a different payment."""
     amount = first.destination.amount
-    # What the payer wanted to spend was the price, and less than what one more step would cost.
+    # A spend amount covers the price, and exceeds it by less than the cost of one more minor unit.
     fits = 0 <= steps - first.price <= first.price // amount + 2 if spend else steps == amount
     if not fits or first.destination != Destination.of(payee.ledger_id, payee.account, amount):
         raise first.taking(reference)
@@ -203,9 +207,10 @@ def _offer(opened: Session, account: AccountId, payee: Introduction, route: Rout
 
 
 def _is_disguised(opened: Session, payee: Introduction, route: Route) -> bool:
-    """Whether an amount looks like the payer's own money, and costs more before any fee.
+    """Returns whether both units share a symbol but the rate is worse than 1:1.
 
-    The payee chooses the symbol and the decimals in its introduction.
+    This can mislead the payer, because the payee chooses the symbol and decimals in its
+    introduction.
     """
     offer, own = route.offer, opened.measure(route.offer.from_unit)
     if own is None or own.symbol.casefold() != payee.symbol.casefold():
@@ -221,7 +226,10 @@ def _span(seconds: float) -> str:
 
 
 def _confirm(options: Options, opened: Session, offer: Report) -> None:
-    """Shows the terms, and asks on a terminal; raises typer.Abort for no."""
+    """Prints the offer and, in an interactive session, asks for confirmation.
+
+    Raises `typer.Abort` if the user declines.
+    """
     if not options.as_json:
         options.print(offer)
     if opened.asks and sys.stdin.isatty() and sys.stdout.isatty():
@@ -244,14 +252,15 @@ def _advising(account: str) -> Iterator[None]:
 
 
 def _paid(opened: Session, paid: BridgedPayment, out: Path | None, name: str = "") -> Report:
-    """Writes both receipts to `out`, unless that is None, and says what was paid."""
+    """Builds the report for a completed payment, saving receipts if `out` is set."""
     crossing, known = (
         check_crossing(paid.capture, paid.transfer),
         RemoteAddressBook(opened.directory),
     )
     there = crossing.delivered.ledger_id
     for each in () if name else known.names():
-        with suppress(ConfigurationError):  # a damaged file must not hide that the payment was made
+        # a corrupt file must not hide that the payment succeeded
+        with suppress(ConfigurationError):
             if (known.get(each).ledger_id, known.get(each).account) == (there, crossing.payee):
                 name = each
                 break
@@ -282,7 +291,10 @@ def _paid(opened: Session, paid: BridgedPayment, out: Path | None, name: str = "
 
 
 def _written(path: Path, receipt: SignedReceipt) -> tuple[str | None, str]:
-    """The payment was made: a file that cannot be written must not look as if it was not."""
+    """Saves a receipt and returns its path (None on failure) and a note for the user.
+
+    Does not raise, because a write error must not look like a failed payment.
+    """
     try:
         write_text(path, receipt.encode())
     except OSError as error:

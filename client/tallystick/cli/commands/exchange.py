@@ -1,4 +1,4 @@
-"""`tallystick exchange`: takes an exchange quote, which `tallystick quote exchange` makes."""
+"""`tallystick exchange`: converts one unit to another at a quoted rate."""
 
 from typing import Annotated
 
@@ -32,7 +32,7 @@ def exchange(
     unique: UniqueOption = False,
     idempotency_key: IdempotencyKeyOption = None,
 ) -> None:
-    """Pay AMOUNT to the maker of a quote and receive another unit: both or neither."""
+    """Atomically exchange AMOUNT for another unit at a market maker's quoted rate."""
     reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
     read = ExchangeQuote.from_hex(quote)
     read.verify()

@@ -1,4 +1,4 @@
-"""`tallystick export`: postings as CSV or Parquet, charges as FOCUS 1.2, days as an invoice."""
+"""`tallystick export`: writes postings and usage to files."""
 
 import csv
 from collections.abc import Iterator, Mapping
@@ -53,7 +53,7 @@ app = typer.Typer(help="Write postings, charges or an invoice's basis to files."
 
 
 class Format(StrEnum):
-    """What is written."""
+    """The file formats that `tallystick export` can write."""
 
     CSV = "csv"
     PARQUET = "parquet"
@@ -103,9 +103,10 @@ def export(
     ] = False,
     rebuild: RebuildOption = False,
 ) -> None:
-    """Export a period: postings.csv, unit=U/date=D/ACCOUNT.parquet, focus-1.2.csv or invoice.csv.
+    """Export account postings and usage as CSV, Parquet, FOCUS or invoice files.
 
-    It also writes the usage behind the charges: to usage.csv, or to partitions in _usage.
+    Writes postings.csv, unit=U/date=D/ACCOUNT.parquet, focus-1.2.csv or invoice.csv. The usage
+    behind the charges goes to usage.csv, or to Parquet partitions in _usage.
     """
     period = period_of(start, end, zone)
     with options.session(owner=owner_of(account, principal)) as opened:
@@ -134,7 +135,7 @@ def export(
 
 @dataclass(frozen=True, slots=True)
 class _Job:
-    """What is exported, and where to."""
+    """One export: the accounts, period and destination."""
 
     opened: Session
     kept: Projection
@@ -145,7 +146,7 @@ class _Job:
     overwrite: bool = field(kw_only=True)
 
     def write(self, kind: Format, service: str, *, is_daily: bool) -> tuple[int, int]:
-        """Returns how many postings, charges or sums were written, and how many rows of usage."""
+        """Writes the export files and returns the numbers of main rows and usage rows."""
         exported = list(self._exported())
         grants = names_of_grants(self.opened, self.kept, self.accounts)
         names = _names(self.opened, grants)
@@ -159,7 +160,7 @@ class _Job:
         self._require_free(paths)
         self.out.mkdir(parents=True, exist_ok=True)
         with locked(self.out / "export"):
-            self._require_free(paths)  # another export may have been quicker
+            self._require_free(paths)  # a concurrent export may have finished first
             if kind is Format.CSV:
                 count = write_csv(paths[0], exported, names, zone=zone, reader=reader)
                 usage = write_usage_csv(paths[1], exported, names, zone=zone, reader=reader)
@@ -185,10 +186,9 @@ class _Job:
         return exported_of(self.opened, self.kept, self.accounts, self.period)
 
     def _require_free(self, paths: list[Path]) -> None:
-        """A file is replaced as a whole, so a part of a day must not take the place of the day.
+        """Raises `InvalidArgument` if a file exists and may not be overwritten.
 
-        Raises:
-            InvalidArgument: A file is there and not to be replaced, or has the rest of the day.
+        Files are replaced whole, so a partial day must not overwrite a full day.
         """
         for path in paths:
             if not path.exists():
@@ -207,7 +207,7 @@ class _Job:
         return at_ns in (0, LAST_NS) or start_of(in_zone(at_ns, zone).date(), zone) == at_ns
 
     def _has_others(self, path: Path) -> bool:
-        """Whether a file has rows that were not booked in the period."""
+        """Returns whether an existing export file has rows outside the export period."""
         from_ns, to_ns = self.period.from_ns, self.period.to_ns
         last = self.kept.last_sequence
         numbers = {
@@ -228,7 +228,7 @@ class _Job:
         return False
 
     def why_no_charges(self) -> str:
-        """Returns why there are no charges for FOCUS."""
+        """Explains why a FOCUS export has no rows."""
         postings = [posting for of in self._exported() for posting in of.postings]
         if not postings:
             return " Nothing was booked in this period."
@@ -247,7 +247,7 @@ class _Job:
 
 
 def _names(opened: Session, grants: Mapping[AccountId, str]) -> Names:
-    """Names of the address book and of grants; texts of NAMEs are asked for once."""
+    """Returns the display-name lookups for accounts, principals and registered names."""
     texts: dict[bytes, str] = {}
 
     def text(name: bytes) -> str:
@@ -266,7 +266,7 @@ def _names(opened: Session, grants: Mapping[AccountId, str]) -> Names:
 
 
 class _Providers:
-    """Finds the names of the providers that were paid, from the rate cards of the charges."""
+    """Resolves and caches the provider name for each posting."""
 
     def __init__(self, opened: Session, names: Names) -> None:
         self._opened = opened
@@ -276,19 +276,22 @@ class _Providers:
         self._registered: list[RegisteredName] = []
 
     def name(self, posting: Posting) -> str:
-        """Returns the provider's name, or the account's if there is no card or no single name."""
+        """Returns the posting's provider name, falling back to the counterparty's name.
+
+        The fallback applies if there is no rate card or the name is ambiguous.
+        """
         card, account = posting.card, posting.counterparty
         if card and card not in self._by_card:
             self._by_card[card] = self._of_card(CardId(card))
         found = self._by_card.get(card, "")
         if found and self._by_account.setdefault(account, found) != found:
-            self._by_account[account] = ""  # it is paid under several names
+            self._by_account[account] = ""  # the account sells under several names
         found = found or self._by_account.get(account, "")
         return found or self._names.account(account)
 
     def _of_card(self, card: CardId) -> str:
         (row,) = self._opened.client.cards.get([card])
-        if row is None:  # a quote priced it
+        if row is None:  # priced by a quote
             return ""
         if not self._registered:
             client = self._opened.client

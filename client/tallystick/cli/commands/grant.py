@@ -1,4 +1,4 @@
-"""`tallystick grant make|list|claw-back|report`, `list make` and `relation state|end`."""
+"""The `grant`, `list` and `relation` commands for sponsored usage."""
 
 import time
 from collections.abc import Iterator
@@ -77,7 +77,7 @@ def make(
     unique: UniqueOption = False,
     idempotency_key: IdempotencyKeyOption = None,
 ) -> None:
-    """Set AMOUNT aside for a principal. It pays a share of what the principal is charged."""
+    """Create a grant of AMOUNT that pays a share of another principal's charges."""
     reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
     lists = [_list(text) for text in (providers, models, regions)]
     with options.session(sends=True, owner=pool) as opened:
@@ -118,7 +118,10 @@ def make(
 def _set_aside(
     opened: Session, pool: AccountId, grantee: PrincipalId, amounts: tuple[int, int]
 ) -> str:
-    """Says what a grant does; `amounts` are its own and its cap, 0 for none."""
+    """Describes a new grant's amount, pool account, grantee and cap.
+
+    `amounts` is the grant's amount and its per-charge cap (0 for no cap).
+    """
     amount, cap = (opened.written_for(steps, pool) for steps in amounts)
     party = opened.book.principal_name(grantee)
     did = f"Set {amount} of {opened.book.account_name(pool)} aside for {party}"
@@ -127,7 +130,10 @@ def _set_aside(
 
 @grant_app.command("claw-back")
 def claw_back(options: Options, grant: _Grant) -> None:
-    """End a grant. What no hold needs goes back to its pool. Signed by sponsor or grantee."""
+    """End a grant early and return its unspent funds to the pool account.
+
+    Funds needed by open holds stay reserved. Requires the sponsor's or the grantee's key.
+    """
     grant_id = GrantId(id_of("grant", grant))
 
     def owns(opened: Session, signer: Signer) -> bool:
@@ -146,7 +152,7 @@ def list_grants(
     options: Options,
     every: Annotated[bool, typer.Option("--all", help="List ended ones, too.")] = False,
 ) -> None:
-    """List the grants that you gave and were given, with what is left."""
+    """List the active grants in which you are the sponsor or the grantee."""
     with options.session() as opened:
         now_ns = time.time_ns()
         listed = [state for state in opened.client.grants() if every or state.terms.is_live(now_ns)]
@@ -200,10 +206,10 @@ def report(
     ] = None,
     rebuild: RebuildOption = False,
 ) -> None:
-    """Report what a sponsor's grants paid to whom, and what providers passed on to the grantees.
+    """Report whom a sponsor's grants paid, and any funds passed back to grantees.
 
-    For the sponsor and for AUDIT keys; only AUDIT keys see what providers passed on. Exit code 1 if
-    the figures do not add up.
+    Requires the sponsor's key or an AUDIT key. Only AUDIT keys can see payments from providers to
+    grantees. Exits with code 1 if the figures do not reconcile.
     """
     with options.session() as opened:
         sponsor = opened.book.principal(principal) if principal else None
@@ -291,7 +297,7 @@ def _share(state: GrantState) -> Decimal:
 
 
 def _status(state: GrantState, now_ns: int) -> str:
-    """Returns how long it will pay, or how it ended."""
+    """Returns the time left on an open grant, or the status of a closed one."""
     if not state.terms.is_open:
         return state.terms.status.name.lower().replace("_", " ")
     return age(state.terms.expires_at_ns - now_ns)
@@ -299,7 +305,7 @@ def _status(state: GrantState, now_ns: int) -> str:
 
 @list_app.callback()
 def _lists() -> None:
-    """Register sets of ids."""
+    """Create lists of IDs that restrict what a grant pays for."""
 
 
 @list_app.command("make")
@@ -307,7 +313,7 @@ def make_list(
     options: Options,
     ids: Annotated[list[str], typer.Argument(help="Ids of names, or principals by name or id.")],
 ) -> None:
-    """Register a set of 1 to 256 ids, for good: what a grant may pay for, or to whom."""
+    """Create a permanent list of 1 to 256 providers, models or regions for grants."""
     with options.session(sends=True) as opened:
         members = [opened.book.principal(text) for text in ids]
         created = opened.client.grants.make_list(members)
@@ -321,13 +327,16 @@ def make_list(
 
 @relation_app.command("state")
 def state(options: Options, first: _Party, second: _Party) -> None:
-    """Declare two principals related. Grants that rely on you do not pay one for the other."""
+    """Declare two principals to be related parties.
+
+    Grants that name you as their registrar do not cover charges between the two.
+    """
     _relate(options, first, second, related=True)
 
 
 @relation_app.command("end")
 def end(options: Options, first: _Party, second: _Party) -> None:
-    """Declare that two principals are no longer related."""
+    """Declare that two principals are no longer related parties."""
     _relate(options, first, second, related=False)
 
 

@@ -1,7 +1,7 @@
-"""`tallystick history`: the records that touched an account, newest first, or as they come.
+"""`tallystick history`: lists the records that affect an account.
 
-On a terminal a line says what happened in words. Elsewhere it begins with the same four columns for
-programs, sequence number, time, kind and result, before the same words. `--raw` prints every field.
+On a terminal, each line describes a record in words. Piped output has four machine-readable columns
+before the description: sequence number, time, kind and result. `--raw` prints every field.
 """
 
 import sys
@@ -83,9 +83,10 @@ def history(
     ] = False,
     raw: RawOption = False,
 ) -> None:
-    """List the records that touched an account. For its owner's keys, and auditors.
+    """List the records that affect an account, newest first.
 
-    An amount with a sign changed the balance. With `--follow --json` each line is an object.
+    Requires a key of the account's owner or of an auditor. Amounts with a + or - sign changed the
+    balance. With `--follow --json`, each line is one JSON object.
     """
     period = period_of(since, until, zone)
     matches = partial(_has_reference, None if reference is None else reference_number(reference))
@@ -156,7 +157,7 @@ def _named(kinds: Any, name: str, what: str) -> Any:  # noqa: ANN401 - a member 
 
 
 def entry_data(record: HistoryRecord) -> dict[str, Any]:
-    """Returns a history entry for JSON."""
+    """Returns a history record as JSON data."""
     return {
         "sequence": record.sequence,
         "timestamp_ns": record.timestamp_ns,
@@ -187,7 +188,7 @@ def _fields(record: HistoryRecord) -> dict[str, Any]:
 
 @dataclass(frozen=True, slots=True)
 class _Line:
-    """A thing that happened at a record, for people and for programs."""
+    """One line of history output, describing a record or one of its effects."""
 
     kind: str
     result: str
@@ -197,14 +198,14 @@ class _Line:
 
 @dataclass(frozen=True, slots=True)
 class RecordWriter:
-    """Writes an account's records as rows.
+    """Formats history records from the point of view of one account.
 
     Attributes:
-        account: The account.
-        names: The names of accounts, principals and units.
-        zone: The time zone.
-        is_raw: Whether to write every field instead of a description.
-        bills: Describes charges; None to leave that out.
+        account: The account whose history is shown.
+        names: Display names of accounts, principals and units.
+        zone: The time zone for timestamps.
+        is_raw: Whether to print every field instead of a description.
+        bills: Describes the usage behind charges, or None to omit it.
     """
 
     account: AccountId
@@ -214,7 +215,7 @@ class RecordWriter:
     bills: Bills | None = None
 
     def table(self, records: Sequence[HistoryRecord]) -> Table:
-        """Returns records as rows."""
+        """Returns a table with one row for each record and each effect."""
         if self.is_raw:
             return Table(
                 _RAW_COLUMNS, [row for each in records for row in _raw_rows(each, self.zone)]
@@ -243,9 +244,9 @@ class RecordWriter:
         )
 
     def _lines(self, record: HistoryRecord) -> Iterator[_Line]:
-        """Yields the record itself, and its computed effects.
+        """Yields the output lines for a record and its effects.
 
-        For people, a CAPTURE that charged something is omitted: they see the charge.
+        Terminal output omits a CAPTURE that charged something and shows the charge instead.
         """
         effects = record.effects
         if record.data:

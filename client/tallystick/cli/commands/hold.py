@@ -1,4 +1,4 @@
-"""`tallystick reserve`, `extend`, `capture` and `release`, and `hold list`."""
+"""The `reserve`, `extend`, `capture`, `release` and `hold list` commands."""
 
 import time
 from dataclasses import dataclass, replace
@@ -59,7 +59,7 @@ _NS_PER_S = 1_000_000_000
 
 
 class Overrun(StrEnum):
-    """What happens to a charge above the maximum of a priced hold."""
+    """The policy for a charge that exceeds its hold."""
 
     REJECT = "reject"
     CAP = "cap"
@@ -68,7 +68,7 @@ class Overrun(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class _Bound:
-    """The options of `reserve` for a priced hold."""
+    """The `reserve` options that bind a hold to a rate card or quote."""
 
     model: str
     tiers: list[str]
@@ -78,10 +78,10 @@ class _Bound:
     debt_limit: int
 
     def terms(self, opened: Session, card: str, quote: Quote | None) -> records.CardTerms | None:
-        """Returns its terms by the card or quote; None without either.
+        """Returns the hold's pricing terms, or None if it has no rate card or quote.
 
         Raises:
-            InvalidArgument: A name is not on the card, or there is an overrun without a price.
+            InvalidArgument: A name is not on the card, or an unpriced hold has an overrun policy.
         """
         if quote is not None:
             return self.by_quote(quote)
@@ -92,7 +92,7 @@ class _Bound:
         return None
 
     def by_card(self, card: ListedCard) -> records.CardTerms:
-        """Its terms, with the names that the card says."""
+        """Builds the terms from a rate card, which resolves names to IDs."""
         return card.terms(
             card.model(self.model),
             tiers=self.tiers,
@@ -103,7 +103,7 @@ class _Bound:
         )
 
     def by_quote(self, quote: Quote) -> records.CardTerms:
-        """Its terms, with names by their ids."""
+        """Builds the terms from a quote. Model, tiers and regions must be given as IDs."""
         return quote.terms(
             NameId(id_of("model", self.model)),
             tiers=[NameId(id_of("tier", each)) for each in self.tiers],
@@ -177,14 +177,17 @@ def reserve(
         str, typer.Option(help="With a price: id of the mandate, if the payee signs.")
     ] = "",
 ) -> None:
-    """Hold up to AMOUNT of an account for a payee. A card or quote can set the prices."""
+    """Place a hold of AMOUNT on an account, for the payee to capture later.
+
+    A rate card or quote can fix the prices.
+    """
     reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
     if card and quote:
         raise InvalidArgument("A hold has one price list.", advice="Give --card or --quote.")
     quoted = Quote.from_hex(quote) if quote else None
     with options.session(sends=True, owner=payee if mandate else payer) as opened:
         debit, credit = opened.book.account(payer), opened.book.account(payee)
-        own = credit if mandate else debit  # the other side's unit cannot be read
+        own = credit if mandate else debit  # the signer cannot read the other side's account
         parsed = opened.amount(amount, own)
         bound = _Bound(
             model,
@@ -250,7 +253,7 @@ def extend(
         bool, typer.Option("--under-mandate", help="The payee signs, who made it under a mandate.")
     ] = False,
 ) -> None:
-    """Add AMOUNT to a hold, give it more time, or both. Signed by the payer."""
+    """Increase a hold by AMOUNT, extend its expiry, or both, as its payer."""
     hold_id = _hold_id(hold)
     with options.session(sends=True, owner=_side_of(hold_id, of_payer=not under_mandate)) as opened:
         row = _row(opened, hold_id)
@@ -295,10 +298,11 @@ def capture(
     final: Annotated[bool, typer.Option("--final", help="End the hold and free the rest.")] = False,
     delivered: _Delivered = 0,
 ) -> None:
-    """Charge a hold for everything so far, earlier captures included. Signed by the payee.
+    """Charge a hold for the cumulative total so far, including earlier captures.
 
-    A hold without a price takes AMOUNT. A hold with a card takes --usage or --answer, and the card
-    says what that costs. A hold with a quote takes AMOUNT and --used, and both must match.
+    Requires the payee's key. For an unpriced hold, pass AMOUNT. For a hold with a rate card, pass
+    --usage or --answer, and the card determines the cost. For a hold with a quote, pass AMOUNT and
+    --used, which must agree.
     """
     hold_id = _hold_id(hold)
     if used and not amount:
@@ -342,7 +346,7 @@ def capture(
 
 @dataclass(frozen=True, slots=True)
 class _Charged:
-    """What a hold has been charged, read from the ledger after a capture."""
+    """The state of a hold after a capture, with the total charged and claimed."""
 
     row: HoldRow
     total: int
@@ -350,7 +354,7 @@ class _Charged:
 
     @classmethod
     def of(cls, opened: Session, before: HoldRow, billed: int) -> "_Charged":
-        """Reads it back; if the ledger has forgotten the hold, uses the amount that was sent."""
+        """Reads the hold after a capture, falling back to `billed` if it is unavailable."""
         row = _row_after(opened, before.hold)
         if row is None:
             return cls(replace(before, captured=Amount(min(billed, before.maximum))), billed, 0)
@@ -359,7 +363,7 @@ class _Charged:
         return cls(row, row.captured + beyond, claimed)
 
     def summary(self, opened: Session, *, final: bool) -> str:
-        """Returns a sentence about it."""
+        """Describes the amount captured and the amount still held or owed."""
         account = self.row.payee_account
         written = opened.written_for(self.total, account)
         if self.claimed:
@@ -371,7 +375,10 @@ class _Charged:
 
 @release_app.command()
 def release(options: Options, hold: _Hold, reason: _Reason = 0) -> None:
-    """End a hold. What was captured stays; the rest goes back. Signed by the payee."""
+    """Release a hold's remaining funds to the payer. Requires the payee's key.
+
+    Amounts that were already captured are not affected.
+    """
     hold_id = _hold_id(hold)
     with options.session(sends=True, owner=_side_of(hold_id, of_payer=False)) as opened:
         receipt = opened.client.holds.release(hold_id, reason=reason)
@@ -393,7 +400,7 @@ def _holds() -> None:
 def list_holds(
     options: Options, account: Annotated[str, typer.Argument(help="The account, by name or id.")]
 ) -> None:
-    """List the open holds that an account pays or may capture, the oldest first."""
+    """List the open holds in which an account is the payer or payee, oldest first."""
     with options.session(owner=account) as opened:
         account_id = opened.book.account(account)
         try:
@@ -443,14 +450,17 @@ def list_holds(
 
 
 def _destinations(opened: Session, rows: list[HoldRow]) -> dict[HoldId, records.Destination]:
-    """Those of the holds that have one; nodes of earlier releases know none."""
+    """Returns the destinations of those holds that fund cross-ledger payments.
+
+    Nodes that run an older release report no destinations.
+    """
     flat = [row.hold for row in rows if row.mode is records.ReserveMode.FLAT]
     found = afterwards(lambda: opened.client.rows.get(DestinationRow, flat), ())
     return {row.hold: row.destination for row in found if row is not None}
 
 
 def _destination(opened: Session, row: HoldRow) -> records.Destination:
-    """What a capture with `--delivered` names; raises InvalidArgument if the hold has none."""
+    """Returns a hold's cross-ledger destination, or raises `InvalidArgument`."""
     destination = _destinations(opened, [row]).get(row.hold)
     if destination is None:
         raise InvalidArgument("This hold has no destination.", advice="Leave --delivered out.")
@@ -458,23 +468,23 @@ def _destination(opened: Session, row: HoldRow) -> records.Destination:
 
 
 def _claimed(opened: Session, row: HoldRow) -> int:
-    """Returns what the hold did not cover, so that its payer owes it or has paid it since."""
+    """Returns the amount of the claim that the hold created, or 0 if there is none."""
     claim = ClaimId(row.hold)
     return next((each.amount for each in opened.client.claims() if each.claim == claim), 0)
 
 
 def _side_of(hold: HoldId, *, of_payer: bool) -> Owns:
-    """Returns a test for keys of the hold's payer or payee."""
+    """Returns a predicate that matches the keys of the hold's payer or payee."""
     return side_of(
         lambda opened, signer: opened.client.holds.get([hold], signer=signer)[0], of_payer=of_payer
     )
 
 
 def _check_answer(opened: Session, hold: HoldId, reading: Reading | None) -> list[str]:
-    """Makes sure that a hold's card can price an answer; returns notes for people.
+    """Checks a provider response against the hold's rate card and returns warnings.
 
     Raises:
-        UsageRefused: A null in the answer may hide what has a price of its own.
+        UsageRefused: A null count in the response could hide separately priced usage.
     """
     (terms,) = opened.client.holds.get_terms([hold]) if reading is not None else (None,)
     card = None if terms is None else opened.client.cards.read(terms.card, model=terms.model)
@@ -499,7 +509,7 @@ def _row(opened: Session, hold: HoldId) -> HoldRow:
 
 
 def _row_after(opened: Session, hold: HoldId) -> HoldRow | None:
-    """A hold as it is after what the command did to it."""
+    """Re-reads a hold after a write. Returns None if the read fails."""
     return afterwards(lambda: opened.client.holds.get([hold])[0], None)
 
 
@@ -509,7 +519,7 @@ def _maximum(opened: Session, hold: HoldId, sent: int) -> int:
 
 
 def _beyond(opened: Session, row: HoldRow) -> int:
-    """What was charged above what the hold paid."""
+    """Returns the amount charged in excess of the hold's maximum."""
     if row.mode is records.ReserveMode.FLAT:
         return 0
     (terms,) = opened.client.holds.get_terms([row.hold])

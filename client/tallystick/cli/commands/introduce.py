@@ -1,4 +1,4 @@
-"""`tallystick introduce`: makes a payee on another ledger, or an agent, known."""
+"""`tallystick introduce`: imports introductions of remote payees and relayers."""
 
 from pathlib import Path
 from typing import Annotated, Any
@@ -34,9 +34,10 @@ def introduce(
     ] = "",
     replace: ReplaceOption = False,
 ) -> None:
-    """Check an introduction, and add its payee or agent to the address book. Asks no node.
+    """Add a payee on another ledger, or a relayer, from an introduction file.
 
-    Anybody can sign an introduction: compare its fingerprint with the owner's before you pay.
+    Works offline. Anyone can sign an introduction, so confirm its fingerprint with the owner before
+    you pay.
     """
     with options.session() as opened:
         if file is None:
@@ -53,7 +54,7 @@ def introduce(
 
 
 def report_of(introduction: Introduction, summary: str, **more: str) -> Report:
-    """Shows what an introduction says."""
+    """Builds a report that shows an introduction's fields and fingerprint."""
     facts = [
         ("ledger", f"{introduction.genesis.origin}  {introduction.ledger_id.hex()}"),
         ("account", introduction.account.hex()),

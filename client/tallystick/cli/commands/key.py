@@ -1,4 +1,4 @@
-"""`tallystick key`: signing keys in files, and what the ledger knows of them."""
+"""`tallystick key`: commands that manage signing keys."""
 
 import os
 import time
@@ -53,7 +53,7 @@ _Days = Annotated[
 
 
 class KeyScope(StrEnum):
-    """What a further key may sign or see."""
+    """The key scopes accepted by `--scope`."""
 
     OWNER = "owner"
     SPEND = "spend"
@@ -72,7 +72,7 @@ def new(
     name: Annotated[str, typer.Option(help="A name for people. Default: the file's name.")] = "",
     as_json: JsonOption = False,
 ) -> None:
-    """Create a key in a file that only you can read."""
+    """Generate a key pair and save it to a file that only you can read."""
     key_file = new_key_file(os.urandom(SEED_BYTES), name or path.stem)
     write_key_file(path, key_file)
     _report(path, key_file, "is new; keep it secret and keep a copy").print(as_json=as_json)
@@ -84,14 +84,14 @@ def show(
     profile: ProfileOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Show the public half of a key and its principal."""
+    """Show a key file's public key and principal."""
     found = find_key(path, profile)
     _report(found, read_key_file(found), "is usable").print(as_json=as_json)
 
 
 @app.command(name="list")
 def list_keys(profile: ProfileOption = None, as_json: JsonOption = False) -> None:
-    """List the keys in keys/. The name is what -k and other options take."""
+    """List the local key files in keys/, with the names that -k accepts."""
     with session(profile, as_json=as_json) as opened:
         held = list(keyring.held_keys(opened.directory))
         owners = [_owner(opened, each.content) for each in held]
@@ -126,7 +126,10 @@ def registered(
         int | None, typer.Option(min=0, help="As of the record with this number.")
     ] = None,
 ) -> None:
-    """List all keys of a principal in the ledger. Revoke any that you do not know."""
+    """List a principal's keys as registered on the ledger.
+
+    Revoke any key that you do not recognise.
+    """
     with options.session() as opened:
         whose = opened.book.principal(principal) if principal else None
         found = opened.client.keys(whose, at=at)
@@ -162,9 +165,10 @@ def add(
     days: _Days = None,
     key_file: _KeyFile = None,
 ) -> None:
-    """Add a key to your principal. Signed by an OWNER key.
+    """Register an additional key for your principal.
 
-    Operators add the scopes audit, register and operate, which may take several of them.
+    Requires an OWNER key. Only operators can add audit, register and operate keys, which may need
+    several signatures.
     """
     require_name(name)
     until_ns = TimestampNs(0 if days is None else time.time_ns() + int(days * _NS_PER_DAY))
@@ -173,7 +177,7 @@ def add(
         held = existing_or_new(path, name)
         receipt = opened.client.keys.add(held.key, Scope[scope.name], until_ns=until_ns)
         principal = opened.client.signer.principal
-        # Only now is it known whose key it is. Before, the file says nothing about it.
+        # Record the principal in the key file only now that the key is registered.
         write_key_file(path, KeyFile(held.key, principal, held.name), replace=True)
         room = room_for_keys(opened)
     public = held.key.public_key.hex()
@@ -199,7 +203,10 @@ def revoke(
         str, typer.Option(help="The other operator, if operators revoke its key.")
     ] = "",
 ) -> None:
-    """Revoke a key and those that replaced it. Signed by an OWNER key or by the key itself."""
+    """Revoke a key and any keys that replaced it.
+
+    Requires an OWNER key or the key itself.
+    """
     with options.session(sends=True, owner=_owner_of(which)) as opened:
         public = keyring.key_named(opened.directory, which)
         whose = opened.book.principal(principal) if principal else None
@@ -216,7 +223,10 @@ def delegate(
         str, typer.Option(help="The SPEND key above it. Default: it stands alone.")
     ] = "",
 ) -> None:
-    """Put a SPEND key under another: what it spends counts for both. Signed by an OWNER key."""
+    """Place a SPEND key under a parent key, so that its spending counts for both.
+
+    Requires an OWNER key.
+    """
     with options.session(sends=True, owner=_owner_of(agent)) as opened:
         public = keyring.key_named(opened.directory, agent)
         parent = keyring.key_named(opened.directory, under) if under else None
@@ -233,7 +243,10 @@ def delegate(
 
 @app.command()
 def kill(options: Options, agent: _Key) -> None:
-    """Revoke a SPEND key and all keys under it. Signed by an OWNER key or a key above it."""
+    """Revoke a SPEND key and all keys delegated under it.
+
+    Requires an OWNER key or one of the key's ancestors.
+    """
     with options.session(sends=True, owner=_owner_of(agent)) as opened:
         public = keyring.key_named(opened.directory, agent)
         receipt = opened.client.keys.kill(public)
@@ -253,7 +266,10 @@ def recover(
     ] = MIN_RECOVERY_NS / _NS_PER_DAY,
     key_file: _KeyFile = None,
 ) -> None:
-    """Announce a new OWNER key that will replace all others. Signed by a RECOVERY key."""
+    """Start key recovery: announce a new OWNER key that will replace all others.
+
+    Requires a RECOVERY key.
+    """
     require_name(name)
     with options.session(sends=True) as opened:
         path = key_file or opened.directory / KEYS_DIRECTORY / f"{name}.key"
@@ -282,7 +298,7 @@ def recovery(
         str, typer.Option(help="A principal, by name or id. Default: your own.")
     ] = "",
 ) -> None:
-    """Show a pending recovery: which key will replace the OWNER keys, and when."""
+    """Show a pending key recovery: the new OWNER key and when it takes effect."""
     with options.session() as opened:
         whose = opened.book.principal(principal) if principal else None
         row = opened.client.keys.pending_recovery(whose)
@@ -305,7 +321,10 @@ def veto(
         typer.Argument(help="The announced key: name or digits. Default: that of `key recovery`."),
     ] = "",
 ) -> None:
-    """Veto a pending recovery and revoke the key that began it. Signed by an OWNER key."""
+    """Cancel a pending key recovery and revoke the key that started it.
+
+    Requires an OWNER key.
+    """
     with options.session(sends=True) as opened:
         if which:
             announced = keyring.key_named(opened.directory, which)
@@ -319,19 +338,19 @@ def veto(
 
 
 def _state(row: KeyRow) -> str:
-    """Returns a key's state for people: active, until when, or revoked."""
+    """Describes whether a key is active, expiring or revoked."""
     if row.status is KeyStatus.REVOKED:
         return f"revoked by record {row.revoked_at}"
     return f"until {moment(row.until_ns)}" if row.until_ns else "active"
 
 
 def _owner_of(which: str) -> Owns:
-    """Returns a test for keys of a key's principal."""
+    """Returns a predicate that matches keys of the same principal as key `which`."""
     return lambda opened, signer: keyring.principal_of(opened.directory, which) == signer.principal
 
 
 def _owner(opened: Session, held: KeyFile) -> str:
-    """Returns the name of a key file's principal; empty if the file does not name it."""
+    """Returns the display name of a key file's principal, or "" if it has none."""
     genesis = opened.client.genesis
     if held.principal is not None:
         return opened.book.principal_name(held.principal)

@@ -1,4 +1,4 @@
-"""`tallystick limit set|end|list`: what keys, accounts and principals may spend."""
+"""`tallystick limit`: commands that manage spending limits."""
 
 import time
 from collections.abc import Sequence
@@ -53,7 +53,10 @@ def set_(
     window: _Window = "day",
     zone: Annotated[str, typer.Option(help="The time zone of the days and months.")] = UTC_ZONE,
 ) -> None:
-    """Set or change a limit. Signed by an OWNER key; a SPEND key may lower its own limit."""
+    """Set or change a spending limit on a key, an account or a principal.
+
+    Requires an OWNER key. A SPEND key can lower its own limit.
+    """
     with options.session(sends=True, owner=_owner(of_key, of_account, of_principal)) as opened:
         of = _limit_of(opened, of_key, of_account, of_principal, payee)
         unit, steps = _amount(opened, amount, of_account)
@@ -76,7 +79,7 @@ def end(
     payee: _Payee = "",
     window: _Window = "day",
 ) -> None:
-    """Remove a limit. Signed by an OWNER key."""
+    """Remove a spending limit. Requires an OWNER key."""
     with options.session(sends=True, owner=_owner(of_key, of_account, of_principal)) as opened:
         of = _limit_of(opened, of_key, of_account, of_principal, payee)
         receipt = opened.client.limits.end(of, opened.book.unit(unit), _window(of, window))
@@ -90,7 +93,7 @@ def list_limits(
         str, typer.Option(help="A principal, by name or id. Default: your own.")
     ] = "",
 ) -> None:
-    """List the limits of a principal, its keys and its accounts, and how much of each is used."""
+    """List the spending limits of a principal, its keys and accounts, with usage."""
     now_ns = time.time_ns()
     with options.session() as opened:
         whose = opened.book.principal(principal) if principal else None
@@ -133,7 +136,7 @@ def _zone_names(opened: Session, rows: Sequence[LimitRow]) -> dict[ZoneId, str]:
 
 
 def _owner(of_key: str, of_account: str, of_principal: str) -> str | Owns:
-    """Returns a test for OWNER keys of the account, key or principal that the limit is for."""
+    """Returns the selector for the signing key that owns the limit's target."""
 
     def owns(opened: Session, signer: Signer) -> bool:
         if of_key:
@@ -170,10 +173,10 @@ def _window(of: LimitOf, window: str) -> LimitWindow:
 
 
 def _amount(opened: Session, words: Sequence[str], of_account: str) -> tuple[UnitId, int]:
-    """Reads a limit and its unit, which is the account's or the one that is typed.
+    """Parses a limit amount and returns its unit and its value in minor units.
 
     Raises:
-        InvalidArgument: It is not an amount, of another unit, or of none.
+        InvalidArgument: The amount is invalid, has no unit, or is not in the account's unit.
     """
     account = opened.book.account(of_account) if of_account else None
     if account is not None and (unit := opened.unit_of(account)) is not None:

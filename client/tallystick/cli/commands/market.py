@@ -1,4 +1,4 @@
-"""`tallystick market`: the offers on the ledger, and what usage would cost with each."""
+"""`tallystick market`: compares the published prices of all sellers."""
 
 import time
 from dataclasses import replace
@@ -52,9 +52,10 @@ def market(
         str, typer.Option(help="When: 2026-07-01, or 2026-07-01T12:00. Default: now.")
     ] = "",
 ) -> None:
-    """List all offers, or with --usage or --answer what that costs, the cheapest first.
+    """Compare the published prices of all sellers, optionally for a given usage.
 
-    Offers without a price for it come last, with the reason.
+    With --usage or --answer, shows the cost under each offer, cheapest first. Offers that cannot
+    price the usage come last, with the reason.
     """
     used, reading = None, None
     if usage or answer is not None:
@@ -82,7 +83,7 @@ def market(
 
 
 def _with_known_split(listing: Listing, reading: Reading) -> Listing:
-    """The offers, without a price where one depends on what a null in the answer may hide."""
+    """Marks offers as unpriced if their price depends on a null count in the response."""
     offers = [_checked(offer, reading) for offer in listing.offers]
     return Listing(tuple(sorted(offers, key=lambda offer: offer.amount is None)))
 
@@ -163,7 +164,10 @@ def _lines(opened: Session, listing: Listing) -> Report:
 
 
 def _reserve_line(opened: Session, offer: Offer) -> str:
-    """Returns the command that accepts an offer; the provider must name the payee's account."""
+    """Returns the `tallystick reserve` command line that accepts an offer.
+
+    The payee's account is a placeholder that the provider must supply.
+    """
     row = offer.card.row
     tier, region = _tier(offer), _region(offer)
     return " ".join(
@@ -203,7 +207,7 @@ def _offer_data(offer: Offer) -> dict[str, Any]:
 
 
 def _provider(opened: Session, text: str) -> str | PrincipalId:
-    """A principal of the address book or an id; else a provider's name."""
+    """Resolves `text` to a principal ID if possible, or keeps it as a provider name."""
     try:
         return opened.book.principal(text)
     except InvalidArgument:

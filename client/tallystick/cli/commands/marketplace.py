@@ -1,4 +1,4 @@
-"""`tallystick marketplace`: registers what the plan of an internal marketplace says."""
+"""`tallystick marketplace`: sets up an internal marketplace from a plan file."""
 
 from pathlib import Path
 from typing import Annotated
@@ -17,7 +17,7 @@ app = typer.Typer(no_args_is_help=True, help="Set up an internal marketplace fro
 
 @app.callback()
 def _marketplace() -> None:
-    """Set up an internal marketplace from a plan."""
+    """Set up an internal marketplace from a plan file."""
 
 
 @app.command(name="set-up")
@@ -27,10 +27,10 @@ def set_up(
         Path | None, typer.Argument(help=f"Default: {PLAN_FILE} beside the profile.")
     ] = None,
 ) -> None:
-    """Register the principals, keys, units, accounts, budgets and names of a plan.
+    """Create the principals, keys, units, accounts, budgets and names in a plan file.
 
-    Signed by an operator. You can run it again after a failure, or when you have extended the plan:
-    it does only what is missing.
+    Requires an operator key. The command creates only what is missing, so you can rerun it after a
+    failure or after extending the plan.
     """
     with options.session(sends=True) as opened:
         path = plan or opened.directory / PLAN_FILE
@@ -49,15 +49,15 @@ def set_up(
 
 
 def carry_out(opened: Session, plan: Plan, path: Path) -> SetUp:
-    """Does what is missing of a plan, and notes it in the address book.
+    """Creates the missing parts of a plan and saves them to the address book.
 
     Args:
-        opened: Signs as an operator.
-        plan: What there should be.
-        path: The plan's file, which need not exist; the journal is beside it.
+        opened: A session that signs as an operator.
+        plan: The desired state.
+        path: The plan file, which need not exist. The journal is stored next to it.
     """
     journal_path = path.with_name(f"{path.stem}{JOURNAL_SUFFIX}")
-    with locked(journal_path):  # two runs at a time would do what is missing twice
+    with locked(journal_path):  # concurrent runs would create the missing items twice
         journal = Journal.load(journal_path)
         _require_free_names(opened.book, plan, journal)
         work = SetUp(opened.client, plan, journal, opened.directory / KEYS)
@@ -69,10 +69,12 @@ def carry_out(opened: Session, plan: Plan, path: Path) -> SetUp:
 
 
 def _require_free_names(book: AddressBook, plan: Plan, journal: Journal) -> None:
-    """Checks, before anything is registered, that the address book can take the plan's names.
+    """Raises if the plan would create a name that is already in the address book.
+
+    Runs before anything is registered.
 
     Raises:
-        InvalidArgument: A name that this plan has not made yet means something else there.
+        InvalidArgument: A name is already in use.
     """
     for kind, names, taken in (
         ("principal", plan.principals, book.principals),
@@ -85,7 +87,10 @@ def _require_free_names(book: AddressBook, plan: Plan, journal: Journal) -> None
 
 
 def _note(opened: Session, work: SetUp) -> None:
-    """Puts into the address book what is there, also after a failure half way."""
+    """Saves the created principals, units and accounts to the address book.
+
+    Also runs after a partial failure.
+    """
     book = opened.book
     book.principals |= work.principals
     for symbol, unit in work.units.items():

@@ -1,4 +1,4 @@
-"""`tallystick members save|take`: who the nodes of a ledger were and are, as a file."""
+"""`tallystick members`: saves and imports proofs of the cluster's membership."""
 
 from pathlib import Path
 from typing import Annotated
@@ -23,10 +23,10 @@ def save(
     profile: ProfileOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Write the ledger's newest members file, for others or for checks without a node.
+    """Save a members file, which proves the cluster's membership history.
 
-    It says who the nodes were at each size of the log, and proves it to everybody who has the
-    genesis. Nothing in it is secret.
+    The file lists the nodes at each log size. Anyone with the genesis file can verify it, and use
+    it to check proofs offline. It contains no secrets.
     """
     with session(profile) as opened:
         found = opened.client.proofs.members()
@@ -44,9 +44,9 @@ def take(
     profile: ProfileOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Have a profile find its ledger again after all nodes that it knew have left.
+    """Import a members file, to reconnect after all known nodes have left the cluster.
 
-    Profiles that are used now and then need no help.
+    A profile that is used regularly tracks membership changes automatically.
     """
     genesis, place = load_profile(profile).read_genesis(), find_profile(profile)
     path = None if genesis is None else members_path(place, genesis)

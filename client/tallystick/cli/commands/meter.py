@@ -1,4 +1,4 @@
-"""`tallystick meter`, and `tallystick mandate give|end|list`."""
+"""The `meter` and `mandate` commands."""
 
 import time
 from typing import Annotated
@@ -55,7 +55,10 @@ def meter(
     unique: UniqueOption = False,
     idempotency_key: IdempotencyKeyOption = None,
 ) -> None:
-    """Pay AMOUNT for a usage. The ledger checks that this is exactly what the usage costs."""
+    """Pay for usage at rate card or quoted prices, without a hold.
+
+    The ledger checks that AMOUNT is exactly the cost of the usage.
+    """
     reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
     usage = read_served(used, tier, region)
     if bool(card) == bool(quote):
@@ -110,7 +113,10 @@ def give(
     ] = 30.0,
     card: Annotated[str, typer.Option(help="Id of the only card that may price charges.")] = "",
 ) -> None:
-    """Let PAYEE charge an account for usage, up to AMOUNT in all. Signed by an OWNER key."""
+    """Create a mandate that lets a payee charge your account, up to AMOUNT in total.
+
+    Requires an OWNER key.
+    """
     with options.session(sends=True, owner=payer) as opened:
         debit, party = opened.book.account(payer), opened.book.principal(payee)
         parsed = opened.amount(amount, debit)
@@ -147,7 +153,7 @@ def end(
     options: Options,
     mandate: Annotated[str, typer.Argument(help="Its id, as `mandate give` printed it.")],
 ) -> None:
-    """End a mandate. Signed by an OWNER key of either side."""
+    """Revoke a mandate. Requires an OWNER key of the payer or the payee."""
     mandate_id = MandateId(id_of("mandate", mandate))
 
     def owns(opened: Session, signer: Signer) -> bool:
@@ -164,7 +170,7 @@ def list_mandates(
     options: Options,
     every: Annotated[bool, typer.Option("--all", help="List those that are over, too.")] = False,
 ) -> None:
-    """List the mandates that you gave and were given."""
+    """List the mandates in which you are the payer or the payee."""
     with options.session() as opened:
         now_ns = time.time_ns()
         rows = [row for row in opened.client.mandates() if every or not row.is_over(now_ns)]

@@ -1,4 +1,4 @@
-"""`tallystick name`: the words that cards and holds refer to, such as models and meters."""
+"""`tallystick name`: registers and lists names of models, meters and regions."""
 
 from enum import StrEnum
 from typing import Annotated
@@ -16,7 +16,7 @@ app = typer.Typer(
 
 
 class Kind(StrEnum):
-    """What a name is the name of."""
+    """The kinds of names that can be registered."""
 
     MODEL = "model"
     METER = "meter"
@@ -35,7 +35,10 @@ def add(
         list[str], typer.Argument(help="The names, up to 256 bytes each. No personal data.")
     ],
 ) -> None:
-    """Register names. Names that you have already are not registered again. OWNER key."""
+    """Register names for use in rate cards, and print their IDs.
+
+    Requires an OWNER key. Names that you already own are not registered again.
+    """
     with options.session(sends=True) as opened:
         found = opened.client.names.ensure([(NameKind[kind.name], each) for each in text])
     rows = [(name.hex(), each) for (_, each), name in found.items()]
@@ -53,7 +56,7 @@ def list_names(
     prefix: Annotated[str, typer.Argument(help="How the names begin.")] = "",
     owner: Annotated[str, typer.Option(help="Only names of this principal: name or id.")] = "",
 ) -> None:
-    """List the names that all principals have registered, in alphabetical order."""
+    """List all principals' registered names of one kind, in alphabetical order."""
     with options.session() as opened:
         whose = opened.book.principal(owner) if owner else None
         names = [

@@ -1,4 +1,4 @@
-"""`tallystick netting admit|join|close|settle|fail|show`: debts, set off before they are paid."""
+"""`tallystick netting`: commands for multilateral netting in a deferred unit."""
 
 from collections.abc import Iterable
 from typing import Annotated
@@ -26,7 +26,10 @@ _Account = Annotated[str, typer.Argument(help="The member's account in that unit
 
 @app.command(cls=AmountCommand)
 def admit(options: AmountOptions, unit: _Unit, account: _Account, maximum: AmountArgument) -> None:
-    """Let an account join, and set its highest debt. Signed by the operator."""
+    """Admit an account to netting and set its maximum debt.
+
+    Requires the netting operator's key.
+    """
     with options.session(sends=True, owner=issuer_of(unit)) as opened:
         unit_id, member = opened.book.unit(unit), opened.book.account(account)
         name = opened.book.account_name(member)
@@ -50,7 +53,7 @@ def join(
     settlement: Annotated[str, typer.Argument(help="Your account that settles: name or id.")],
     maximum: AmountArgument,
 ) -> None:
-    """Join netting, or change how much the account may owe. Signed by its owner."""
+    """Join netting with an account that you own, or change its maximum debt."""
     with options.session(sends=True, owner=account) as opened:
         member, settles = opened.book.account(account), opened.book.account(settlement)
         parsed = opened.amount(maximum, member)
@@ -68,7 +71,10 @@ def join(
 
 @app.command()
 def close(options: Options, unit: _Unit) -> None:
-    """Close the open window. Later debts belong to the next one. Signed by the operator."""
+    """Close the current netting window and open the next one.
+
+    Requires the netting operator's key.
+    """
     with options.session(sends=True, owner=issuer_of(unit)) as opened:
         unit_id = opened.book.unit(unit)
         receipt = opened.client.netting.close_window(unit_id)
@@ -82,7 +88,10 @@ def close(options: Options, unit: _Unit) -> None:
 
 @app.command()
 def settle(options: Options, unit: _Unit) -> None:
-    """Pay all net positions of the closed window, or none. Signed by the operator."""
+    """Atomically settle all net positions of the closed netting window.
+
+    Requires the netting operator's key.
+    """
     with options.session(sends=True, owner=issuer_of(unit)) as opened:
         unit_id = opened.book.unit(unit)
         state = _state(opened, unit_id)
@@ -96,7 +105,10 @@ def settle(options: Options, unit: _Unit) -> None:
 
 @app.command()
 def fail(options: Options, unit: _Unit, account: _Account) -> None:
-    """Settle without a member that cannot pay. Its debts roll over. Signed by the operator."""
+    """Exclude a member that cannot pay from settlement. Its debts roll over.
+
+    Requires the netting operator's key.
+    """
     with options.session(sends=True, owner=issuer_of(unit)) as opened:
         unit_id = opened.book.unit(unit)
         receipt = opened.client.netting.fail_member(unit_id, opened.book.account(account))
@@ -115,7 +127,10 @@ def show(
         str, typer.Option(help="Also list what this account owes, and is owed, by each other one.")
     ] = "",
 ) -> None:
-    """Show members, positions and windows. Members see their own, the operator sees all."""
+    """Show the netting windows and member positions of a deferred unit.
+
+    Members see only their own position. The netting operator sees all positions.
+    """
     with options.session(owner=account or issuer_of(unit)) as opened:
         unit_id = opened.book.unit(unit)
         whose = opened.book.account(account) if account else None
@@ -146,7 +161,7 @@ def show(
 
 
 def _settled_or_told(opened: Session, unit: str, state: NettingState) -> Receipt:
-    """Settles the window; if a member blocks that, the error names it."""
+    """Settles the closed window, naming the responsible member if that fails."""
     try:
         return opened.client.netting.settle_window(state.unit.unit, state)
     except (AccountRefused, FundsRefused) as error:
@@ -159,7 +174,7 @@ def _settled_or_told(opened: Session, unit: str, state: NettingState) -> Receipt
 
 
 def _window(opened: Session, unit: UnitId, status: str, figures: tuple[int, int], does: str) -> str:
-    """A window in a line; `figures` are gross and net."""
+    """Formats a netting window's status and its gross and net amounts."""
     gross, net = figures
     owed, moved = opened.written(gross, unit), opened.written(net, unit)
     return f"{status}, gross {owed}, {does} {moved} ({_ratio(net, gross)})"
@@ -173,7 +188,7 @@ def _state(opened: Session, unit: UnitId, account: AccountId | None = None) -> N
 
 
 def _ratio(net: int, gross: int) -> str:
-    """Percent with one decimal, of whole numbers alone."""
+    """Formats net as a percentage of gross, to one decimal, using integer arithmetic."""
     if gross == 0:
         return "nothing owed"
     tenths = net * 1000 // gross

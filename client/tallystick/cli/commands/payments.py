@@ -1,4 +1,4 @@
-"""`tallystick issue`, `burn`, `credit` and `transfer`."""
+"""The `issue`, `burn`, `credit` and `transfer` commands."""
 
 from collections.abc import Sequence
 from pathlib import Path
@@ -46,7 +46,7 @@ def issue(
     unique: UniqueOption = False,
     idempotency_key: IdempotencyKeyOption = None,
 ) -> None:
-    """Issue new units to an account. Signed by the unit's issuer."""
+    """Issue new funds to an account, as the unit's issuer."""
     reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
     with options.session(sends=True, owner=_issuer(to, amount, unit)) as opened:
         account = opened.book.account(to)
@@ -68,7 +68,7 @@ def burn(
     unique: UniqueOption = False,
     idempotency_key: IdempotencyKeyOption = None,
 ) -> None:
-    """Destroy units you issued. They are taken from one of your accounts."""
+    """Destroy funds in one of your accounts, as the unit's issuer."""
     reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
     with options.session(sends=True, owner=account) as opened:
         debit = opened.book.account(account)
@@ -88,7 +88,10 @@ def credit(
     limit: AmountArgument,
     unit: _Unit = "",
 ) -> None:
-    """Set how far an account may go below zero; 0 for not at all. Signed by the unit's issuer."""
+    """Set how far an account may go below zero, as the unit's issuer.
+
+    A limit of 0 allows no negative balance.
+    """
     with options.session(sends=True, owner=_issuer(account, limit, unit)) as opened:
         account_id = opened.book.account(account)
         parsed, unit_id = _amount_of(opened, limit, unit, account_id)
@@ -126,11 +129,12 @@ def transfer(
     ] = None,
     dry_run: Annotated[bool, _abroad("Show the terms, and do not pay.", "--dry-run")] = False,
 ) -> None:
-    """Pay from one of your accounts to another account of the same unit, or on another ledger.
+    """Transfer AMOUNT to another account of the same unit, or to another ledger.
 
-    To a payee such as provider@north, an agent carries the money.
+    A payment to a payee on another ledger, such as provider@north, goes through a relayer.
 
-    An amount in the payee's unit is what arrives; one in your own is the most that you spend.
+    An amount in the payee's unit is the amount delivered. An amount in your own unit is the maximum
+    that you spend.
     """
     reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
     terms = cross_ledger.Terms(at_most, via, held_days, wait_s, out, dry_run)
@@ -158,10 +162,10 @@ def transfer(
 def _amount_of(
     opened: Session, words: Sequence[str], unit: str, account: AccountId
 ) -> tuple[ParsedAmount, UnitId]:
-    """Reads an amount whose unit the record names, too.
+    """Parses an amount and determines its unit from `unit`, the account or its symbol.
 
     Raises:
-        InvalidArgument: The account's unit is not known, or is another one.
+        InvalidArgument: The account's unit is unknown or does not match.
     """
     held = opened.unit_of(account)
     named = opened.book.unit(unit) if unit else held
@@ -180,7 +184,7 @@ def _amount_of(
 
 
 def _issuer(account: str, words: Sequence[str], unit: str) -> Owns:
-    """Returns a test for keys of the unit's issuer, which owns its issuance account."""
+    """Returns a predicate that matches the keys of the unit's issuer."""
 
     def owns(opened: Session, signer: Signer) -> bool:
         typed = [opened.book.units[word].id for word in words if word in opened.book.units]

@@ -1,4 +1,4 @@
-"""`tallystick prices`: what an import did with a price book; what a usage costs. Offline."""
+"""`tallystick prices`: offline lookups in public price catalogs."""
 
 import time
 from typing import Annotated, TypeAlias
@@ -47,7 +47,7 @@ def import_command(
     as_written: AsWrittenOption = False,
     as_json: JsonOption = False,
 ) -> None:
-    """Import a book, and say what was refused, repaired, added and flagged."""
+    """Parse a price catalog and report rejected, repaired, added and flagged entries."""
     policy = ImportPolicy(repair, free_zeros, same_as_parents, as_written)
     report = open_source(source, policy).report
     rows = [
@@ -64,7 +64,7 @@ def import_command(
 
 @app.command()
 def providers(source: _BookArgument, as_json: JsonOption = False) -> None:
-    """List the providers in a book."""
+    """List the providers in a price catalog."""
     book = open_source(source, ImportPolicy())
     models: dict[str, set[str]] = {}
     for card in book.cards:
@@ -84,7 +84,7 @@ def models(
     at: Annotated[str, typer.Option(help="When: 2026-07-01. Default: now.")] = "",
     as_json: JsonOption = False,
 ) -> None:
-    """List a provider's models with their prices for a million of each meter."""
+    """List a provider's models in a price catalog, with prices per million units."""
     book = open_source(source, ImportPolicy(), Seller(provider))
     with advised(book, source, provider, model):
         card = book.card(
@@ -122,7 +122,7 @@ def models(
 
 @app.command()
 def meters(as_json: JsonOption = False) -> None:
-    """List what can be counted, as --usage takes it."""
+    """List the standard meters, by the names that --usage accepts."""
     rows = [(meter.label, each.unit, each.meaning) for meter, each in METERS.items()]
     Report(
         {"meters": [{"meter": name, "unit": unit, "meaning": text} for name, unit, text in rows]},
@@ -155,7 +155,7 @@ def charge(
     as_written: AsWrittenOption = False,
     as_json: JsonOption = False,
 ) -> None:
-    """Price a usage by a book."""
+    """Calculate the cost of a request from a price catalog."""
     at_ns = parse_instant(at)
     used, reading = read_used(usage, answer, ResponseOptions(nulls, free or ()))
     served = model or (reading.model if reading is not None else "")

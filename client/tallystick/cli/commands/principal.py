@@ -1,4 +1,4 @@
-"""`tallystick principal`: who owns keys and accounts."""
+"""`tallystick principal`: commands that register and list principals."""
 
 from enum import StrEnum
 from pathlib import Path
@@ -31,7 +31,7 @@ app = typer.Typer(
 
 
 class Type(StrEnum):
-    """What a principal is."""
+    """The principal types accepted by `--type`."""
 
     ORGANISATION = "organisation"
     INDIVIDUAL = "individual"
@@ -56,7 +56,10 @@ def new(
         Type, typer.Option("--type", help="The kind of principal.")
     ] = Type.ORGANISATION,
 ) -> None:
-    """Register principals, each with its first key. Signed by an operator."""
+    """Register new principals, each with its own OWNER key.
+
+    Requires an operator key.
+    """
     for name in names:
         require_name(name)
     if key_file is not None and len(names) > 1:
@@ -83,13 +86,13 @@ def new(
 def _register(
     opened: Session, name: str, key_file: Path | None, kind: PrincipalType
 ) -> dict[str, Any]:
-    """Registers one principal and notes it; returns what `--json` says of it."""
+    """Registers one principal, saves its key file and returns its JSON report."""
     path = key_file or opened.directory / KEYS_DIRECTORY / f"{name}.key"
-    if not path.exists():  # else the ledger says whether the key is registered
+    if not path.exists():  # for an existing key file, the ledger reports whether it is registered
         require_unused(name, opened.book.principals)
     held = existing_or_new(path, name)
     created = opened.client.principals.register(held.key, kind)
-    # Only now is it known whose key it is. Before, the file says nothing about it.
+    # Record the principal in the key file only now that the key is registered.
     write_key_file(path, KeyFile(held.key, created.id, name), replace=True)
     opened.book.principals[name] = PrincipalId(created.id)
     opened.book.save()
@@ -121,7 +124,7 @@ def add(
 
 @app.command(name="list")
 def list_principals(profile: ProfileOption = None, as_json: JsonOption = False) -> None:
-    """List the principals of the address book, with the keys that are in keys/."""
+    """List the principals in the address book and their local keys."""
     with session(profile, as_json=as_json) as opened:
         principals = opened.book.principals
         held = list(keyring.held_keys(opened.directory))

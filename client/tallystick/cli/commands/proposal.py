@@ -1,4 +1,4 @@
-"""`tallystick proposal list|sign`: what waits for more operators."""
+"""`tallystick proposal`: lists and signs proposals that need several operators."""
 
 import sys
 from typing import Annotated, Final
@@ -32,14 +32,14 @@ from tallystick_ledger.records import (
     Zone,
 )
 
-_TYPED_DIGITS: Final = 6  # of a fingerprint whose record is on the screen and cannot change
+_TYPED_DIGITS: Final = 6  # A short prefix is enough: the record is on screen and cannot change.
 
 app = typer.Typer(no_args_is_help=True, help="List and sign orders that need more operators.")
 
 
 @app.command(name="list")
 def list_orders(options: Options) -> None:
-    """List orders that need more operators, with their signers and deadlines."""
+    """List proposals awaiting operator signatures, with their signers and deadlines."""
     with options.session() as opened:
         waiting = opened.client.orders()
         rows = [
@@ -84,9 +84,10 @@ def sign(
         ),
     ],
 ) -> None:
-    """Sign an order as another operator. It takes effect with the last signature it needs.
+    """Sign a pending proposal as an operator.
 
-    On a terminal it shows what the order says, and asks for its fingerprint.
+    The proposal takes effect with the last required signature. On a terminal, the command shows the
+    proposal and asks you to confirm its fingerprint.
     """
     with options.session(sends=True) as opened:
         number, _, fingerprint = order.strip().partition("-")
@@ -99,10 +100,12 @@ def sign(
 
 
 def _compare(order: Order, what: str, *, as_json: bool) -> None:
-    """Has a person compare an order with what they mean to sign; a script needs two nodes.
+    """Asks the operator to confirm a proposal by typing the start of its fingerprint.
+
+    Without a terminal, a second node must have confirmed the proposal instead.
 
     Raises:
-        InvalidArgument: The answer is another fingerprint, or only one node shows the order.
+        InvalidArgument: The fingerprint does not match, or only one node reports the proposal.
     """
     if sys.stdin.isatty() and sys.stdout.isatty() and not as_json:
         typer.echo(for_terminal(f"Order {order.number}: {what}."), err=True)
@@ -122,7 +125,10 @@ def _compare(order: Order, what: str, *, as_json: bool) -> None:
 
 
 def describe(opened: Session, order: Order) -> str:
-    """Says what an order would do. Keys without a name here are written out, to be compared."""
+    """Returns a one-line description of what a proposal would do.
+
+    Keys without a local name are printed in full, so that operators can compare them.
+    """
     record = order.record
     if isinstance(record, Key):
         name, whose = key_name(opened.directory, record.key), _operator(opened, record.principal)
@@ -144,7 +150,7 @@ def describe(opened: Session, order: Order) -> str:
 
 
 def _for_the_ledger(record: Record | Raw) -> str:
-    """Says what changes for the ledger as a whole; empty for other orders."""
+    """Describes a record that changes a ledger-wide setting. Returns "" for others."""
     if isinstance(record, Zone):
         return f"publish version {record.version} of the time zone {record.name}"
     if isinstance(record, ReferenceWindow):
@@ -158,7 +164,10 @@ def _for_the_ledger(record: Record | Raw) -> str:
 
 
 def _node(opened: Session, record: Node) -> str:
-    """Says what becomes of a node. The fingerprint of the order stands for all its keys."""
+    """Describes a membership change record.
+
+    The node's other keys are omitted, because the proposal's fingerprint covers them.
+    """
     done = f"{record.operation.name.lower()} node {record.raft_id}"
     if record.details is None:
         return f"{done}, which may vote" if record.operation is NodeOperation.PROMOTE else done
@@ -168,7 +177,7 @@ def _node(opened: Session, record: Node) -> str:
 
 
 def _operator(opened: Session, principal: PrincipalId) -> str:
-    """An operator by the name of its key, or as the address book has it."""
+    """Returns the display name of an operator or other principal."""
     genesis = opened.client.genesis
     for position, key in enumerate(() if genesis is None else genesis.operators):
         if operator_principal(opened.client.ledger_id, position) == principal:

@@ -1,10 +1,12 @@
-"""`tallystick quote`: what is signed off the ledger: prices for one principal, and exchanges.
+"""`tallystick quote`: signs, shows and verifies price and exchange quotes.
 
-tallystick quote make alice 1000 USD --price MODEL:METER=1.50 -k shop   the provider; asks no node
-tallystick quote check QUOTE                                             the beneficiary
-tallystick meter till shop 2 USD --quote QUOTE …                         redeems it
-tallystick quote exchange stock till 5000 TOK --rate "100 TOK=3 USD" -k maker   one unit for another
-tallystick exchange purse wallet 30 USD --quote QUOTE                    takes it
+Quotes are signed off-ledger:
+
+    tallystick quote make alice 1000 USD --price MODEL:METER=1.50 -k shop    provider, offline
+    tallystick quote check QUOTE                                             customer
+    tallystick meter alice.usd shop 2 USD --quote QUOTE …                    uses the quote
+    tallystick quote exchange stock cash 5000 TOK --rate "100 TOK=3 USD" -k maker
+    tallystick exchange purse wallet 30 USD --quote QUOTE                    accepts the quote
 """
 
 from collections.abc import Sequence
@@ -57,9 +59,9 @@ def make(
     ],
     seconds: _Seconds = 3_600.0,
 ) -> None:
-    """Sign prices for a principal, for up to AMOUNT in all. PRICE or OWNER key.
+    """Sign a price quote for one customer, valid for charges of up to AMOUNT.
 
-    Works offline if models and meters are given by their ids.
+    Requires a PRICE or OWNER key. Works offline if models and meters are given by ID.
     """
     with options.session() as opened:
         parsed = opened.amount_with_unit(amount)
@@ -104,7 +106,10 @@ def exchange(
     ] = "",
     seconds: _Seconds = 3_600.0,
 ) -> None:
-    """Sign an offer to exchange units, up to AMOUNT in all. SPEND or OWNER key. Works offline."""
+    """Sign a quote that offers up to AMOUNT of one unit in exchange for another.
+
+    Requires a SPEND or OWNER key. Works offline.
+    """
     given, _, taken = rate.partition("=")
     with options.session() as opened:
         accounts = opened.book.account(giving), opened.book.account(taking)
@@ -132,10 +137,10 @@ def exchange(
 
 
 def _name(opened: Session, kind: NameKind, text: str) -> NameId:
-    """Finds a name of the signer's by its text, or else the only one of others; ids are taken.
+    """Resolves a name or ID to a name ID, preferring the signer's own names.
 
     Raises:
-        InvalidArgument: There is none, or several.
+        InvalidArgument: The name is not found or is ambiguous.
     """
     what = kind.name.lower()
     if not text or len(digits_of(text)) == 2 * ID_BYTES:
@@ -152,20 +157,20 @@ def _name(opened: Session, kind: NameKind, text: str) -> NameId:
 
 
 def _print(quote: str, data: dict[str, object], said: str, *, as_json: bool) -> None:
-    """Prints a quote alone, because it goes into a pipe; what it says goes to standard error."""
+    """Prints the quote to stdout and its description to stderr."""
     if not as_json:
         typer.echo(said, err=True)
     Report(data, quote).print(as_json=as_json)
 
 
 def _of_account(opened: Session, words: Sequence[str], account: AccountId) -> ParsedAmount:
-    """Reads an amount with its unit, which has to be the account's.
+    """Parses an amount and checks it against the account's unit, if that is known.
 
-    The address book says what the account holds, else the ledger if it can be asked now. Where
-    neither does, the unit stands as it was typed.
+    The unit comes from the address book, or from the ledger if it is reachable. Otherwise, the
+    typed unit is accepted.
 
     Raises:
-        InvalidArgument: It is not an amount, has no unit, or has another one.
+        InvalidArgument: The amount is invalid, has no unit, or has the wrong unit.
     """
     parsed = opened.amount_with_unit(words)
     unit = opened.noted_unit_of(account)
@@ -186,7 +191,7 @@ def _require_same(what: str, one: ParsedAmount, other: ParsedAmount) -> None:
 
 @app.command()
 def show(quote: _Quote, as_json: JsonOption = False) -> None:
-    """Show a quote without checking its signature."""
+    """Show the contents of a quote without verifying its signature."""
     read = _read(quote)
     if isinstance(read, ExchangeQuote):
         signed = read.signed
@@ -206,7 +211,7 @@ def show(quote: _Quote, as_json: JsonOption = False) -> None:
 
 @app.command()
 def check(quote: _Quote, as_json: JsonOption = False) -> None:
-    """Check a quote's signature. Works offline."""
+    """Verify a quote's signature offline."""
     read = _read(quote)
     read.verify()
     data = _exchange_data(read) if isinstance(read, ExchangeQuote) else _data(read)

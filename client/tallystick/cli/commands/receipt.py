@@ -1,4 +1,4 @@
-"""`tallystick receipt` and `tallystick verify`: a record as a file that proves itself."""
+"""The `receipt` and `verify` commands for signed receipts."""
 
 from contextlib import suppress
 from dataclasses import dataclass
@@ -61,9 +61,9 @@ def receipt(
     ] = None,
     quorum: _QuorumOption = None,
 ) -> None:
-    """Save the proof of a record in an account's history as a file.
+    """Save a signed receipt that proves a record is in the ledger.
 
-    Anyone with the ledger's genesis can check it with `tallystick verify`, without a node.
+    Anyone with the ledger's genesis file can check it offline with `tallystick verify`.
     """
     with options.session(owner=account) as opened:
         account_id = opened.book.account(account)
@@ -123,11 +123,11 @@ def verify(
     profile: ProfileOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Check a receipt, or the two of a payment between ledgers: offline, by the genesis alone.
+    """Verify a signed receipt offline, or both receipts of a cross-ledger payment.
 
-    Names of accounts and units come from your address book, and names of models and meters from
-    earlier runs of `tallystick receipt`. Exit code 1 if a receipt does not prove what it says, or
-    if two are not one payment.
+    Only the genesis file is needed. Account and unit names come from your address book, and model
+    and meter names from earlier runs of `tallystick receipt`. Exits with code 1 if a receipt is
+    invalid, or if two receipts do not form one payment.
     """
     trusted = TrustedLedgers(genesis or (), profile)
     files = [file] if other is None else [file, other]
@@ -149,7 +149,10 @@ def verify(
 
 @dataclass(frozen=True, slots=True)
 class _Checked:
-    """A verified receipt; `ledger_name` is empty but for another ledger of the address book."""
+    """A verified receipt with the context needed to display it.
+
+    `ledger_name` is set only for a remote ledger in the address book.
+    """
 
     file: Path
     receipt: SignedReceipt
@@ -160,7 +163,7 @@ class _Checked:
 
     @property
     def destination(self) -> Destination | None:
-        """Whom it pays on another ledger, if it is such a capture."""
+        """The cross-ledger destination, or None unless the record is a capture with one."""
         with suppress(LedgerError):
             if isinstance(record := decode(self.receipt.record), Capture):
                 return record.destination
@@ -173,7 +176,7 @@ class _Checked:
         )
 
     def facts(self, label: str, half: Half) -> list[tuple[str, str]]:
-        """Its half of a payment, for people."""
+        """Returns the report lines for one side of a cross-ledger payment."""
         names, sides = self.names, (half.debit_account, half.credit_account)
         amount = names.money(half.amount, names.unit_of(*sides))
         origin, endorsed = self.endorsement.checkpoint.origin, self.endorsement
@@ -212,10 +215,10 @@ def _alone(checked: _Checked) -> Report:
 
 
 def _pair(one: _Checked, other: _Checked) -> Report:
-    """Checks two verified receipts as one payment.
+    """Verifies that two receipts form one cross-ledger payment and builds the report.
 
     Raises:
-        CommandFailed: They are none.
+        CommandFailed: The receipts do not form one payment.
     """
     capture, transfer = (one, other) if one.destination else (other, one)
     both = f"{one.file} and {other.file} are genuine, but not one payment"
@@ -248,11 +251,9 @@ def _pair(one: _Checked, other: _Checked) -> Report:
 
 
 def _require_left(receipt: SignedReceipt, file: Path, genesis: Genesis) -> None:
-    """Requires that the operators have not given the record up.
+    """Raises `CommandFailed` if a restore from backup discarded the receipt's record.
 
-    Raises:
-        CommandFailed: They have.
-        InvalidArgument: The file holds no decision of theirs.
+    Raises `InvalidArgument` if `file` contains no valid restore decision.
     """
     try:
         notes = restore.parse_all(read_text(file, error_type=InvalidArgument))
@@ -271,11 +272,13 @@ def _require_left(receipt: SignedReceipt, file: Path, genesis: Genesis) -> None:
 
 
 def _read(file: Path) -> tuple[SignedReceipt, str]:
-    """Reads a receipt, and the origin of its ledger; says nothing about what it claims.
+    """Parses a receipt file and returns the receipt and its ledger's origin.
+
+    Does not verify the receipt.
 
     Raises:
-        InvalidArgument: There is no such file.
-        CommandFailed: It is no receipt, or not a whole one.
+        InvalidArgument: The file cannot be read.
+        CommandFailed: The file is not a complete receipt.
     """
     try:
         read = parse_sent(file.read_bytes(), SignedReceipt.parse)
@@ -291,7 +294,7 @@ def _read(file: Path) -> tuple[SignedReceipt, str]:
 
 
 def _phrase(receipt: SignedReceipt, names: Names) -> list[tuple[str, str]]:
-    """What the record did, in words, and the whole ids of its accounts, to compare."""
+    """Returns report lines that describe a receipt's record, effects and accounts."""
     effects = receipt.decoded_effects()
     sides = [side for each in effects for side in (each.debit_account, each.credit_account)]
     try:

@@ -1,7 +1,7 @@
-"""`tallystick repeated`: what was paid more than once under a reference that was to be unique.
+"""`tallystick repeated`: finds payment references that were used more than once.
 
-The ledger refuses to repeat an idempotency key for some time, and then executes it again. Ledgers
-of earlier releases forgot references after a day.
+The ledger rejects a repeated idempotency key only for a limited time, and executes it again
+afterwards. In earlier releases, that time was one day.
 """
 
 import typer
@@ -33,9 +33,9 @@ def repeated(
     end: ToOption = "",
     zone: ZoneOption = "UTC",
 ) -> None:
-    """List idempotency keys that were used again, with all their uses, from the whole history.
+    """Search the full history for reused idempotency keys, and list each use.
 
-    Name all accounts of an owner: what was paid from two of them counts, too.
+    Pass all of an owner's accounts, because reuse across two of them also counts.
     """
     period = period_of(start, end, zone)
     with options.session(owner=owner_of(account, principal)) as opened:

@@ -1,4 +1,4 @@
-"""`tallystick rows`: what the ledger keeps, row by row: quotes, lists, relations and the rest."""
+"""`tallystick rows`: lists raw rows of the ledger's state tables."""
 
 from typing import Annotated, Final
 
@@ -30,9 +30,9 @@ def rows(
     principal: Annotated[str, typer.Option(help="List the rows that concern this principal.")] = "",
     unit: Annotated[str, typer.Option(help="With `account`: all accounts of a unit.")] = "",
 ) -> None:
-    """List rows of one kind with all their fields, ids and smallest steps as the ledger has them.
+    """List the raw rows of a ledger state table, with IDs and amounts in minor units.
 
-    The issuer of a unit can list its accounts, but sees no balances of others.
+    A unit's issuer can list all accounts in the unit, but cannot see other owners' balances.
     """
     if kind not in _KINDS:
         raise InvalidArgument(f"There are no rows {kind!r}.", advice=f"Use {', '.join(_KINDS)}.")
@@ -55,13 +55,13 @@ def rows(
 
 
 def _key(row_type: type[Row], text: str) -> bytes | int:
-    """An id or a key in hexadecimal, or a sequence number."""
+    """Parses a row's primary key, as a number or as hex depending on the row type."""
     is_number = next(iter(row_type.LAYOUT.fields.values())).is_number
     return int(text) if is_number and text.isdecimal() else bytes_of(text)
 
 
 def _names(book: AddressBook) -> dict[str, str]:
-    """What the address book calls ids."""
+    """Maps the hex IDs in the address book to their names."""
     return {
         **{entry.id.hex(): name for name, entry in book.units.items()},
         **{entry.id.hex(): name for name, entry in book.accounts.items()},

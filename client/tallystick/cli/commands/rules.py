@@ -1,4 +1,4 @@
-"""`tallystick rules show|upgrade`: which rules the ledger follows, and the change to newer ones."""
+"""`tallystick rules`: shows and changes the ledger's rules and settings."""
 
 from pathlib import Path
 from typing import Annotated
@@ -26,7 +26,7 @@ app = typer.Typer(no_args_is_help=True, help="Show the rules in force; change ov
 
 @app.command()
 def show(profile: ProfileOption = None, as_json: JsonOption = False) -> None:
-    """Show which version of the rules is in force, and which each node knows."""
+    """Show the active rules version and the newest version each node supports."""
     with session(profile) as opened:
         state = opened.client.rules()
     following = state.version + 1
@@ -58,7 +58,8 @@ def upgrade(
         Path | None,
         typer.Argument(help="Collects the approvals, where several operators have to approve."),
     ] = None,
-    _draft: Annotated[bool, typer.Option("--draft", hidden=True)] = False,  # scripts may pass it
+    # accepted for compatibility with existing scripts
+    _draft: Annotated[bool, typer.Option("--draft", hidden=True)] = False,
     lost: Annotated[
         list[int] | None,
         typer.Option(
@@ -69,10 +70,10 @@ def upgrade(
         ),
     ] = None,
 ) -> None:
-    """Approve the next version of the rules, and change over once enough operators have.
+    """Approve the next rules version, and upgrade once enough operators have approved.
 
-    Signed by an operator. All nodes have to run and to know the version, except those that are
-    lost. It never goes back.
+    Requires an operator key. All nodes, except those given with --lost, must be running and support
+    the version. An upgrade cannot be undone.
     """
     with options.session(sends=True) as opened:
         state = opened.client.rules()
@@ -94,9 +95,10 @@ def references(
     options: Options,
     days: Annotated[int, typer.Argument(help="For how many days.", min=1, max=400)],
 ) -> None:
-    """Change how long the ledger remembers idempotency keys, by an order of the operators.
+    """Set how many days the ledger remembers idempotency keys.
 
-    It needs version 3 of the rules. References that were used before are not forgotten earlier.
+    Requires the operators' approval and rules version 3. Keys that are already in use do not expire
+    any earlier.
     """
     with options.session(sends=True) as opened:
         receipt = opened.client.rules.remember_references(days)
@@ -109,9 +111,9 @@ def quorum(
     options: Options,
     operators: Annotated[int, typer.Argument(help="How many.", min=1, max=MAX_OPERATORS)],
 ) -> None:
-    """Change how many operators have to sign an order, by an order of the present ones.
+    """Set how many operators must sign a proposal.
 
-    It needs version 3 of the rules.
+    Requires the current operators' approval and rules version 3.
     """
     with options.session(sends=True) as opened:
         receipt = opened.client.send(Quorum(operators))

@@ -1,7 +1,7 @@
-"""`tallystick show`: an envelope, its records, and their results.
+"""`tallystick show`: displays an envelope, its records and their results.
 
-An id is looked up in the whole ledger, not only among the envelopes of the key's principal. So
-nobody reads that a payment will never happen just because it is somebody else's.
+An ID is looked up in the whole ledger, not only among the caller's envelopes, so that another
+principal's payment is never reported as one that will never happen.
 """
 
 from collections.abc import Mapping
@@ -50,7 +50,7 @@ _ABSENT: Final = {
     Presence.NEVER: "No envelope{of} has this id, and none ever will.",
     Presence.NOT_YOURS: f"No envelope of yours has this id; another principal's has. {_WHO_CAN}",
 }
-# Rows of a bulk envelope that people are shown; `--json` has all.
+# Maximum records of an envelope in human-readable output; `--json` shows all.
 _SHOWN: Final = 20
 
 
@@ -63,9 +63,10 @@ def show(
     ] = "",
     raw: RawOption = False,
 ) -> None:
-    """Show an envelope, its records and their results, by id or by sequence number.
+    """Show an envelope's records and their results, by ID or sequence number.
 
-    By number, it also explains what somebody else's record, such as a charge, did to your account.
+    Given a sequence number, it also shows how another principal's record, such as a charge,
+    affected your account.
     """
     by = _parse(what)
     with options.session(owner=_reader_of(by)) as opened:
@@ -84,7 +85,7 @@ def show(
 
 
 def _account_view(opened: Session, sequence: int, *, is_raw: bool) -> Report | None:
-    """Reports what another principal's record did to one of the signer's accounts, if anything."""
+    """Reports how another principal's record affected the signer's account, if at all."""
     found = find_own_record(opened, sequence)
     if found is None:
         return None
@@ -92,7 +93,8 @@ def _account_view(opened: Session, sequence: int, *, is_raw: bool) -> Report | N
     names, bills = Names.of(opened), Bills(opened)
     table = RecordWriter(account, names, UTC, is_raw=is_raw, bills=bills).table([entry])
     data = {
-        "presence": Presence.NOT_YOURS.name,  # of the envelope, which this key still cannot read
+        # the envelope itself is still not readable with this key
+        "presence": Presence.NOT_YOURS.name,
         "account": account.hex(),
         "record": entry_data(entry),
         "description": bills.describe(readable_record(entry), entry.timestamp_ns) or None,
@@ -102,7 +104,7 @@ def _account_view(opened: Session, sequence: int, *, is_raw: bool) -> Report | N
 
 
 def _reader_of(by: EnvelopeId | SequenceNumber) -> Owns:
-    """Returns a test for keys of the principal that signed an envelope."""
+    """Returns a predicate that matches the keys allowed to read the envelope."""
 
     def reads(opened: Session, signer: Signer) -> bool:
         found = opened.client.get_envelope(by, signer=signer)
@@ -129,7 +131,7 @@ def _parse(text: str) -> EnvelopeId | SequenceNumber:
 def _find(
     opened: Session, by: EnvelopeId | SequenceNumber, whose: PrincipalId | None
 ) -> tuple[EnvelopeInfo, str]:
-    """Returns what the ledger holds, and what to say if that is nothing to be shown."""
+    """Looks up an envelope and returns it with the message to show if it is absent."""
     if isinstance(by, int):
         return _find_record(opened, by)
     if whose is not None:
@@ -138,7 +140,7 @@ def _find(
     try:
         info = opened.client.get_envelope(by, principal=ANYBODY)
         return info, _absence(info)
-    except (AccessDenied, ProtocolError):  # an older node looks among this key's envelopes only
+    except (AccessDenied, ProtocolError):  # older nodes search only this key's envelopes
         info = opened.client.get_envelope(by)
     if info.presence is Presence.NEVER:
         return EnvelopeInfo(Presence.NOT_YOURS), (
@@ -162,7 +164,7 @@ def _find_record(opened: Session, number: SequenceNumber) -> tuple[EnvelopeInfo,
 
 
 def _bills(opened: Session, info: EnvelopeInfo) -> dict[int, str]:
-    """What the charges that are shown were for, by the index of their records."""
+    """Returns a usage description for each displayed record, by record index."""
     heads = list(islice(Envelope.parse(info.envelope).heads(), _SHOWN))
     records = {head.index: afterwards(partial(decode, bytes(head.data)), None) for head in heads}
     bills = Bills(opened)
@@ -230,7 +232,10 @@ def _table(
     names: Names,
     bills: Mapping[int, str],
 ) -> Table:
-    """Words for people; for programs the same rows and first three columns as `--raw`."""
+    """Builds the table that describes an envelope's records and effects in words.
+
+    Piped output has the same rows and first three columns as `--raw`.
+    """
     shown, piped = [], []
     for head, record in zip(envelope.heads(), records[:_SHOWN], strict=False):
         index, code = str(record["index"]), record["code"]
@@ -246,7 +251,7 @@ def _table(
 
 
 def record_line(index: int, data: bytes, info: EnvelopeInfo, names: Names, code: str) -> str:
-    """Returns what a record of an envelope did, in words; `code` is its result's."""
+    """Describes one record of an envelope and its result in a single line."""
     own = (effect for effect in info.effects if effect.record_index == index)
     hints = [account for each in own for account in (each.debit_account, each.credit_account)]
     try:
@@ -261,7 +266,7 @@ def record_line(index: int, data: bytes, info: EnvelopeInfo, names: Names, code:
 
 
 def record_data(index: int, data: bytes, info: EnvelopeInfo) -> dict[str, Any]:
-    """Returns a record of an envelope and its result for JSON."""
+    """Returns one record of an envelope and its result as JSON data."""
     number = int.from_bytes(data[:2], "little")
     try:
         fields = plain_fields(decode(data))

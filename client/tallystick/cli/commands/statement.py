@@ -1,7 +1,7 @@
-"""`tallystick statement`: opening, movements and closing of a period; do they add up?
+"""`tallystick statement`: account statements for a period.
 
-With details also what was used: quantities by meter. They stand in the columns of amounts, what the
-account pays for under `out`. The ledger does not say what one meter alone costs.
+`--details` adds usage quantities by meter. They appear in the amount columns, with usage that the
+account paid for under `out`. The ledger does not record the cost of individual meters.
 """
 
 from collections.abc import Mapping, Sequence
@@ -35,7 +35,7 @@ from tallystick_ledger.ids import AccountId
 
 app = typer.Typer(help="Print what accounts received and paid in a period.")
 
-# Not worth a row where nothing has the key.
+# Breakdowns that are omitted if no posting has a value for them.
 _SILENT_IF_NONE: Final = frozenset({"source", "end_state", "card", "grant", "model"})
 
 
@@ -56,9 +56,10 @@ def statement(
         ),
     ] = False,
 ) -> None:
-    """Print statements: opening, movements, closing. Exit code 1 if they do not add up.
+    """Show each account's opening balance, movements and closing balance for a period.
 
-    Each time, the balances are compared with the ledger's own.
+    The balances are checked against the ledger on every run. Exits with code 1 if they do not
+    reconcile.
     """
     period = period_of(start, end, zone)
     with options.session(owner=owner_of(account, principal)) as opened:
@@ -117,7 +118,10 @@ def _table(
     *,
     details: bool,
 ) -> Table:
-    """A sheet for people; for programs a line each with the account and the unit in it."""
+    """Formats one account's statement as a table.
+
+    Piped rows each include the account and the unit.
+    """
     sheet = Sheet(made, names, texts, period.zone)
     keys = [
         by for by in BREAKDOWNS if by not in _SILENT_IF_NONE or (details and any(made.flows[by]))

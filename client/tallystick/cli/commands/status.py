@@ -1,4 +1,4 @@
-"""`tallystick status`: the status of all nodes of the profile."""
+"""`tallystick status`: shows the state of each node in the cluster."""
 
 from typing import Annotated, Any
 
@@ -24,9 +24,9 @@ def status(
     profile: ProfileOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Show the status of each node.
+    """Show each node's Raft role, term and commit index.
 
-    Exit code 5 if no node answers, 1 if one serves another ledger.
+    Exits with code 5 if no node is reachable, or 1 if a node serves a different ledger.
     """
     nodes: list[dict[str, Any]] = []
     failure: TallystickError | None = None
@@ -77,7 +77,10 @@ def status(
 
 
 def _led(leader: int | None, nodes: list[dict[str, Any]]) -> str:
-    """Names the leader, which may be a node that does not answer or was not asked."""
+    """Describes which node is the leader, according to the nodes that responded.
+
+    The leader itself may be unreachable or missing from the profile.
+    """
     if leader is not None:
         return f"node {leader} leads"
     latest = max(nodes, key=lambda node: int(node["term"]))
@@ -85,15 +88,16 @@ def _led(leader: int | None, nodes: list[dict[str, Any]]) -> str:
 
 
 def compare_digests(nodes: list[dict[str, Any]], node_count: int) -> tuple[bool | None, str]:
-    """Returns whether the nodes have one state digest, and a sentence on it.
+    """Compares the nodes' state digests and returns the result and a message.
 
     Args:
-        nodes: Those that answer.
-        node_count: All that there are.
+        nodes: The status of each node that responded.
+        node_count: The total number of nodes.
 
     Returns:
-        None where not all of them are at one sequence number, or none has another to agree with: a
-        node that has left the others' past behind may never get to their number.
+        Whether the digests agree, and a message. The result is None if the nodes are at different
+        sequence numbers or too few responded. This is not reported as agreement, because a diverged
+        node may never reach the others' sequence number.
     """
     found: dict[int, set[str]] = {}
     for node in nodes:

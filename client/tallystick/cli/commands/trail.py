@@ -1,8 +1,7 @@
-"""`tallystick trail reads|operators`: what was read with AUDIT keys, and what operators signed.
+"""`tallystick trail`: shows the audit log of auditor reads and operator actions.
 
-Each node notes the answers that it gave to AUDIT keys, so all nodes of the profile are asked, and
-one that does not answer is named: what it has noted is missing from the list. What operators did is
-in the ledger, which any node knows.
+Each node logs only the AUDIT reads that it served, so all nodes in the profile are queried and
+unreachable ones are reported. Operator actions are in the ledger, so any node can list them.
 """
 
 import re
@@ -64,9 +63,10 @@ def reads(
     until: _UntilOption = "",
     zone: ZoneOption = "UTC",
 ) -> None:
-    """List what was read with AUDIT keys, and by whom. For operators and auditors.
+    """List the reads made with AUDIT keys, merged from all nodes.
 
-    Asks all nodes of the profile. Exit code 5 if none answers.
+    Requires an operator or auditor key. Queries every node in the profile, and exits with code 5 if
+    none is reachable.
     """
     period = period_of(since, until, zone)
     if account and principal:
@@ -95,7 +95,7 @@ def operators(
     until: _UntilOption = "",
     zone: ZoneOption = "UTC",
 ) -> None:
-    """List what operators did: each record that one has signed. For operators and auditors."""
+    """List every record signed by an operator. Requires an operator or auditor key."""
     period = period_of(since, until, zone)
     with options.session() as opened:
         names = Names.of(opened)
@@ -120,7 +120,7 @@ def operators(
 def _records(
     acts: Iterable[OperatorAct], names: Names, period: Period, *, oldest: bool
 ) -> Iterator[tuple[dict[str, Any], str]]:
-    """Each record of a period, for programs and in words."""
+    """Yields the JSON data and description of each operator record in the period."""
     for act in acts:
         is_past = act.timestamp_ns >= period.to_ns if oldest else act.timestamp_ns < period.from_ns
         if is_past:
@@ -144,7 +144,7 @@ def _records(
 
 @dataclass(frozen=True, slots=True)
 class _Trail:
-    """One node's answer: its reads and its last page, or the error."""
+    """One node's audit log entries, or the error from fetching them."""
 
     address: str
     reads: Sequence[AuditRead] = ()
@@ -152,7 +152,7 @@ class _Trail:
     error: TallystickError | None = None
 
     def data(self) -> dict[str, Any]:
-        """Returns it for JSON."""
+        """Returns the node's identity and log coverage, or its error, as JSON data."""
         if self.page is None:
             return {"address": self.address, "error": self.error and self.error.code}
         return {
@@ -163,10 +163,10 @@ class _Trail:
 
 
 def _ask(opened: Session, address: str, limit: int, wanted: dict[str, Any]) -> _Trail:
-    """Asks a node for as many reads as are shown."""
+    """Fetches up to `limit` audit log entries from one node."""
     found: list[AuditRead] = []
     try:
-        # Fails at once if the node is down; the question itself would be repeated for seconds.
+        # Fail fast if the node is down; the read itself would be retried for several seconds.
         opened.client.status(address, deadline_s=_ANSWER_WITHIN_S)
         while True:
             size = min(limit - len(found), MAX_PAGE_READS)
@@ -184,10 +184,10 @@ def _ask(opened: Session, address: str, limit: int, wanted: dict[str, Any]) -> _
 def _report(
     opened: Session, trails: Sequence[_Trail], limit: int, period: Period, *, oldest: bool
 ) -> Report:
-    """Merges what the nodes said.
+    """Merges the nodes' audit logs by time into one report.
 
     Raises:
-        TallystickError: None of them said anything.
+        TallystickError: No node responded.
     """
     answers = [(each.page, each.reads) for each in trails if each.page is not None]
     errors = [each.error for each in trails if each.error is not None]
@@ -220,7 +220,7 @@ def _report(
 
 
 def _missing(opened: Session, trails: Sequence[_Trail]) -> Iterator[str]:
-    """Says whose reads are not in the list."""
+    """Yields a warning for each node whose audit log is missing from the report."""
     for each in trails:
         if each.error is not None:
             yield f"What {each.address} answered is missing: {each.error.details}"
@@ -239,12 +239,12 @@ def _data(read: AuditRead) -> dict[str, Any]:
 
 
 def _with_names(text: str, book: AddressBook) -> str:
-    """Puts names from the address book for ids."""
+    """Replaces the IDs in `text` with their names from the address book."""
     names = {entry.id.hex(): name for name, entry in book.accounts.items()}
     names |= {known.hex(): name for name, known in book.principals.items()}
     return _ID.sub(lambda found: names.get(found[0], found[0]), text)
 
 
 def _short(key: str) -> str:
-    """A key's name, or the beginning of its digits."""
+    """Abbreviates a hex public key, leaving key names unchanged."""
     return f"{key[:8]}…" if len(key) == 64 else key

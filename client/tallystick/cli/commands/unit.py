@@ -1,4 +1,4 @@
-"""`tallystick unit`: currencies and tokens."""
+"""`tallystick unit`: commands that register and list currencies and tokens."""
 
 from typing import Annotated
 
@@ -30,7 +30,7 @@ def new(
         typer.Option(help="Make it a unit of debts, which are netted and paid in this unit."),
     ] = "",
 ) -> None:
-    """Register a unit. Signed by an operator."""
+    """Register a new currency or token. Requires an operator key."""
     with options.session(sends=True) as opened:
         created = opened.client.units.create(
             symbol,
@@ -61,7 +61,8 @@ def add(
 ) -> None:
     """Add an existing unit to the address book.
 
-    Its decimals decide what every amount means. They are checked if this key can read them.
+    The number of decimals determines how every amount is interpreted. It is checked against the
+    ledger if your key can read the unit.
     """
     with session(profile, as_json=as_json) as opened:
         entry = UnitEntry(opened.book.unit(unit), exponent)
@@ -83,7 +84,7 @@ def add(
 
 @app.command(name="list")
 def list_units(profile: ProfileOption = None, as_json: JsonOption = False) -> None:
-    """List the address book's units."""
+    """List the units in the address book."""
     with session(profile) as opened:
         units = opened.book.units
     Report(

@@ -1,4 +1,4 @@
-"""`tallystick zone make|publish|show`: time zones by which limits count days and months."""
+"""`tallystick zone`: publishes time zone tables for spending limits."""
 
 import json
 from dataclasses import asdict
@@ -35,7 +35,10 @@ def make(
     out: Annotated[Path, typer.Option("--out", "-o", help="The file to write.")],
     as_json: JsonOption = False,
 ) -> None:
-    """Write a zone's table to a file, from the newest time-zone database of this machine."""
+    """Write a time zone's UTC offsets for a date range to a JSON file.
+
+    Uses the newest time zone database on this machine.
+    """
     from tallystick.texts import zone_tables  # noqa: PLC0415 - loads the database's reader
 
     table = zone_tables.make(name, in_zone(parse_instant(since)), in_zone(parse_instant(until)))
@@ -53,7 +56,7 @@ def publish(
     options: Options,
     path: Annotated[Path, typer.Argument(help="A file that `tallystick zone make` wrote.")],
 ) -> None:
-    """Publish a zone or a newer table of it. Signed by an operator."""
+    """Publish a time zone, or a new version of one. Requires an operator key."""
     name, table = _read(path)
     with options.session(sends=True) as opened:
         (row,) = opened.client.zones([name])
@@ -64,7 +67,7 @@ def publish(
 
 @app.command()
 def show(options: Options, name: _Name) -> None:
-    """Show the current table of a zone."""
+    """Show a published time zone and its UTC offsets."""
     with options.session() as opened:
         (row,) = opened.client.zones([name])
     if row is None:
@@ -80,7 +83,10 @@ def show(options: Options, name: _Name) -> None:
 
 
 class _ZoneFile(BaseModel):
-    """Reads what `make` writes, even if a program saved its numbers as `"3600"` or `3600.0`."""
+    """The JSON schema of a file written by `tallystick zone make`.
+
+    Also accepts numbers that another program saved as `"3600"` or `3600.0`.
+    """
 
     name: str
     from_ns: int

@@ -1,1 +1,1 @@
-"""Options, sessions, argument parsing and output that the subcommands share."""
+"""Helpers shared by the CLI commands."""

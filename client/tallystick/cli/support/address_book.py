@@ -1,4 +1,4 @@
-"""The address book on the command line: `tallystick.texts.address_book` reads and writes it."""
+"""Re-exports the address book and defines the `--replace` option."""
 
 from typing import Annotated, TypeAlias
 

@@ -1,4 +1,4 @@
-"""Amounts on the command line; `tallystick.texts.amounts` reads and writes them."""
+"""Parsing and formatting of amounts on the command line."""
 
 import re
 from itertools import pairwise
@@ -18,14 +18,10 @@ _NEGATIVE: Final = re.compile(r"-[$]?[0-9]")
 
 
 class AmountCommand(TyperCommand):
-    """A command with an AMOUNT, which distinguishes `-5 USD` from an unknown option."""
+    """A command that reports a negative amount instead of an unknown option."""
 
     def parse_args(self, ctx: "Context", args: list[str]) -> list[str]:
-        """Reads the command's words.
-
-        Raises:
-            InvalidArgument: One of them is a negative number, and not the value of an option.
-        """
+        """Raises `InvalidArgument` for a negative amount, then parses the arguments."""
         for before, word in pairwise(["", *args]):
             if _NEGATIVE.match(word) and not before.startswith("-"):
                 raise InvalidArgument(

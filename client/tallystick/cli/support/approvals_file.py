@@ -1,10 +1,12 @@
-"""The file in which operators collect their approvals of newer rules: a line for each.
+"""The file in which operators collect their approvals of a rules upgrade.
+
+Each approval is one line:
 
     ledger 3f0c… rules 2 operator 8a1b… signature 77d0…
     ledger 3f0c… rules 2 lost 3 operator 8a1b… signature 4e02…
 
-The second one says that the change need not wait for node 3, which is lost for good. The file goes
-from one operator to the next, by whatever way; nothing in it is secret.
+The second line says that the upgrade need not wait for node 3, which is permanently lost. The file
+contains no secrets, so operators can pass it on by any means.
 """
 
 import re
@@ -27,20 +29,19 @@ _LINE: Final = re.compile(
 )
 
 Subject = frozenset[int]
-"""What is approved: that these nodes are lost; without any, the version itself."""
+"""The subject of an approval: a set of lost nodes, or empty for the version."""
 VERSION: Final = Subject()
 
 
 def collect(
     path: Path, approvals: Mapping[Subject, Approval], genesis: Genesis, version: int
 ) -> dict[Subject, list[Approval]]:
-    """Adds approvals to a file, which is made if it is missing.
+    """Adds approvals to the file and returns all approvals of the same subjects.
 
-    Returns:
-        All approvals in the file of the same subjects, one for each operator.
+    Creates the file if it is missing. Each operator appears at most once per subject.
 
     Raises:
-        InvalidArgument: A line is no approval of this version for this ledger.
+        InvalidArgument: A line is not a valid approval of this version for this ledger.
         ConfigurationError: The file cannot be written.
     """
     try:
@@ -97,7 +98,7 @@ def _parse(
 def _problem(
     subject: Subject, approval: Approval, genesis: Genesis, version: int, parts: re.Match[str]
 ) -> str:
-    """Says what is wrong with an approval; nothing if it counts."""
+    """Returns the reason that an approval is invalid, or "" if it is valid."""
     if parts[1] != genesis.ledger_id.hex():
         return "is for another ledger"
     if int(parts[2]) != version:

@@ -1,4 +1,4 @@
-"""What `tallystick card publish` asks before it publishes, and remarks afterwards."""
+"""Checks and warnings for publishing a rate card."""
 
 import sys
 from collections.abc import Sequence
@@ -15,16 +15,16 @@ from tallystick.texts.escaping import for_csv
 from tallystick_ledger import limits
 
 NS_PER_S: Final = 1_000_000_000
-# The notice period begins when the ledger has the card. A request for the shortest notice means "as
-# soon as possible", so this adds the time until then.
+# The notice period starts when the ledger receives the card, so a request for the minimum notice is
+# padded by this allowance for the delay.
 _ON_THE_WAY_S: Final = 10.0
 
 
 def notice(seconds: float) -> float:
-    """The notice to give, from `--in`.
+    """Validates a notice period and pads it to allow for network delay.
 
     Raises:
-        InvalidArgument: It is shorter than a ledger takes.
+        InvalidArgument: The notice period is shorter than the ledger's minimum.
     """
     least = limits.MIN_NOTICE_NS / NS_PER_S
     if seconds < least:
@@ -36,11 +36,11 @@ def notice(seconds: float) -> float:
 
 
 def check_doubts(book: PriceCatalog, card: Card, models: Sequence[str], *, doubtful: bool) -> None:
-    """Asks whether to publish prices that look like typing errors; refuses without a terminal.
+    """Requires confirmation or `--doubtful` if any price looks implausible.
 
     Raises:
-        InvalidArgument: There are some, and `--doubtful` was not given.
-        typer.Abort: The answer was no.
+        InvalidArgument: There is no terminal to ask on, and `--doubtful` was not given.
+        typer.Abort: The user declined.
     """
     found = doubts_about(book, card, models)
     if not found or doubtful:
@@ -55,7 +55,7 @@ def check_doubts(book: PriceCatalog, card: Card, models: Sequence[str], *, doubt
 
 
 def change_notes(card: Card, changes: Sequence[Card], models: Sequence[str]) -> list[str]:
-    """Remarks on dates at which the book changes the prices of a card that is published."""
+    """Returns a warning for each scheduled price change in the catalog."""
     notes = []
     for later in changes:
         changed = [each for each in models if set(card.lines_of(each)) != set(later.lines_of(each))]
@@ -70,7 +70,7 @@ def change_notes(card: Card, changes: Sequence[Card], models: Sequence[str]) -> 
 
 
 def gap_notes(book: PriceCatalog, card: Card, models: Sequence[str]) -> list[str]:
-    """Remarks on prices for long requests that the book does not have: these cannot be billed."""
+    """Returns a warning if long-context requests have no price and cannot be billed."""
     found = [
         f"{model} {item.what}"
         for model in models
@@ -84,7 +84,7 @@ def gap_notes(book: PriceCatalog, card: Card, models: Sequence[str]) -> list[str
 
 
 def odd_names(models: Sequence[str]) -> list[str]:
-    """Remarks on names that a spreadsheet would take for something else."""
+    """Returns a warning for each model name that a spreadsheet would read as a formula."""
     return [
         f"a spreadsheet takes the name {model!r} for a formula; exports put a mark in front of it"
         for model in models

@@ -1,8 +1,8 @@
-"""Describes charges for customers: how much of what, at which price.
+"""Describes the usage and prices behind a charge.
 
-A capture or METER has quantities and ids of names. The prices are on the card that it, or its hold,
-names, or in the quote. Once the ledger has forgotten a hold, its terms come from the RESERVE in the
-account's history. The prices of a forgotten quote are unknown.
+A CAPTURE or METER record holds only quantities and name IDs. The prices are in the rate card or
+quote that the record or its hold refers to. The terms of a pruned hold come from the RESERVE record
+in the account's history. The prices of a pruned quote are unavailable.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -21,18 +21,15 @@ from tallystick_ledger.ids import NO_ID, AccountId, CardId, HoldId, NameId, Time
 from tallystick_ledger.records import Capture, Kind, Meter, Raw, Record, Reserve, ServedUsage
 from tallystick_ledger.state_rows import QuoteRow
 
-_LAST = 1 << 16  # behind all meters that have a number
+_LAST = 1 << 16  # sorts after all numbered meters
 _Charge = Capture | Meter
 
 
 @dataclass(frozen=True, slots=True)
 class Priced:
-    """The price terms of a charge.
+    """The rate card, model and time that determined a charge's price.
 
-    Attributes:
-        card: The rate card.
-        model: The model that served.
-        at_ns: When the hold was made, which selects the lines for that time.
+    `at_ns` is when the hold was created, which selects time-dependent price lines.
     """
 
     card: ListedCard
@@ -42,7 +39,7 @@ class Priced:
 
 @dataclass(frozen=True, slots=True)
 class Bills:
-    """Describes charges; reads each hold and card only once."""
+    """Looks up and caches the pricing details needed to describe charges."""
 
     opened: Session
     _holds: dict[HoldId, tuple[CardId, NameId, TimestampNs]] = field(default_factory=dict)
@@ -50,7 +47,7 @@ class Bills:
     _quotes: dict[CardId, QuoteRow | None] = field(default_factory=dict)
 
     def learn(self, records: Iterable[Record | Raw | None]) -> None:
-        """Reads the holds of several charges at once."""
+        """Fetches and caches the pricing terms of the holds that `records` capture."""
         captures = (each for each in records if isinstance(each, Capture) and each.usage)
         wanted = list(dict.fromkeys(each.hold for each in captures))
         client = self.opened.client
@@ -63,7 +60,7 @@ class Bills:
                 self._holds[each.hold] = each.card, each.model, row.created_at_ns
 
     def learn_from_history(self, account: AccountId, entries: Sequence[HistoryRecord]) -> None:
-        """Like `learn`, but looks forgotten holds up in one page of the account's history."""
+        """Like `learn`, but looks up pruned holds in one page of the account's history."""
         records = [(entry, readable_record(entry)) for entry in entries if entry.ok]
         self.learn(record for _, record in records)
         missing = {
@@ -86,14 +83,14 @@ class Bills:
                 self._holds[HoldId(entry.made)] = card, terms.model, entry.timestamp_ns
 
     def model(self, record: Record | Raw | None) -> NameId | None:
-        """Returns the model that a charge is for, or None if it is unknown."""
+        """Returns the model that a charge was for, or None if it is unknown."""
         if isinstance(record, Meter):
             return record.model
         terms = self._holds.get(record.hold) if isinstance(record, Capture) else None
         return None if terms is None else terms[1]
 
     def priced(self, record: Record | Raw | None, at_ns: TimestampNs) -> Priced | None:
-        """Returns the price terms of a charge; None if they are not known."""
+        """Returns a charge's rate card, model and pricing time, or None if unavailable."""
         if isinstance(record, Meter):
             card, model = record.card, record.model
         elif isinstance(record, Capture) and record.hold in self._holds:
@@ -107,7 +104,10 @@ class Bills:
         return None if listed is None else Priced(listed, model, at_ns)
 
     def describe(self, record: Record | Raw | None, at_ns: TimestampNs) -> str:
-        """Returns text such as `m: 2 input at 1.50 USD, 40 output at 6.00 USD a million`."""
+        """Describes a charge's model, usage and prices. Returns "" if it has no usage.
+
+        Example: `m: 2 input at 1.50 USD, 40 output at 6.00 USD a million`.
+        """
         usage = record.usage if isinstance(record, _Charge) else None
         if usage is None:
             return ""
@@ -126,7 +126,7 @@ class Bills:
         return f"{' '.join(filter(None, names))}: {', '.join(parts)} a million"
 
     def _describe_quoted(self, record: Record | Raw | None, usage: ServedUsage) -> str:
-        """Describes a charge that no card priced, with the prices of its quote if there is one."""
+        """Describes a charge that has no rate card, using its quote if available."""
         of = self._holds.get(record.hold) if isinstance(record, Capture) else None
         quote = None if of is None else self._quote(of[0])
         model = self.model(record) or b""
@@ -151,7 +151,7 @@ class Bills:
 
 
 def describe_usage(usage: ServedUsage, model: bytes, texts: Mapping[bytes, str]) -> str:
-    """Returns text such as `m: 2 input, 40 output`; `model` is empty if it is unknown."""
+    """Formats usage as `m: 2 input, 40 output`. An empty `model` is omitted."""
     lines = _in_meter_order(usage, texts)
     counts = ", ".join(f"{count:,} {texts[meter]}" for meter, count in lines)
     return f"{texts[model]}: {counts}" if model else counts
@@ -162,6 +162,6 @@ def _in_meter_order(usage: ServedUsage, texts: Mapping[bytes, str]) -> list[tupl
 
 
 def places_of(priced: Priced, usage: ServedUsage) -> tuple[str, str]:
-    """The names of a charge's tier and region; `standard` and nothing where it has none."""
+    """Returns a charge's tier and region names, which default to `standard` and ""."""
     tier = STANDARD if usage.tier == NO_ID else priced.card.text(usage.tier)
     return tier, "" if usage.region == NO_ID else priced.card.text(usage.region)

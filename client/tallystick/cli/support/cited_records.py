@@ -1,8 +1,8 @@
-"""Finds out which of your accounts an earlier record debited or credited, by its number.
+"""Finds earlier records, such as the payment that a refund cites.
 
-Corrections name a record only by its sequence number, and their amount is in the record's unit. A
-payee cannot read the payer's envelope, but the record is in the history of the account that was
-paid. So this searches the histories of all accounts in the address book.
+A correction cites a record only by sequence number, and its amount is in that record's unit. A
+payee cannot read the payer's envelope, but the record appears in the payee account's history, so
+these functions search the histories of the accounts in the address book.
 """
 
 from collections.abc import Iterator, Sequence
@@ -22,7 +22,7 @@ from tallystick_ledger.results import Cause, Effect
 from tallystick_ledger.state_rows import AccountRow
 
 _PAYING: Final = frozenset({Cause.CAPTURE, Cause.VOUCHER, Cause.METER})
-# Searches read histories one by one, so these keep a command quick on a large ledger.
+# Histories are read one at a time, so these limits keep commands fast on a large ledger.
 _MAX_SEARCHED_ACCOUNTS: Final = 100
 _MAX_SEARCHED_RECORDS: Final = 20_000
 
@@ -30,19 +30,16 @@ _MAX_SEARCHED_RECORDS: Final = 20_000
 def cited_account(
     opened: Session, sequence: int, *, of_payee: bool, signer: Signer | None = None
 ) -> AccountId | None:
-    """Finds the signer's account on one side of a payment.
+    """Returns the signer's payer or payee account in a cited record, or None.
 
     Args:
-        opened: The session with the address book.
-        sequence: The number of the record that paid.
-        of_payee: Whether the signer was paid; otherwise the signer paid.
-        signer: The signer; None for the client's.
-
-    Returns:
-        None where the record touched none of these accounts.
+        opened: The session, whose address book lists the accounts to search.
+        sequence: The sequence number of the payment.
+        of_payee: Whether to look for the payee's account instead of the payer's.
+        signer: The key to read with. Defaults to the client's.
 
     Raises:
-        AccessDenied: The signer's key reads no accounts.
+        AccessDenied: The key is not allowed to read accounts.
     """
     client, signer = opened.client, signer or opened.client.signer
     number = SequenceNumber(sequence)
@@ -63,10 +60,10 @@ def cited_account(
 def charge_at(
     opened: Session, sequence: int, account: AccountId
 ) -> tuple[Capture | Meter, ServedUsage, TimestampNs]:
-    """Reads a charge, its usage and its time out of the history of an account that it paid.
+    """Returns the charge at `sequence` with its usage and timestamp.
 
     Raises:
-        InvalidArgument: It is no capture or METER with a usage.
+        InvalidArgument: The record is not a CAPTURE or METER with usage.
     """
     signer = opened.client.signer
     found = record_of(opened, account, SequenceNumber(sequence), signer)
@@ -81,11 +78,11 @@ def charge_at(
 
 
 def find_own_record(opened: Session, sequence: int) -> tuple[AccountId, HistoryRecord] | None:
-    """Finds a record in the histories of the signer's accounts, such as a charge by a seller.
+    """Searches the signer's accounts for a record by its sequence number.
 
     Raises:
-        AccessDenied: The signer's key reads no accounts.
-        ConfigurationError: There is no signer.
+        AccessDenied: The key is not allowed to read accounts.
+        ConfigurationError: No key is configured.
     """
     for account in _own_accounts(opened):
         found = record_of(opened, account, SequenceNumber(sequence), opened.client.signer)
@@ -97,12 +94,10 @@ def find_own_record(opened: Session, sequence: int) -> tuple[AccountId, HistoryR
 def find_earlier_use(
     opened: Session, refused: Record, accounts: Sequence[AccountId]
 ) -> HistoryRecord | None:
-    """Finds the signer's latest record that used the unique reference of a refused record.
+    """Finds the earlier record that used the idempotency key of `refused`.
 
-    Args:
-        opened: The session whose signer was refused.
-        refused: The record that was refused with REFERENCE_USED.
-        accounts: Searched before the signer's other accounts.
+    `refused` is a record that was rejected with REFERENCE_USED. `accounts` are searched before the
+    signer's other accounts.
     """
     client, reference = opened.client, getattr(refused, "reference", 0)
     keys = {client.signer.public_key, *(row.key for row in afterwards(client.keys, []))}
@@ -123,7 +118,7 @@ def find_earlier_use(
 
 
 def _own_accounts(opened: Session) -> list[AccountId]:
-    """Returns the signer's accounts, starting with those in the address book."""
+    """Returns the signer's accounts, from both the address book and the ledger."""
     signer = opened.client.signer
     noted = _owned(opened, [entry.id for entry in opened.book.accounts.values()], signer)
     rows = islice(opened.client.rows(AccountRow, signer=signer), _MAX_SEARCHED_ACCOUNTS)
@@ -140,17 +135,17 @@ def _owned(opened: Session, accounts: list[AccountId], signer: Signer) -> Iterat
 def record_of(
     opened: Session, account: AccountId, sequence: SequenceNumber, signer: Signer | None = None
 ) -> HistoryRecord | None:
-    """Reads one record of an account's history."""
+    """Returns the record at `sequence` in an account's history, or None."""
     newest = first_of(opened.client.history(account, page_size=1, signer=signer))
     if newest is None or newest.sequence < sequence:
-        return None  # there is nothing to wait for
+        return None  # the watch below would block
     watch = opened.client.history.watch
     found = first_of(watch(account, from_sequence=sequence, with_conts=True, signer=signer))
     return found if found is not None and found.sequence == sequence else None
 
 
 def _side(record: Record | Raw, effects: Sequence[Effect], *, of_payee: bool) -> set[AccountId]:
-    """The accounts that a record paid, or was paid from."""
+    """Returns the payer or payee accounts of a payment record."""
     paying = [effect for effect in effects if effect.cause in _PAYING]
     if paying:
         return {each.credit_account if of_payee else each.debit_account for each in paying}

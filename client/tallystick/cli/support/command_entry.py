@@ -1,14 +1,14 @@
-"""The entries in the list of subcommands.
+"""The types that packages use to register top-level CLI commands.
 
-Packages above the SDK have their own: `COMMANDS` in a module `commands`, like `OWN` in
-command_table.py.
+A package that builds on the SDK registers its commands as `COMMANDS` in its `commands` module, in
+the same form as `OWN` in command_table.py.
 """
 
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final, TypeAlias
 
-# Of the panels that `tallystick --help` shows, in this order.
+# Panel titles in `tallystick --help`, in display order.
 TITLES: Final = (
     "Start here",
     "Money",
@@ -24,13 +24,13 @@ TITLES: Final = (
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """A subcommand.
+    """A top-level command's import path and help text.
 
     Attributes:
-        place: `module:attribute` of its typer app.
-        help: One line.
-        extra: What has to be installed for it, beyond the SDK.
-        is_first: Whether it stands above the others of its panel.
+        place: The command's typer app, as `module:attribute`.
+        help: A one-line description.
+        extra: The package extra that the command requires, if any.
+        is_first: Whether the command is listed first in its panel.
     """
 
     place: str
@@ -39,5 +39,5 @@ class Entry:
     is_first: bool = False
 
 
-# Panels by title, and their subcommands by name.
+# Panel title -> command name -> entry.
 Panels: TypeAlias = Mapping[str, Mapping[str, Entry]]

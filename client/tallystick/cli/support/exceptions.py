@@ -1,4 +1,4 @@
-"""Converts the exceptions that a command can expect into errors with a message and exit code.
+"""Converts expected exceptions to CLI errors.
 
 Besides `TallystickError`, the SDK documents `LookupError` (not found), `OSError`, `ValueError` and
 `LedgerError`. These are reported in one line. Any other exception, including `KeyError` and
@@ -18,7 +18,7 @@ _BYTES_LITERAL: Final = re.compile(r"""\bb(?:'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*"
 
 
 def as_command_error(error: BaseException) -> TallystickError | None:
-    """Returns the error to report for an exception, or None if the exception is a bug."""
+    """Converts an expected exception to a `TallystickError`. Returns None for a bug."""
     if isinstance(error, TallystickError):
         return error
     if isinstance(error, BaseExceptionGroup):  # from a task group
@@ -49,7 +49,7 @@ def _message(error: BaseException) -> str:
 
 
 def _as_hex(literal: re.Match[str]) -> str:
-    """Formats an id that a message contains as a bytes literal."""
+    """Converts a matched Python bytes literal to hex."""
     with suppress(SyntaxError, ValueError):
         return bytes(ast.literal_eval(literal[0])).hex()
     return literal[0]

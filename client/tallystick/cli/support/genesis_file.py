@@ -1,4 +1,4 @@
-"""Reading the genesis that a command is given."""
+"""Reads a genesis file named on the command line."""
 
 from pathlib import Path
 
@@ -8,11 +8,7 @@ from tallystick_ledger.genesis import Genesis
 
 
 def read_genesis(path: Path) -> Genesis:
-    """Reads a genesis file.
-
-    Raises:
-        ConfigurationError: It cannot be read, or is none.
-    """
+    """Reads a genesis file, raising `ConfigurationError` if it is missing or invalid."""
     try:
         return Genesis.decode(path.read_bytes())
     except OSError as error:

@@ -1,4 +1,4 @@
-"""Gives the types of arguments plain names in `--help`: `<text>`, not `<list[str]>`."""
+"""Shows plain type names, such as `<text>` and `<number>`, in `--help`."""
 
 from functools import partial
 from typing import TYPE_CHECKING, Final
@@ -19,10 +19,10 @@ _PLAIN: Final = {
 
 
 def use_plain_types(command: "Command") -> None:
-    """Gives the parameters of a command and its subcommands types that people can read.
+    """Replaces Python type names in the help of a command and its subcommands.
 
-    Typer derives what it shows from Python's annotations, and has no setting for it. Where another
-    version of it shows types by other means, these stay.
+    Typer derives the names from annotations and has no setting for them. If a typer version
+    displays types differently, this function has no effect.
     """
     for each in getattr(command, "commands", {}).values():
         use_plain_types(each)
@@ -30,7 +30,10 @@ def use_plain_types(command: "Command") -> None:
 
 
 def _plain_params(get_params: "Callable[[Context], Sequence[object]]", ctx: "Context") -> object:
-    """Wraps `get_params`, because typer adds `--help` and the completion flags late."""
+    """Returns a command's parameters, patched to display plain type names.
+
+    Patching happens here because typer adds `--help` and the completion options late.
+    """
     parameters = get_params(ctx)
     for each in parameters:
         if hasattr(each, "display_type") and "display_type" not in vars(each):

@@ -1,4 +1,4 @@
-"""Ids and public keys on the command line."""
+"""Parses IDs and public keys given on the command line."""
 
 from tallystick.errors import InvalidArgument
 from tallystick.texts.hexadecimal import bytes_of, id_advice
@@ -7,10 +7,9 @@ from tallystick_ledger.limits import ID_BYTES, KEY_BYTES
 
 
 def id_of(what: str, text: str) -> bytes:
-    """Reads an id of 32 hexadecimal digits.
+    """Parses an ID of 32 hex digits, raising `InvalidArgument` if it is malformed.
 
-    Raises:
-        InvalidArgument: It is none.
+    `what` names the kind of ID in the error message.
     """
     raw = bytes_of(text)
     if len(raw) != ID_BYTES:
@@ -19,11 +18,7 @@ def id_of(what: str, text: str) -> bytes:
 
 
 def public_key(text: str) -> PublicKey:
-    """Reads a public key.
-
-    Raises:
-        InvalidArgument: It is none.
-    """
+    """Parses a hex public key, raising `InvalidArgument` if it is malformed."""
     raw = bytes_of(text)
     if len(raw) != KEY_BYTES:
         raise InvalidArgument(

@@ -1,9 +1,8 @@
-"""The key files beside a profile: what they are called, and whose they are.
+"""Looks up the key files in the profile's `keys/` directory.
 
-`keys/` holds a file for each key of this machine, and those of channels, which sign vouchers only.
-A file says to which principal its key belongs, but not its scope. So the key named like its
-principal in the address book, which is the first one that `tallystick principal new` made, comes
-before that principal's other keys.
+`keys/` holds one file per local key, including channel keys, which sign only vouchers. A key file
+records its principal but not its scope, so the key with the same name as its principal, which
+`tallystick principal new` created, is preferred over the principal's other keys.
 """
 
 from collections.abc import Iterator
@@ -22,12 +21,9 @@ CHANNEL_PREFIX: Final = "channel-"
 
 @dataclass(frozen=True, slots=True)
 class HeldKey:
-    """A key file of this machine.
+    """A local key file with its name, path and contents.
 
-    Attributes:
-        name: As `-k NAME` takes it.
-        path: Its file.
-        content: What it holds.
+    `name` is the value that `-k NAME` accepts.
     """
 
     name: str
@@ -36,22 +32,22 @@ class HeldKey:
 
 
 def held_keys(directory: Path) -> Iterator[HeldKey]:
-    """Yields the usable key files beside a profile, by name; those of channels are left out."""
+    """Yields the readable key files in `keys/`, except channel keys."""
     for path in sorted((directory / KEYS_DIRECTORY).glob("*.key")):
         if path.name.startswith(CHANNEL_PREFIX):
             continue
         try:
             yield HeldKey(path.stem, path, read_key_file(path))
         except ConfigurationError:
-            continue  # `tallystick key show NAME` says what is wrong with it
+            continue  # `tallystick key show NAME` reports the error
 
 
 def key_named(directory: Path, text: str) -> PublicKey:
-    """Returns the public key that a name, a key file or 64 hexadecimal digits mean.
+    """Resolves a key name, key file path or hex string to a public key.
 
     Raises:
-        InvalidArgument: None of them.
-        ConfigurationError: The key file is not usable.
+        InvalidArgument: `text` is none of these.
+        ConfigurationError: The key file is invalid.
     """
     path = key_path(directory, text.strip())
     if path.is_file():
@@ -67,13 +63,13 @@ def key_named(directory: Path, text: str) -> PublicKey:
 
 
 def principal_of(directory: Path, text: str) -> PrincipalId | None:
-    """Returns the principal of a key as its file has it; `text` as for `key_named`."""
+    """Returns the principal recorded in a key's local file, or None."""
     key = key_named(directory, text)
     found = (held.content for held in held_keys(directory) if held.content.key.public_key == key)
     return next((content.principal for content in found), None)
 
 
 def key_name(directory: Path, key: PublicKey) -> str:
-    """Returns the name of a public key, or its digits where no key file has it."""
+    """Returns the name of a key's local file, or the key in hex if there is none."""
     names = (held.name for held in held_keys(directory) if held.content.key.public_key == key)
     return next(names, key.hex())

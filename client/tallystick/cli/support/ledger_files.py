@@ -1,6 +1,6 @@
-"""Finds out which ledger a file is about, for commands that take the files of two ledgers.
+"""Matches members files and restore decisions to the ledgers they belong to.
 
-This only sorts: nothing in a file is believed until the command has verified it.
+This only sorts the files. Their contents are not trusted until the command verifies them.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -22,15 +22,15 @@ def files_of(
     paths: Iterable[Path] | None,
     origin_in: Callable[[Path], str],
 ) -> list[Path]:
-    """Returns the files that are not about another of some ledgers.
+    """Returns `paths` without the files that belong to another ledger in `among`.
 
-    A damaged file, or one of none of them, stays in the list, so that its reader reports it.
+    Corrupt or unrelated files are kept, so that their parser reports them.
 
     Args:
         genesis: The ledger whose files are wanted.
         among: All ledgers that the command was given.
-        paths: What the user has named.
-        origin_in: Reads which ledger a file is about; see `checkpoints.origin_of`.
+        paths: The files that the user passed.
+        origin_in: Reads a file's ledger origin. See `checkpoints.origin_of`.
     """
     others = {origin_of(each) for each in among} - {origin_of(genesis)}
 
@@ -46,10 +46,12 @@ def files_of(
 def history_of(
     genesis: Genesis, among: Sequence[Genesis], members: Iterable[Path] | None, directory: Path
 ) -> History:
-    """Returns who a ledger's nodes were: by the longest file given, or that in a directory.
+    """Returns the longest known membership history of a ledger.
+
+    Uses the given members files, or the one in `directory` if none applies.
 
     Raises:
-        InvalidArgument: A file cannot be read, or proves nothing about these ledgers.
+        InvalidArgument: A file is unreadable or is not valid for these ledgers.
     """
     given: Sequence[Path | None] = files_of(genesis, among, members, _origin_in_members)
     found = (find_history(genesis, path, directory) for path in given or [None])
@@ -57,7 +59,7 @@ def history_of(
 
 
 def origin_in_restored(path: Path) -> str:
-    """Reads which ledger the operators have restored; empty for a file without decisions."""
+    """Returns the ledger origin in a restore decision file, or "" if it is empty."""
     notes = restore.parse_all(read_text(path))
     return restore.Restoration.parse(notes[0].text).origin if notes else ""
 

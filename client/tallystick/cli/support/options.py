@@ -1,8 +1,8 @@
-"""The common options of commands that use a ledger, and the client that these options name.
+"""The options that most commands share, and the session they open.
 
-A command whose first parameter is `options: Options` has these options; `groups.load` gives them to
-typer one by one. Where no key is named, `session` takes that of the account's owner if it lies
-beside the profile.
+A command gets these options by declaring `options: Options` as its first parameter, which
+`command_table.load` expands for typer. Without `--key`, `session` uses the account owner's key if
+it is stored next to the profile.
 """
 
 import re
@@ -31,9 +31,9 @@ from tallystick_ledger.ids import NO_ID, EnvelopeId, PrincipalId
 _REACHABLE_WITHIN_S = 10.0
 _NAMED_KEYS = 10
 _ANSWER_WITHIN_S: Final = 5.0
-# How a node says whose key asked, where that key may not see the answer.
+# Matches the principal in a node's access-denied message.
 _BELONGS_TO: Final = re.compile("this key belongs to ([0-9a-f]{32})")
-# What fits into the ledger's nanoseconds. It has a shorter limit of its own for each kind of thing.
+# Upper bound that fits the ledger's nanosecond timestamps. The ledger enforces shorter limits.
 MAX_DAYS: Final = 100_000
 MAX_SECONDS: Final = MAX_DAYS * 86_400
 
@@ -84,7 +84,7 @@ AmountArgument: TypeAlias = Annotated[
 
 @dataclass(frozen=True)
 class Options:
-    """The options of a command that reads or signs with a key."""
+    """The `--profile`, `--key` and `--json` options, with helpers for output."""
 
     yes = False
     profile: ProfileOption = None
@@ -94,17 +94,17 @@ class Options:
     def session(
         self, *, sends: bool = False, owner: str | Owns | None = None
     ) -> AbstractContextManager[Session]:
-        """Opens the client that the options name; see `session`."""
+        """Opens a session with these options. See the `session` function."""
         asks = {"yes": self.yes, "as_json": self.as_json}
         return session(self.profile, self.key, sends=sends, owner=owner, **asks)
 
     def book(self) -> AddressBook:
-        """Reads the address book beside the profile."""
+        """Loads the profile's address book without connecting to a node."""
         found = find_profile(self.profile)
         return load_book(Path() if found is None else found.parent)
 
     def print(self, report: Report) -> None:
-        """Prints what the command found or did."""
+        """Prints a report as text, or as JSON if `--json` was given."""
         report.print(as_json=self.as_json)
 
     def report(
@@ -114,7 +114,7 @@ class Options:
         facts: Sequence[tuple[str, str]] = (),
         table: Table | None = None,
     ) -> None:
-        """Prints a `Report` of these."""
+        """Builds and prints a report."""
         self.print(Report(data, summary, facts, table))
 
     def signed(
@@ -124,13 +124,10 @@ class Options:
         facts: Sequence[tuple[str, str]] = (),
         **data: object,
     ) -> None:
-        """Reports what a signed record did, or how many more operators have to sign it.
+        """Prints the result of a signed request, including its receipt.
 
-        Args:
-            receipt: The envelope's.
-            summary: For people: what it did.
-            facts: For people; see `Report`.
-            data: For programs, beside the receipt; ids become hexadecimal.
+        If operator signatures are missing, says so instead of printing `summary`. `data` is added
+        to the JSON output, with IDs in hex.
         """
         shown = {
             name: each.hex() if isinstance(each, bytes) else each for name, each in data.items()
@@ -139,14 +136,14 @@ class Options:
         self.report({**shown, "receipt": receipt_data(receipt)}, done, facts)
 
     def posted(self, receipt: Receipt, did: str, **data: object) -> None:
-        """Reports what a record did, with the numbers that find it again; see `signed`."""
+        """Like `signed`, but also prints the sequence number and envelope ID."""
         found = [("envelope", receipt.envelope_id.hex())]
         self.signed(receipt, f"{did}; sequence number {receipt.sequence}.", found, **data)
 
 
 @dataclass(frozen=True)
 class AmountOptions(Options):
-    """The options of a command that also reads an amount."""
+    """The shared options plus `--yes`, for commands that accept an amount."""
 
     yes: YesOption = False
 
@@ -161,22 +158,22 @@ def session(
     yes: bool = False,
     as_json: bool = False,
 ) -> Iterator[Session]:
-    """Opens the client that a command's options name.
+    """Opens a client and the address book, and selects the signing key.
 
     Args:
-        profile: `--profile`.
-        key: `--key`.
-        sends: Whether an envelope will be sent. Then a missing connection is reported at once; the
-            SDK would try as long as the envelope lives.
-        owner: An account, by name or id, or a test for `find_signer`: without `key`, the command
-            uses the key of its owner.
-        yes: `--yes`: ask no questions.
-        as_json: `--json`: ask no questions, and print only the result.
+        profile: The `--profile` option.
+        key: The `--key` option.
+        sends: Whether the command submits an envelope. If so, a connection failure is reported up
+            front; the SDK would otherwise retry until the envelope expires.
+        owner: An account name or ID, or a predicate for `find_signer`. Selects the key if `key` is
+            None.
+        yes: Whether to skip confirmation prompts.
+        as_json: Whether to skip prompts and print only the result.
 
     Raises:
-        ConfigurationError: Profile, key or address book is missing or wrong.
-        ConnectionFailed: `sends`, and no node answers.
-        RecordRefused: As the block raised it, with what people need to know added.
+        ConfigurationError: The profile, key or address book is missing or invalid.
+        ConnectionFailed: `sends` is set and no node is reachable.
+        RecordRefused: Re-raised from the block with added details.
     """
     found = find_profile(profile)
     directory = Path() if found is None else found.parent
@@ -190,7 +187,7 @@ def session(
         if signer is not None:
             client = stack.enter_context(Client.from_profile(profile, key=signer))
             if sends:
-                client.status(deadline_s=_REACHABLE_WITHIN_S)  # also gets the ledger's time
+                client.status(deadline_s=_REACHABLE_WITHIN_S)  # also fetches the ledger's time
             opened = replace(opened, client=client)
             if not as_json:
                 typer.echo(f"Using the key {signer.name}.", err=True)
@@ -207,7 +204,7 @@ def session(
 
 
 def receipt_data(receipt: Receipt) -> dict[str, object]:
-    """Returns a receipt for JSON."""
+    """Returns a receipt as JSON data."""
     return {
         "envelope_id": receipt.envelope_id.hex(),
         "sequence": receipt.sequence,
@@ -220,7 +217,7 @@ def receipt_data(receipt: Receipt) -> dict[str, object]:
 
 
 def once_signed(missing: int, done: str) -> str:
-    """Says what was done, or that `missing` more operators have to sign it first."""
+    """Returns `done`, or a notice if `missing` operator signatures are still needed."""
     if not missing:
         return done
     operators = f"{counted(missing, 'more operator')} {'has' if missing == 1 else 'have'}"
@@ -228,7 +225,7 @@ def once_signed(missing: int, done: str) -> str:
 
 
 def _open(profile: Path | None, key: Path | None) -> Client:
-    """Makes the client; if the key file names no principal, asks the ledger whose key it is."""
+    """Creates a client, asking the ledger for the principal if the key file has none."""
     try:
         return Client.from_profile(profile, key=key)
     except ConfigurationError:
@@ -239,32 +236,27 @@ def _open(profile: Path | None, key: Path | None) -> Client:
 
 
 def _owners_key(opened: Session, owner: str | Owns, *, sends: bool) -> Signer | None:
-    """Finds a key of the account's owner; None to keep the client's key."""
+    """Returns the owner's local key, or None if the default key should be used."""
     if isinstance(owner, str):
         account = opened.book.account(owner)
         if not sends and opened.row_of(account) is not None:
-            return None  # the profile's read key will do
+            return None  # the profile's key can already read the account
         owner = owner_of(account)
     signer = find_signer(opened, owner)
     return None if signer is None or _signs_for(opened.client, signer) else signer
 
 
 def _signs_for(client: Client, signer: Signer) -> bool:
-    """Whether a client signs with this key already."""
+    """Returns whether the client already signs with `signer`'s key."""
     with suppress(ConfigurationError):
         return client.signer.public_key == signer.public_key
     return False
 
 
 def _known_to_ledger(profile: Path | None, key: Path | None) -> Signer | None:
-    """Asks the ledger whose key it is, if the key file does not say.
+    """Builds a signer for a key file that has no principal, by asking the ledger.
 
-    Args:
-        profile: `--profile`.
-        key: `--key`; None for the profile's.
-
-    Returns:
-        None where the file says it, the key is not registered, or no node answers.
+    Returns None if the file names a principal, the key is not registered, or no node is reachable.
     """
     path = load_profile(profile).key if key is None else find_key(key, profile)
     if path is None or not path.is_file():
@@ -279,7 +271,7 @@ def _known_to_ledger(profile: Path | None, key: Path | None) -> Signer | None:
 
 
 def _principal_of(client: Client) -> PrincipalId | None:
-    """Requests something no key may read: the refusal names the principal of the signing key."""
+    """Finds the key's principal by making a forbidden read and parsing the error."""
     try:
         client.get_envelope(EnvelopeId(NO_ID), deadline_s=_ANSWER_WITHIN_S)
     except AccessDenied as error:

@@ -1,10 +1,10 @@
-"""What a command prints: one JSON object for programs, or lines and tables for people.
+"""CLI output: tables, reports, JSON, errors and exit codes.
 
-A command makes a `Report` of plain values and prints it once, at its end. The last line for people
-is a summary. Tables are drawn on a terminal; elsewhere a row is a line with tabs between its cells.
+A command builds a `Report` of plain values and prints it once, at the end. Human-readable output
+ends with a summary line. Tables are formatted on a terminal and tab-separated otherwise.
 
-All output goes through `tallystick.texts.escaping`, so that no registered name can move the cursor,
-add a line or a cell, or lose digits in JavaScript.
+All output passes through `tallystick.texts.escaping`, so that a registered name cannot move the
+cursor or add a line or cell, and large numbers keep their precision in JavaScript.
 """
 
 import json
@@ -46,7 +46,7 @@ _EXIT_CODES: Final[tuple[tuple[type[TallystickError], int], ...]] = (
 
 
 class CommandFailed(TallystickError):  # noqa: N818 - says what happened
-    """Something outside the ledger did not work out; exit code 1."""
+    """A command failed for a reason with no more specific error. Exit code 1."""
 
     code = "FAILED"
     default_advice = ""
@@ -54,15 +54,15 @@ class CommandFailed(TallystickError):  # noqa: N818 - says what happened
 
 @dataclass(frozen=True, slots=True)
 class Table:
-    """Rows for people.
+    """A table, printed formatted on a terminal and tab-separated otherwise.
 
     Attributes:
-        columns: Their headings; one that ends in `>` is of numbers, aligned to the right.
-        rows: Text for each column.
-        title: A line above it on a terminal.
-        note: A line below it there.
-        explains_itself: Whether a row can be understood without the headings.
-        piped: What programs get that read the output, where a terminal shows something else.
+        columns: The headings. A trailing `>` marks a right-aligned numeric column.
+        rows: The cell text of each row.
+        title: A line shown above the table on a terminal.
+        note: A line shown below the table on a terminal.
+        explains_itself: Whether the rows are understandable without headings.
+        piped: Alternative rows to print when stdout is not a terminal.
     """
 
     columns: Sequence[str]
@@ -73,7 +73,7 @@ class Table:
     piped: Sequence[Sequence[str]] | None = None
 
     def print(self) -> None:
-        """Prints it: drawn on a terminal, with tabs elsewhere."""
+        """Prints the table to stdout."""
         if not sys.stdout.isatty():
             self.print_lines()
             return
@@ -90,7 +90,7 @@ class Table:
             typer.echo()
 
     def print_lines(self) -> None:
-        """Prints rows as they come, before the widths of later ones are known."""
+        """Prints one unaligned line per row, for streaming output."""
         if sys.stdout.isatty():
             for row in self.rows:
                 typer.echo("  ".join(for_terminal(cell) for cell in row if cell))
@@ -101,14 +101,14 @@ class Table:
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """What a command found or did.
+    """A command's result, in both JSON and human-readable form.
 
     Attributes:
-        data: For programs: what `--json` prints. Amounts are strings, ids hexadecimal.
-        summary: For people: the last line.
-        facts: For people: pairs of label and value, printed above the summary.
-        table: For people, above the facts.
-        tables: More of them.
+        data: The `--json` output. Amounts are strings and IDs are hex.
+        summary: The last line of human-readable output.
+        facts: Label and value pairs, printed above the summary.
+        table: A table printed above the facts.
+        tables: Additional tables.
     """
 
     data: dict[str, Any]
@@ -118,7 +118,7 @@ class Report:
     tables: Sequence[Table] = ()
 
     def print(self, *, as_json: bool) -> None:
-        """Prints it."""
+        """Prints the JSON data, or else the tables, facts and summary."""
         if as_json:
             print_json(self.data)
             return
@@ -131,11 +131,12 @@ class Report:
 
 
 def _say(text: str, indent: int = 0) -> None:
-    """Prints a line; a terminal gets it broken between words, so that no number is cut."""
+    """Prints escaped text. On a terminal, wraps between words so no number is split."""
     text = for_terminal(text)
     if sys.stdout.isatty():
         width = shutil.get_terminal_size().columns
-        if max(map(len, text.split()), default=0) + indent <= width:  # else it is about one long id
+        # otherwise wrapping would split a long ID
+        if max(map(len, text.split()), default=0) + indent <= width:
             text = textwrap.fill(
                 text, width, subsequent_indent=" " * indent, break_on_hyphens=False
             )
@@ -143,16 +144,14 @@ def _say(text: str, indent: int = 0) -> None:
 
 
 def print_json(data: dict[str, Any]) -> None:
-    """Prints an object for programs, in one line."""
+    """Prints `data` as one line of JSON."""
     typer.echo(json.dumps(for_json(data)))
 
 
 def fields_of(thing: object, names: str) -> dict[str, Any]:
-    """Returns attributes for programs: ids hexadecimal, enums by name, all else as it is.
+    """Returns an object's attributes as JSON data, with bytes as hex and enums by name.
 
-    Args:
-        thing: A row, or anything else that has them.
-        names: Separated by spaces. `payer=payer_account` calls the attribute payer_account payer.
+    `names` is space-separated. `payer=payer_account` outputs `payer_account` under the key `payer`.
     """
     found = {}
     for name in names.split():
@@ -164,17 +163,17 @@ def fields_of(thing: object, names: str) -> dict[str, Any]:
 
 
 def steps_of(thing: object, names: str) -> dict[str, str]:
-    """Returns amounts for programs: as text, because they can exceed 2^53; see `fields_of`."""
+    """Like `fields_of`, but returns amounts as strings, since they can exceed 2^53."""
     return {name: str(value) for name, value in fields_of(thing, names).items()}
 
 
 def exit_code_of(error: TallystickError) -> int:
-    """Returns the exit code that stands for an error; see `tallystick.cli`."""
+    """Returns the process exit code for an error."""
     return next((code for kind, code in _EXIT_CODES if isinstance(error, kind)), 1)
 
 
 def print_error(error: TallystickError) -> None:
-    """Prints an error: for people to standard error, with `--json` as JSON to standard output."""
+    """Prints an error to stderr and, with `--json`, also to stdout as JSON."""
     if "--json" in sys.argv[1:]:
         print_json({"error": describe(error)})
     typer.echo(for_terminal(f"tallystick: {error.details}", keep="\n"), err=True)
@@ -183,7 +182,7 @@ def print_error(error: TallystickError) -> None:
 
 
 def describe(error: TallystickError) -> dict[str, Any]:
-    """Returns an error as a JSON object."""
+    """Returns an error as JSON data."""
     described: dict[str, Any] = {
         "code": error.code,
         "message": error.details,
@@ -194,7 +193,8 @@ def describe(error: TallystickError) -> dict[str, Any]:
         described["envelope_id"] = error.envelope_id.hex()
     if isinstance(error, RecordRefused):
         described["envelope_id"] = error.receipt.envelope_id.hex()
-        if error.receipt.sequence:  # else nothing was ordered: the signer's key has ended
+        # 0 means nothing was committed: the signer's key is no longer valid
+        if error.receipt.sequence:
             described["sequence"] = error.receipt.sequence + error.index
     if isinstance(error, PaymentError):
         described["hold"] = error.hold.hex()
@@ -204,7 +204,10 @@ def describe(error: TallystickError) -> dict[str, Any]:
 
 
 def age(duration_ns: int) -> str:
-    """A time for people; log time may be a little behind this machine's clock."""
+    """Formats a duration in hours, minutes and seconds. Negative values show as zero.
+
+    A duration can be negative because log time may differ slightly from the local clock.
+    """
     seconds = max(0, duration_ns) // 1_000_000_000
     minutes, seconds = divmod(seconds, 60)
     hours, minutes = divmod(minutes, 60)

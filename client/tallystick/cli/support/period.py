@@ -1,4 +1,4 @@
-"""What `statement` and `export` share: whose accounts, which period, and the projection's file."""
+"""Options and helpers for commands that report on accounts over a period."""
 
 from collections import Counter
 from collections.abc import Iterable, Iterator
@@ -53,13 +53,7 @@ RebuildOption: TypeAlias = Annotated[
 
 @dataclass(frozen=True, slots=True)
 class Period:
-    """From when to when, by whose days.
-
-    Attributes:
-        from_ns: The first instant.
-        to_ns: The first one after it.
-        zone: What days and months are those of.
-    """
+    """A half-open time range, and the time zone that defines its days and months."""
 
     from_ns: int
     to_ns: int
@@ -67,10 +61,10 @@ class Period:
 
 
 def period_of(start: str, end: str, zone: str) -> Period:
-    """Reads the options of a period.
+    """Parses a period's bounds and time zone. An empty bound is unlimited.
 
     Raises:
-        InvalidArgument: A date or the zone cannot be read, or the period ends before it begins.
+        InvalidArgument: A date or the zone is invalid, or the period is empty.
     """
     found = parse_zone(zone)
     from_ns = parse_instant(start, found) if start else 0
@@ -84,19 +78,19 @@ def period_of(start: str, end: str, zone: str) -> Period:
 
 
 def owner_of(accounts: list[str] | None, principal: str) -> str | Owns | None:
-    """Returns whose key is to read, for `session`: the first account's owner, or the principal."""
+    """Returns the signing key selector for `--account` or `--principal`."""
     if accounts or not principal:
         return accounts[0] if accounts else None
     return lambda opened, signer: signer.principal == opened.book.principal(principal)
 
 
 def accounts_of(opened: Session, accounts: list[str] | None, principal: str) -> list[AccountId]:
-    """Returns the accounts that options name, each once.
+    """Resolves `--account` and `--principal` to a list of distinct account IDs.
 
-    Those of a principal include the accounts of the grants that it gave, which pay in its place.
+    A principal's accounts include those of the grants that it sponsors.
 
     Raises:
-        InvalidArgument: None are named, or the principal has none in the address book.
+        InvalidArgument: No account was given, or the principal has none in the address book.
     """
     found = [opened.book.account(name) for name in accounts or ()]
     if principal:
@@ -120,10 +114,10 @@ def accounts_of(opened: Session, accounts: list[str] | None, principal: str) -> 
 def exported_of(
     opened: Session, kept: Projection, accounts: Iterable[AccountId], period: Period
 ) -> Iterator[Exported]:
-    """Yields accounts with what they did in a period.
+    """Yields each account's postings and usage for the period.
 
     Raises:
-        InvalidArgument: The address book does not know a unit.
+        InvalidArgument: A unit is not in the address book.
     """
     for account in accounts:
         state = kept.followed(account)
@@ -154,7 +148,7 @@ def _given_by(opened: Session, principal: PrincipalId) -> list[GrantState]:
 def names_of_grants(
     opened: Session, kept: Projection, accounts: Iterable[AccountId]
 ) -> dict[AccountId, str]:
-    """Names the accounts of grants that concern these accounts, such as `grant for alice`."""
+    """Returns display names for the grant accounts related to `accounts`."""
     found = {}
     followed = [state for each in accounts if (state := kept.followed(each)) is not None]
     for state in followed:
@@ -168,9 +162,9 @@ def names_of_grants(
 
 
 def texts_of(opened: Session, names: Iterable[bytes]) -> dict[bytes, str]:
-    """Returns the texts of NAMEs; where two are equal, with their ids.
+    """Maps name IDs to their text, appending the ID if the text is ambiguous.
 
-    A NAME that the ledger does not have is called by its id.
+    An unregistered ID maps to its hex form.
     """
     ids = sorted({NameId(name) for name in names if name})
     found = opened.client.names.get(ids) if ids else {}
@@ -185,10 +179,10 @@ def texts_of(opened: Session, names: Iterable[bytes]) -> dict[bytes, str]:
 def projection(
     opened: Session, accounts: list[AccountId], *, rebuild: bool
 ) -> Iterator[Projection]:
-    """Opens the projection beside the profile.
+    """Opens and locks the local history cache, clearing `accounts` if `rebuild`.
 
-    Commands may use it at the same time. One that makes it again waits for the others, and they for
-    it: else they would miss what it has not read yet.
+    Commands share the lock. A rebuild takes it exclusively, so that other commands never see a
+    partly rebuilt cache.
     """
     path = opened.directory / FILE_NAME
     with locked(path, is_shared=not rebuild), Projection(path, opened.client.ledger_id) as made:

@@ -1,7 +1,7 @@
-"""What became of a record, read back from the ledger: reports say this, and not what was typed.
+"""Reads back submitted records, so that commands report what the ledger did.
 
-The record has taken effect by then. A read that fails must not look like a payment that failed, so
-nothing here raises.
+The record has already taken effect, so a failed read must not look like a failed payment. Only
+`posted_at` raises.
 """
 
 from collections.abc import Callable, Generator, Iterable, Iterator
@@ -26,12 +26,12 @@ _U = TypeVar("_U")
 
 @dataclass(frozen=True, slots=True)
 class Posted:
-    """A record as it stands in the ledger.
+    """A record and its effects, as read back from the ledger.
 
     Attributes:
-        record: The record; None where it could not be read back.
-        effects: What the rules posted for it.
-        is_alone: Whether its envelope has no other record.
+        record: The record, or None if it could not be read.
+        effects: The postings that the ledger computed for the record.
+        is_alone: Whether it is the only record in its envelope.
     """
 
     record: Record | Raw | None
@@ -39,7 +39,7 @@ class Posted:
     is_alone: bool = True
 
     def moved(self, *causes: Cause, account: AccountId | None = None) -> int:
-        """Sums up the effects of some causes, all or those that debit an account."""
+        """Sums the effects with the given causes, optionally only debits of `account`."""
         return sum(
             each.amount
             for each in self.effects
@@ -48,24 +48,26 @@ class Posted:
 
 
 def read_back(client: Client, receipt: Receipt, index: int = 0) -> Posted:
-    """Reads a record of the client's signer back."""
+    """Reads back a submitted record. The result's `record` is None if that fails."""
     unknown = Posted(None, is_alone=receipt.record_count == 1)
     sequence = SequenceNumber(receipt.sequence + index)
     return afterwards(lambda: posted_at(client, sequence, client.signer), unknown)
 
 
 def amount_posted(client: Client, receipt: Receipt, sent: int, name: str = "amount") -> int:
-    """Returns an amount as the record in the ledger has it; `sent` if it cannot be read back."""
+    """Returns the amount that the ledger recorded, or `sent` if it cannot be read."""
     steps: int = getattr(read_back(client, receipt).record, name, sent)
     return steps
 
 
 def posted_at(client: Client, sequence: SequenceNumber, signer: Signer) -> Posted:
-    """Reads a record by its number. Its `record` is None unless the signer's principal signed it.
+    """Fetches the record at `sequence` and its effects.
+
+    The result's `record` is None unless the signer's principal signed it.
 
     Raises:
-        AccessDenied, ConnectionFailed, ProtocolError: No node answered the question.
-        LedgerError: The record is of a kind that is unknown here.
+        AccessDenied, ConnectionFailed, ProtocolError: The read failed.
+        LedgerError: The record's kind is unknown to this version.
     """
     info = client.get_envelope(sequence, signer=signer)
     if info.receipt is None:
@@ -77,7 +79,7 @@ def posted_at(client: Client, sequence: SequenceNumber, signer: Signer) -> Poste
 
 
 def effects_of(client: Client, receipts: Iterable[Receipt]) -> list[Effect]:
-    """Reads all effects of some envelopes of the client's signer."""
+    """Returns the effects of the given envelopes, skipping any that cannot be read."""
     found: list[Effect] = []
     for sequence in {receipt.sequence for receipt in receipts}:
         read = partial(client.get_envelope, sequence, signer=client.signer)
@@ -87,12 +89,12 @@ def effects_of(client: Client, receipts: Iterable[Receipt]) -> list[Effect]:
 
 
 def readable_record(entry: HistoryRecord) -> Record | Raw | None:
-    """Returns the record of a history entry, or None if it has none or it cannot be decoded."""
+    """Decodes a history entry's record. Returns None if it is absent or malformed."""
     return afterwards(lambda: entry.record, None) if entry.data else None
 
 
 def first_of(items: Iterator[_T]) -> _T | None:
-    """Returns the first item and ends what yields them, such as a watch."""
+    """Returns an iterator's first item, or None, and closes the iterator."""
     try:
         return next(items, None)
     finally:
@@ -101,7 +103,7 @@ def first_of(items: Iterator[_T]) -> _T | None:
 
 
 def afterwards(read: Callable[[], _T], otherwise: _U) -> _T | _U:
-    """Returns what `read` returns, or `otherwise` where the ledger cannot be asked."""
+    """Runs a best-effort read and returns `otherwise` if it fails."""
     try:
         return read()
     except (TallystickError, LedgerError):

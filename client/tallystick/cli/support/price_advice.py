@@ -1,4 +1,4 @@
-"""Advice for the command line when a price book has no price."""
+"""Adds actionable advice to errors from price catalog lookups."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -18,13 +18,9 @@ from tallystick_ledger.config.documents import did_you_mean
 
 @contextmanager
 def advised(book: PriceCatalog, source: str, provider: str, model: str) -> Iterator[None]:
-    """Adds to errors about missing prices why these are missing, and what to type.
+    """Adds advice to `UnknownModel` and `Unpriced` errors raised in the block.
 
-    Args:
-        book: The price book.
-        source: Its name on the command line.
-        provider: The provider.
-        model: The model.
+    `source` is the catalog's name as given on the command line.
     """
     try:
         yield
@@ -97,13 +93,13 @@ def _explain(error: Unpriced, book: PriceCatalog, source: str) -> None:
 
 
 def _unknown_field(book: PriceCatalog, error: Unpriced) -> str:
-    """A field of the model's entry that looks like a price and means nothing; maybe empty."""
+    """Returns a price field of the model that maps to no known meter, or ""."""
     items = book.items_of(Found(error.provider, error.model))
     return next((item.what for item in items if item.reason is Reason.NO_METER), "")
 
 
 def _meter_of(item: Item) -> Meter | None:
-    """The meter that a refused field prices, whichever book it is of."""
+    """Returns the meter that an import report item refers to, if any."""
     what = item.what.partition(" ")[0]
     field = classify(what, "")
     return field.meter if isinstance(field, Field) else meter_of(what)

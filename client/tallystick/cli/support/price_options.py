@@ -1,4 +1,4 @@
-"""What commands about prices share: price books, usages and answers of APIs, instants."""
+"""Options and parsers shared by the commands that price usage."""
 
 import datetime as dt
 import json
@@ -86,10 +86,10 @@ USED_OPTION: Final = typer.Option(
 
 
 def read_served(used: list[str], tier: str, region: str) -> ServedUsage:
-    """Reads usage whose meters, tier and region are given by their ids, as in the ledger.
+    """Parses `--used METER=QUANTITY` values with a tier ID and a region ID.
 
     Raises:
-        InvalidArgument: It cannot be read, or there is too much of it.
+        InvalidArgument: A value is malformed, or the usage exceeds a limit.
     """
     counted: dict[NameId, int] = {}
     for text in used:
@@ -110,7 +110,7 @@ def _name(what: str, text: str) -> NameId:
 
 @dataclass(frozen=True, slots=True)
 class ResponseOptions:
-    """Options about an API's answer.
+    """Options for reading usage from a provider's API response.
 
     Attributes:
         nulls_are_none: `--null-details-are-none`.
@@ -124,11 +124,11 @@ class ResponseOptions:
 def read_used(
     usage: str, answer: Path | None, options: ResponseOptions | None = None
 ) -> tuple[Usage, Reading | None]:
-    """Reads what was used, from text or from an answer, and all that the answer says.
+    """Returns the usage from `--usage` or `--answer`, and the parsed response if any.
 
     Raises:
-        InvalidArgument: Neither or both are given, or it cannot be read.
-        UsageRefused: Its usage cannot be read without guessing.
+        InvalidArgument: Neither or both options were given, or the value is invalid.
+        UsageRefused: The response's usage is ambiguous.
     """
     if bool(usage) == (answer is not None):
         raise InvalidArgument("Give the usage once.", advice="Give --usage or --answer.")
@@ -139,14 +139,14 @@ def read_used(
 
 
 def notes_of(reading: Reading | None) -> list[tuple[str, str]]:
-    """What people have to know about a reading, as facts of a report."""
+    """Returns a parsed response's warnings as report lines."""
     return [] if reading is None else [("note", note) for note in reading.notes]
 
 
 def model_notes(reading: Reading | None, priced: str) -> list[str]:
-    """A remark if an answer is of another model than the one whose price it gets.
+    """Returns a warning if the response names a different model than the one priced.
 
-    A provider's prefix, a date and the like around a name make no other model.
+    Provider prefixes, date suffixes and similar decorations are ignored.
     """
     answered = "" if reading is None else reading.model
     if not answered or bare_name(answered) == bare_name(priced):
@@ -155,14 +155,10 @@ def model_notes(reading: Reading | None, priced: str) -> list[str]:
 
 
 def check_split(reading: Reading | None, priced: Iterable[str]) -> None:
-    """Makes sure that a null in an answer hides nothing that has a price of its own.
+    """Raises `UsageRefused` if a null count could hide separately priced usage.
 
-    Args:
-        reading: The answer's, if there is one.
-        priced: Labels of the meters that the model has own prices for.
-
-    Raises:
-        UsageRefused: NULL_DETAILS.
+    `priced` lists the labels of the meters that have their own price. The error's reason is
+    NULL_DETAILS.
     """
     hidden = set() if reading is None else {meter.label for meter in reading.unstated}
     found = sorted(hidden & set(priced))
@@ -175,16 +171,18 @@ def check_split(reading: Reading | None, priced: Iterable[str]) -> None:
 
 
 def format_instant(at_ns: int) -> str:
-    """Writes an instant for people, to the second."""
+    """Formats a nanosecond timestamp as ISO 8601 in UTC."""
     moment = _EPOCH + dt.timedelta(microseconds=at_ns // _NS_PER_US)
     return moment.strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
 def open_source(source: str, policy: ImportPolicy, seller: Seller | None = None) -> PriceCatalog:
-    """Opens a price book by its name or file; `seller` is for tables, which do not name theirs.
+    """Loads a bundled price catalog by name, or a catalog file by path.
+
+    `seller` is needed for price tables, which do not name their seller.
 
     Raises:
-        BookUnreadable: There is no such file, or it is none.
+        BookUnreadable: The file is missing or is not a price catalog.
     """
     names = {which.name.lower(): which for which in Bundled}
     if source in names:
@@ -193,13 +191,14 @@ def open_source(source: str, policy: ImportPolicy, seller: Seller | None = None)
 
 
 def read_answer(path: Path, options: ResponseOptions | None = None) -> Reading:
-    """Reads the usage of an API's answer, out of a file as people save it.
+    """Reads the usage from a saved provider API response.
 
-    Nulls that were not declared to be none are in the reading's `unstated`; see `check_split`.
+    Null counts are listed in the result's `unstated` unless `nulls_are_none` is set. See
+    `check_split`.
 
     Raises:
-        InvalidArgument: There is no such file, or it is not one answer in JSON.
-        UsageRefused: Its usage cannot be read without guessing.
+        InvalidArgument: The file is missing or is not a single JSON response.
+        UsageRefused: The response's usage is ambiguous.
     """
     options = options or ResponseOptions()
     text = read_text(path, error_type=InvalidArgument)
@@ -225,10 +224,10 @@ _ADVICE: Final = {
 
 
 def _one_answer(text: str) -> dict[str, Any]:
-    """The answer in a text: JSON, or a stream of events of which one has the usage.
+    """Parses one API response, given as a JSON object or as server-sent events.
 
     Raises:
-        SavedTextError: It is none, or there are several.
+        SavedTextError: The text does not contain exactly one response.
     """
     lines = [line.strip() for line in text.splitlines() if line.strip()]
     events = [line.removeprefix("data:").strip() for line in lines if line.startswith("data:")]
@@ -250,7 +249,7 @@ def _one_answer(text: str) -> dict[str, Any]:
 
 
 def _object(line: str) -> dict[str, Any] | None:
-    """The object that a line holds by itself, if it does."""
+    """Parses a line as a JSON object, or returns None."""
     try:
         value = json.loads(line) if line.startswith("{") else None
     except (ValueError, RecursionError):

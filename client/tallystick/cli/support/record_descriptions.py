@@ -1,12 +1,11 @@
-"""Describes records and effects with names, amounts and plain words.
+"""Describes records and effects in words.
 
-There are two forms. `record_phrase_to` is for the owner of an account, in its history: "paid -12.50
-USD bob.usd". An amount with a sign changed the balance; one without was only reserved, released or
-requested. `record_phrase` is for anybody who reads an envelope or a receipt: "paid 12.50 USD from
-alice.usd to bob.usd".
+`record_phrase_to` addresses an account's owner: "paid -12.50 USD bob.usd". An amount with a sign
+changed the balance; one without was only reserved, released or requested. `record_phrase` is
+neutral, for envelopes and receipts: "paid 12.50 USD from alice.usd to bob.usd".
 
-Each kind of record declares its words (`Record.SAID`); those of effects are in the table below. A
-record's fields say who and how much: the same few names of fields mean the same in all of them.
+Each record kind declares its verbs in `Record.SAID`, and `EFFECTS` has those of effects. Parties
+and amounts are found by field name, which is consistent across record kinds.
 """
 
 import sys
@@ -42,7 +41,7 @@ from tallystick_ledger.records import (
 )
 from tallystick_ledger.results import Cause, Effect
 
-# From the side of the debit, and from that of the credit.
+# Each effect's verb for the debited account and for the credited account.
 EFFECTS: Final[Mapping[Cause, tuple[str, str]]] = {
     Cause.CAPTURE: ("charged", "earned"),
     Cause.RELEASE: ("hold released", "hold released"),
@@ -68,7 +67,7 @@ EFFECTS: Final[Mapping[Cause, tuple[str, str]]] = {
 _DEBIT: Final = ("debit_account", "payer_account", "pool_account")
 _CREDIT: Final = ("credit_account", "payee_account")
 _AMOUNT: Final = ("amount", "maximum", "deposit", "additional", "cumulative", "cap", "limit")
-# These say more; the words stand before what the field holds.
+# Detail fields, each mapped to the label printed before its value.
 _IDS: Final[Mapping[str, str]] = {
     "hold": "hold",
     "channel": "channel",
@@ -96,7 +95,7 @@ _PLAIN: Final[Mapping[str, str]] = {
     "reason": "reason:",
     "reference": "reference",
 }
-# An account's owner sees these even if only the effects of a record are shown.
+# Fields shown to an account's owner even when only the record's effects are listed.
 _GROUNDS: Final = ("cited", "reason", "reference")
 ESTIMATE: Final = "estimated usage"
 _SHORT_DIGITS: Final = 8
@@ -114,15 +113,15 @@ def _known_unit(book: AddressBook, account: AccountId) -> UnitId | None:
 
 @dataclass(slots=True)
 class Names:
-    """How accounts, principals and amounts are called, as far as the address book knows them.
+    """Formats accounts, principals, IDs and amounts with their display names.
 
     Attributes:
         book: The address book.
-        find_unit: Returns an account's unit if the book does not have it; optional.
-        write: Writes an amount of a unit that the book does not know; optional.
-        are_ids_short: Whether ids without a name are shortened, for a terminal.
-        have_ids: Whether names have their ids beside them, for those who have other names.
-        more: Names of accounts that the address book does not have.
+        find_unit: Looks up an account's unit if the address book lacks it.
+        write: Formats an amount in a unit that the address book lacks.
+        are_ids_short: Whether to abbreviate IDs, as on a terminal.
+        have_ids: Whether to print IDs next to names, for readers with another address book.
+        more: Names of accounts that are not in the address book.
     """
 
     book: AddressBook
@@ -136,16 +135,19 @@ class Names:
 
     @classmethod
     def of(cls, opened: Session, *, have_ids: bool = False) -> Self:
-        """Returns those of a session, which also asks the ledger; ids are whole in pipes."""
+        """Creates a formatter that uses a session's address book and client.
+
+        IDs are printed in full when output is piped, unless `have_ids` is set.
+        """
         is_short = sys.stdout.isatty() or have_ids
         return cls(opened.book, opened.unit_of, opened.written, is_short, have_ids)
 
     def account(self, account: AccountId) -> str:
-        """Returns an account's name, or its id."""
+        """Returns an account's display name, or its ID if it has none."""
         return self._with_id(self.called(account), account)
 
     def called(self, account: AccountId) -> str:
-        """Returns an account's name, empty where it has none."""
+        """Returns an account's display name, or "" if it has none."""
         name = self.book.account_name(account)
         if name != account.hex():
             return name
@@ -156,12 +158,12 @@ class Names:
         return next((f"issuer of {symbol}" for symbol in issued), "")
 
     def principal(self, principal: PrincipalId) -> str:
-        """Returns a principal's name, or its id."""
+        """Returns a principal's display name, or its ID if it has none."""
         name = self.book.principal_name(principal)
         return self._with_id("" if name == principal.hex() else name, principal)
 
     def money(self, steps: int, unit: UnitId | None) -> str:
-        """Returns an amount in its unit, or in smallest steps where the unit is not known."""
+        """Formats an amount in its unit, or in minor units if the unit is unknown."""
         symbol = "" if unit is None else self.book.symbol(unit)
         if not symbol:
             if self.write is None or unit is None:
@@ -170,7 +172,7 @@ class Names:
         return format_amount(steps, symbol, self.book.units[symbol].exponent)
 
     def unit_of(self, *accounts: AccountId | None) -> UnitId | None:
-        """Returns the unit of the first of some accounts whose unit is known."""
+        """Returns the unit of the first account whose unit can be determined."""
         for account in accounts:
             if account is None:
                 continue
@@ -184,10 +186,13 @@ class Names:
         return None
 
     def destination(self, destination: Destination) -> str:
-        """Returns what an account on another ledger is to get; in steps for a stranger."""
+        """Describes the amount and payee of a cross-ledger destination.
+
+        The amount is in minor units if the payee is not in the address book.
+        """
         if self._payees is None:
             self._payees = {}
-            with suppress(ConfigurationError):  # only the notation depends on it
+            with suppress(ConfigurationError):  # this affects only the formatting
                 for name, each in RemoteAddressBook(self.book.path.parent).payees().items():
                     self._payees[each.account, each.ledger_id[:4]] = name, writer(each)
         if found := self._payees.get((destination.account, destination.ledger)):
@@ -197,7 +202,7 @@ class Names:
         return f"{destination.amount} steps to {account} on ledger {ledger}"
 
     def id(self, value: bytes) -> str:
-        """Returns an id, short where there is no room for it."""
+        """Formats an ID as hex, abbreviated if `are_ids_short` is set."""
         text = value.hex()
         return f"{text[:_SHORT_DIGITS]}…" if self.are_ids_short else text
 
@@ -209,13 +214,13 @@ class Names:
 
 @dataclass(frozen=True, slots=True)
 class Phrase:
-    """A description of one thing that happened.
+    """A description of a record or effect: verb, amount, parties and details.
 
     Attributes:
-        what: The verb: `paid`.
-        amount: `-12.50 USD`; empty for none.
-        whom: The other side, or both; empty for none.
-        more: What else there is to say.
+        what: The verb, such as `paid`.
+        amount: The amount, such as `-12.50 USD`, or "".
+        whom: The counterparty or both parties, or "".
+        more: Additional details.
     """
 
     what: str
@@ -224,7 +229,6 @@ class Phrase:
     more: str = ""
 
     def __str__(self) -> str:
-        """Returns it as one line."""
         said = " ".join(part for part in (self.what, self.amount, self.whom) if part)
         if not self.more:
             return said
@@ -232,18 +236,12 @@ class Phrase:
 
     @property
     def rest(self) -> str:
-        """All but the verb and the amount."""
+        """The parties and details, without the verb and amount."""
         return ", ".join(part for part in (self.whom, self.more) if part)
 
 
 def record_phrase(record: Record | Raw, names: Names, *hints: AccountId) -> Phrase:
-    """Describes a record for readers on neither side of it.
-
-    Args:
-        record: Of any kind.
-        names: How things are called.
-        hints: Accounts of the record's unit, for kinds that name none.
-    """
+    """Describes a record. `hints` are accounts that help determine its unit."""
     if isinstance(record, Raw):
         return Phrase(f"record of kind {record.kind:#06x}")
     debit, credit = _sides(record)
@@ -253,12 +251,13 @@ def record_phrase(record: Record | Raw, names: Names, *hints: AccountId) -> Phra
 
 
 def record_phrase_to(account: AccountId, record: Record | Raw, names: Names) -> Phrase:
-    """Describes a record for the owner of an account."""
+    """Describes a record from the point of view of one account."""
     if isinstance(record, Raw):
         return Phrase(f"record of kind {record.kind:#06x}")
     debit, credit = _sides(record)
     is_others = debit is not None and credit is not None and account not in (debit, credit)
-    if is_others:  # an exchange: what it did in this account, in another unit, is its effect
+    # an exchange: its impact on this account, in the other unit, is shown as an effect
+    if is_others:
         return record_phrase(record, names)
     is_payee = credit == account
     amount = _amount(record, names, names.unit_of(account))
@@ -270,14 +269,14 @@ def record_phrase_to(account: AccountId, record: Record | Raw, names: Names) -> 
 
 
 def effect_phrase(effect: Effect, names: Names) -> Phrase:
-    """Describes an effect for readers on neither side of it."""
+    """Describes an effect, naming both of its accounts."""
     debit, credit = effect.debit_account, effect.credit_account
     amount = names.money(effect.amount, names.unit_of(debit, credit))
     return Phrase(EFFECTS[effect.cause][0], amount, _from_to(debit, credit, names))
 
 
 def effect_phrase_to(account: AccountId, effect: Effect, names: Names) -> Phrase:
-    """Describes an effect for the owner of an account."""
+    """Describes an effect from the point of view of one account."""
     is_payee = effect.credit_account == account
     amount = names.money(effect.amount, names.unit_of(account))
     if effect.amount and OF_EFFECTS[effect.cause].posted:
@@ -287,17 +286,17 @@ def effect_phrase_to(account: AccountId, effect: Effect, names: Names) -> Phrase
 
 
 def grounds(record: Record | Raw | None, names: Names) -> str:
-    """Returns what a record refers to: a record, a reason, a reference, a destination."""
+    """Formats a record's cited payment, reason, reference and destination."""
     return ", ".join((*_plain(record, _GROUNDS), *_abroad(record, names)))
 
 
 def is_estimate(record: Record | Raw | None) -> bool:
-    """Whether a record is a charge whose usage was estimated."""
+    """Returns whether a record is a charge for estimated usage."""
     return isinstance(record, Capture | Meter) and record.source.is_estimate
 
 
 def refused(phrase: Phrase, code: Code) -> Phrase:
-    """Returns the phrase for the same thing if it was refused, with the reason."""
+    """Rewrites a record's description to say that it was rejected, and why."""
     rest = f"{phrase.rest}: " if phrase.rest else ""
     return Phrase(f"not {phrase.what}", phrase.amount.lstrip("+-"), f"{rest}{code.meaning}")
 
@@ -310,18 +309,18 @@ def _verb(record: Record, *, is_payee: bool = False) -> str:
 
 
 def said(kind: Kind, *, is_payee: bool = False) -> str:
-    """Returns what a kind without operations did, in the payer's words or the payee's."""
+    """Returns the verb that describes a record kind to its payer or payee."""
     words = RECORD_TYPES[kind].SAID
     return words["payee" if is_payee and "payee" in words else ""]
 
 
 def record_accounts(record: Record | Raw) -> list[AccountId]:
-    """Returns from whose account to whose a record moves money; empty for other kinds."""
+    """Returns the debit and credit accounts that a record names."""
     return [] if isinstance(record, Raw) else [each for each in _sides(record) if each is not None]
 
 
 def _sides(record: Record) -> tuple[AccountId | None, AccountId | None]:
-    """Returns the account that pays and the one that is paid."""
+    """Returns a record's debit and credit accounts, each None if absent."""
     debit, credit = (
         next((getattr(record, name) for name in names if hasattr(record, name)), None)
         for names in (_DEBIT, _CREDIT)
@@ -342,7 +341,7 @@ def _from_to(debit: AccountId | None, credit: AccountId | None, names: Names) ->
 
 
 def _more(record: Record, names: Names) -> Iterator[str]:
-    """Yields the other facts in a record that matter to people."""
+    """Yields a record's remaining details, such as its IDs and reference."""
     account = getattr(record, "account", None)
     if account and any(account):
         yield names.account(account)
@@ -361,7 +360,7 @@ def _more(record: Record, names: Names) -> Iterator[str]:
 
 
 def _abroad(record: Record | Raw | None, names: Names) -> Iterator[str]:
-    """Yields what a record says of another ledger."""
+    """Yields a description of the record's cross-ledger destination, if any."""
     if isinstance(record, Reserve) and record.destination is not None:
         yield f"to pay {names.destination(record.destination)}"
     if isinstance(record, Capture) and record.destination is not None:
@@ -370,7 +369,7 @@ def _abroad(record: Record | Raw | None, names: Names) -> Iterator[str]:
 
 
 def _plain(record: Record | Raw | None, names: Iterable[str]) -> Iterator[str]:
-    """Yields fields that need no name or unit, without empty ones."""
+    """Yields the named fields of a record as text, skipping default values."""
     for name in names:
         value = getattr(record, name, None)
         if value and value is not CorrectionReason.OTHER:

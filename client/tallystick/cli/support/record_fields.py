@@ -1,4 +1,4 @@
-"""Formats the fields of records and effects for `--json` and `--raw`."""
+"""Converts record fields to JSON data and to `--raw` text."""
 
 from dataclasses import asdict, is_dataclass
 from enum import Enum
@@ -13,7 +13,7 @@ RawOption: TypeAlias = Annotated[
     bool, typer.Option("--raw", help="Print every field, with ids and smallest steps.")
 ]
 
-# Fields of records that can exceed 2^53, besides times in nanoseconds.
+# Record fields that can exceed 2^53, in addition to nanosecond times.
 _WIDE: Final = frozenset(
     {
         *("amount", "maximum", "additional", "cumulative", "deposit", "limit", "price", "above"),
@@ -23,19 +23,19 @@ _WIDE: Final = frozenset(
 
 
 def plain_effect(effect: Effect) -> dict[str, Any]:
-    """Returns an effect for JSON."""
+    """Returns an effect's cause and fields as JSON data."""
     return {"cause": effect.cause.name} | plain_fields(effect)
 
 
 def plain_fields(record: object) -> dict[str, Any]:
-    """Returns a record's fields for JSON."""
+    """Returns the fields of a record or other dataclass as JSON data."""
     if not is_dataclass(record) or isinstance(record, type):
         return {}
     return _fields({name: value for name, value in asdict(record).items() if name != "cause"})
 
 
 def _fields(values: dict[str, Any]) -> dict[str, Any]:
-    """Plain values; beside each number that can exceed 2^53 its digits as text."""
+    """Converts values to JSON, adding a string copy of fields that can exceed 2^53."""
     made: dict[str, Any] = {}
     for name, value in values.items():
         made[name] = _value(value)
@@ -51,7 +51,7 @@ def _value(value: object) -> object:
         return value.name
     if isinstance(value, int) and not isinstance(value, bool):
         return str(value) if value > 2**53 else value
-    if isinstance(value, dict):  # terms or a usage
+    if isinstance(value, dict):  # nested terms or usage
         return _fields(value)
     if isinstance(value, tuple):
         return [_value(each) for each in value]
@@ -59,7 +59,7 @@ def _value(value: object) -> object:
 
 
 def text_of(fields: dict[str, Any]) -> str:
-    """Returns fields for people, those that say nothing left out: none, zero, an id for none."""
+    """Formats fields as `name=value` pairs, omitting zero and empty values."""
     return "  ".join(
         f"{name}={value}"
         for name, value in fields.items()

@@ -1,7 +1,7 @@
-"""Refusals in words for people: with names and amounts, and whose key it takes.
+"""Adds names, amounts and advice to the errors for rejected records.
 
-A refusal's code says what rule was broken. What the rule looked at is read after the refusal, so it
-may have changed since; where it no longer explains the refusal, the code's own words stay.
+The state behind a rejection is read afterwards and may have changed. If it no longer explains the
+rejection, the result code's default message is kept.
 """
 
 from typing import Final
@@ -31,7 +31,7 @@ from tallystick_ledger.records import (
     TopUp,
 )
 
-# What records call the account that pays or is meant, and how much of it they take.
+# Field names that records use for the paying or target account, and for the amount.
 _ACCOUNTS: Final = ("debit_account", "payer_account", "pool_account", "account")
 _AMOUNTS: Final = ("amount", "maximum", "deposit", "additional")
 _FUNDS: Final = frozenset({Code.INSUFFICIENT_FUNDS, Code.FUNDS_HELD})
@@ -41,7 +41,7 @@ _OF_OTHERS: Final = frozenset(
 
 
 def explain(opened: Session, error: RecordRefused) -> None:
-    """Adds what people need to know to a refusal of one of their commands."""
+    """Improves a `RecordRefused` error in place with details read from the ledger."""
     posted = read_back(opened.client, error.receipt, error.index)
     if posted.is_alone:
         error.details = error.details.removeprefix(f"Record {error.index}: ")
@@ -60,7 +60,7 @@ def explain(opened: Session, error: RecordRefused) -> None:
             error.details = "The principal has no SPEND key like this; limits are for SPEND keys."
             error.advice = "Make one: tallystick key add NAME --scope spend. Or limit an account."
     except TallystickError:
-        return  # the refusal itself stands
+        return  # keep the original error
 
 
 def _name_amounts(opened: Session, error: RecordRefused, record: Record | Raw) -> None:
@@ -78,7 +78,7 @@ def _name_amounts(opened: Session, error: RecordRefused, record: Record | Raw) -
 
 
 def _name_owner(opened: Session, error: RecordRefused, record: Record | Raw) -> None:
-    """Says whose key it takes, if a key of this machine belongs to the owner."""
+    """Adds the account's owner and the key to use to a permission error."""
     if isinstance(record, Issue | Burn | CreditLimit):
         account = issuance_account(record.unit)
         name = opened.book.symbol(record.unit) or record.unit.hex()
@@ -123,7 +123,7 @@ def _name_payee(error: RecordRefused, record: Record | Raw) -> None:
 
 
 def _account(opened: Session, record: Record | Raw) -> AccountId | None:
-    """The account that a record takes money from, or that it is about."""
+    """Returns the account that a record draws funds from, if any."""
     if isinstance(record, Extend):
         (hold,) = opened.client.holds.get([record.hold])
         return None if hold is None else hold.payer_account

@@ -1,7 +1,7 @@
-"""An open client with the address book and the keys beside its profile.
+"""A command's session, with amount parsing and signing key selection.
 
-A `Session` reads and writes amounts in the unit of their account. `find_signer` finds the key of
-whoever owns the account or other object that a command is about.
+A `Session` parses and formats amounts in their account's unit. `find_signer` finds a local key of
+the principal that owns the object a command acts on.
 """
 
 import re
@@ -24,11 +24,12 @@ from tallystick.texts.amounts import ParsedAmount, format_amount, parse_amount
 from tallystick_ledger.ids import AccountId, PrincipalId, UnitId, issuance_account
 from tallystick_ledger.state_rows import AccountRow, ChannelRow, ClaimRow, HoldRow
 
-# Of 1,000 that a principal can have at a time, unless the genesis says otherwise.
+# Warning threshold. A principal can have 1,000 keys at a time, unless the genesis sets another
+# limit.
 _MANY_KEYS: Final = 750
 
 Owns: TypeAlias = Callable[["Session", Signer], bool]
-"""Whether a signer's principal owns the object that a command is about."""
+"""A predicate: whether a signer's principal owns the object a command acts on."""
 
 
 TwoSided: TypeAlias = HoldRow | ChannelRow | ClaimRow
@@ -36,7 +37,7 @@ TwoSided: TypeAlias = HoldRow | ChannelRow | ClaimRow
 
 @dataclass(frozen=True, slots=True)
 class Measure:
-    """A unit as people write it: its symbol and its decimals."""
+    """A unit's symbol and number of decimal places."""
 
     symbol: str
     exponent: int
@@ -44,13 +45,13 @@ class Measure:
 
 @dataclass(frozen=True, slots=True)
 class Session:
-    """A client and the address book beside its profile.
+    """A client together with the profile's address book and directory.
 
     Attributes:
-        client: Signs and reads.
-        book: Names and units.
-        directory: That of the profile.
-        asks: Whether to ask on a terminal if an amount has no unit.
+        client: The SDK client.
+        book: The address book.
+        directory: The profile's directory.
+        asks: Whether confirmation prompts are enabled, as for an amount without a unit.
     """
 
     client: Client
@@ -61,25 +62,24 @@ class Session:
     _measures: dict[UnitId, Measure | None] = field(default_factory=dict)
 
     def amount(self, words: Sequence[str], account: AccountId) -> ParsedAmount:
-        """Reads an amount in the unit of `account`.
+        """Parses an amount and checks that it is in the account's unit.
 
         Raises:
-            InvalidArgument: It is not an amount, or the account holds another unit.
+            InvalidArgument: The amount is invalid or in a different unit.
         """
         holder = f"The account {self.book.account_name(account)} holds"
         return self.amount_in(words, self.unit_of(account), holder)
 
     def amount_in(self, words: Sequence[str], unit: UnitId | None, holder: str) -> ParsedAmount:
-        """Reads an amount of a unit.
+        """Parses an amount and checks that it is in `unit`, if the unit is known.
 
         Args:
-            words: As they were typed.
-            unit: The unit; None if not known: then the amount must name it, or is in smallest
-                steps.
-            holder: What the amount is for, and a verb, as in "The account till holds".
+            words: The amount as typed.
+            unit: The expected unit. If None, the amount must have a symbol or be in minor units.
+            holder: The start of the unit mismatch message, such as "The account shop holds".
 
         Raises:
-            InvalidArgument: It is not an amount, or of another unit.
+            InvalidArgument: The amount is invalid or in a different unit.
         """
         measure = None if unit is None else self.measure(unit)
         exponents = dict(self.book.exponents)
@@ -97,10 +97,10 @@ class Session:
         return amount
 
     def amount_with_unit(self, words: Sequence[str]) -> ParsedAmount:
-        """Reads an amount that must name its unit.
+        """Parses an amount that must include a unit symbol.
 
         Raises:
-            InvalidArgument: It does not, or is not an amount.
+            InvalidArgument: The amount is invalid or has no unit.
         """
         text = _without_repeated_unit(words)
         parsed = parse_amount(text, self.book.exponents)
@@ -111,17 +111,17 @@ class Session:
     def amount_beside(
         self, option: str, text: str, amount: ParsedAmount, account: AccountId
     ) -> ParsedAmount:
-        """Reads an option beside AMOUNT, such as a cap. Without a unit it is in that of AMOUNT.
+        """Parses an option's amount, which defaults to the unit of the main amount.
 
         Args:
-            option: Its name, such as `--cap`.
-            text: What it says.
-            amount: AMOUNT, as it was read.
-            account: Whose unit it has to be.
+            option: The option's name, such as `--cap`.
+            text: The option's value.
+            amount: The parsed AMOUNT argument.
+            account: The account whose unit is expected.
 
         Raises:
-            InvalidArgument: It is not an amount, of another unit, or has no unit and would be
-                more than AMOUNT: perhaps it was meant in smallest steps.
+            InvalidArgument: The value is invalid or in a different unit. Also raised if it has no
+                unit and exceeds AMOUNT, since the user may have meant minor units.
         """
         if not amount.symbol:
             return self.amount([text], account)
@@ -137,9 +137,9 @@ class Session:
         return read
 
     def unit_of(self, account: AccountId) -> UnitId | None:
-        """Returns an account's unit, from the ledger or the address book; None if not known.
+        """Returns an account's unit from the ledger or the address book, or None.
 
-        The ledger is asked first, if this key can read the account.
+        The ledger takes precedence if the key can read the account.
         """
         if account not in self._units:
             row = self.row_of(account)
@@ -147,23 +147,23 @@ class Session:
         return self._units[account]
 
     def noted_unit_of(self, account: AccountId) -> UnitId | None:
-        """Returns an account's unit in the address book, without asking a node."""
+        """Returns an account's unit according to the address book, or None."""
         entry = self.book.accounts.get(self.book.account_name(account))
         unit = None if entry is None else self.book.units.get(entry.unit)
         return None if unit is None else unit.id
 
     def row_of(self, account: AccountId) -> AccountRow | None:
-        """Reads an account from the ledger; None if this key cannot read it."""
+        """Fetches an account, or returns None if the key cannot read it."""
         try:
             return self.client.accounts.get(account)
         except (AccessDenied, ConfigurationError):
             return None
 
     def measure(self, unit: UnitId) -> Measure | None:
-        """Returns a unit's symbol and decimals, from the address book or the ledger.
+        """Returns a unit's symbol and decimals from the address book or the ledger.
 
-        In the ledger, only the unit's issuer and auditors can read them, in the first record of the
-        issuance account's history. None if not known.
+        Returns None if the unit is unknown. On the ledger, only the issuer and auditors can read
+        these values, from the first record of the issuance account's history.
         """
         if unit not in self._measures:
             symbol = self.book.symbol(unit)
@@ -175,14 +175,14 @@ class Session:
         return self._measures[unit]
 
     def written(self, steps: int, unit: UnitId | None) -> str:
-        """Writes an amount of a unit for people; in steps where its decimals are not known."""
+        """Formats an amount in its unit, or in minor units if the unit is unknown."""
         measure = None if unit is None else self.measure(unit)
         if measure is not None:
             return format_amount(steps, measure.symbol, measure.exponent)
         return _in_steps(steps, unit)
 
     def written_for(self, steps: int, account: AccountId) -> str:
-        """Writes an amount of an account's unit for people."""
+        """Formats an amount in an account's unit. Does not raise if the lookup fails."""
         noted = self._units.get(account) or self.noted_unit_of(account)
         return self.written(steps, noted or afterwards(lambda: self.unit_of(account), None))
 
@@ -194,43 +194,41 @@ class Session:
         return measure is not None and measure.symbol == symbol
 
     def registered(self, unit: UnitId) -> Measure | None:
-        """Reads a unit's registration; None if no key of this machine can read it."""
+        """Fetches a unit's symbol and decimals, or None if no local key can read them."""
         signer = find_signer(self, owner_of(issuance_account(unit)))
         try:
             record = self.client.units.registered(unit, signer=signer)
         except TallystickError:
-            return None  # only the notation depends on it
+            return None  # this affects only the formatting
         return None if record is None else Measure(record.symbol, record.exponent)
 
 
 def owns_account(opened: Session, signer: Signer, account: AccountId) -> bool:
-    """Whether an account belongs to a signer's principal.
+    """Returns whether the signer's principal owns the account.
 
     Raises:
-        AccessDenied: The signer's key reads no accounts.
+        AccessDenied: The key is not allowed to read accounts.
     """
     row = opened.client.accounts.get(account, signer=signer)
     return row is not None and row.owner == signer.principal
 
 
 def owner_of(account: AccountId) -> Owns:
-    """Returns a test for keys of an account's owner."""
+    """Returns a predicate that matches the keys of an account's owner."""
     return lambda opened, signer: owns_account(opened, signer, account)
 
 
 def issuer_of(unit: str) -> Owns:
-    """Returns a test for keys of a unit's issuer; `unit` is a symbol or an id."""
+    """Returns a predicate for keys of the issuer of a unit, given by symbol or ID."""
     return lambda opened, signer: owns_account(
         opened, signer, issuance_account(opened.book.unit(unit))
     )
 
 
 def side_of(find: Callable[[Session, Signer], TwoSided | None], *, of_payer: bool | None) -> Owns:
-    """Returns a test for keys of the payer or payee of a row; None for either side.
+    """Returns a predicate for keys of a row's payer, payee or (if None) either.
 
-    Args:
-        find: Reads the row with a key; None if that key cannot see it.
-        of_payer: Which side.
+    `find` fetches the row with a given key, and returns None if the key cannot see it.
     """
 
     def owns(opened: Session, signer: Signer) -> bool:
@@ -245,7 +243,10 @@ def side_of(find: Callable[[Session, Signer], TwoSided | None], *, of_payer: boo
 
 
 def read_accounts(opened: Session, accounts: Sequence[AccountId]) -> list[AccountRow | None]:
-    """Reads accounts with all keys of this machine; None for one that none of them can read."""
+    """Fetches accounts, trying each local key until all of them have been read.
+
+    The entry is None for an account that no key can read.
+    """
     rows: list[AccountRow | None] = [None] * len(accounts)
     asked: set[PrincipalId] = set()
     for signer in _signers(opened):
@@ -263,12 +264,9 @@ def read_accounts(opened: Session, accounts: Sequence[AccountId]) -> list[Accoun
 
 
 def find_signer(opened: Session, owns: Owns) -> Signer | None:
-    """Finds a key of the owner of the object that a command is about.
+    """Returns the first local key that satisfies `owns`, or None.
 
-    The client's own signer comes first, then the keys beside the profile.
-
-    Returns:
-        None if no key of this machine belongs to the owner.
+    Tries the client's own key first, then the keys next to the profile.
     """
     strangers: set[PrincipalId] = set()
     for signer in _signers(opened):
@@ -277,14 +275,15 @@ def find_signer(opened: Session, owns: Owns) -> Signer | None:
         try:
             if owns(opened, signer):
                 return signer
-        except AccessDenied:  # a key that reads no accounts; another one of the principal may
+        # this key cannot read accounts, but another key of the principal might
+        except AccessDenied:
             continue
         strangers.add(signer.principal)
     return None
 
 
 def _signers(opened: Session) -> Iterator[Signer]:
-    """The client's signer, then the keys named like their principals, then all others."""
+    """Yields the client's key, then each principal's main key, then the other keys."""
     with suppress(ConfigurationError):
         yield opened.client.signer
     others = []
@@ -301,7 +300,7 @@ def _signers(opened: Session) -> Iterator[Signer]:
 
 
 def room_for_keys(opened: Session) -> list[tuple[str, str]]:
-    """Returns a line for a report if the signer's principal is close to the caps on keys."""
+    """Returns a warning if the principal is close to its limit on keys."""
     count = len(afterwards(opened.client.keys, ()))
     if count < _MANY_KEYS:
         return []
@@ -310,9 +309,9 @@ def room_for_keys(opened: Session) -> list[tuple[str, str]]:
 
 
 def _without_repeated_unit(words: Sequence[str]) -> str:
-    """Joins the words of an amount.
+    """Joins an amount's words and drops a repeated unit, as in `5 USD USD`.
 
-    In `100 USD --cap 5 USD` the command line takes both units for words of the first amount.
+    In `100 USD --cap 5 USD`, the parser assigns both `USD` words to the first amount.
     """
     text = " ".join(" ".join(words).split())
     repeated = re.fullmatch(r"([0-9.,' ]+?) ?([A-Z][A-Z0-9._-]*) \2", text)
@@ -325,10 +324,9 @@ def _in_steps(steps: int, unit: UnitId | None) -> str:
 
 
 def _ask_about_steps(steps: int, unit: UnitId | None, measure: Measure | None) -> None:
-    """Shows on a terminal what a number without a unit means, and asks for confirmation.
+    """Warns or prompts on a terminal that an amount without a unit is in minor units.
 
-    Raises:
-        typer.Abort: The answer is no.
+    Raises `typer.Abort` if the user declines.
     """
     is_read = _is_terminal(sys.stdout) or _is_terminal(sys.stderr)
     if not is_read or (measure is not None and measure.exponent == 0):

@@ -1,4 +1,4 @@
-"""An account's statement as people read it on a terminal: a sheet in one unit, in plain words."""
+"""The terminal layout of an account statement."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -39,13 +39,13 @@ _TO_THE_MINUTE: Final = "%Y-%m-%d %H:%M"
 
 @dataclass(frozen=True, slots=True)
 class Sheet:
-    """A statement with the names for it.
+    """Formats one account's statement for display on a terminal.
 
     Attributes:
         made: The statement.
-        names: How accounts are called.
-        texts: The texts of models and meters.
-        zone: Whose time the period is in.
+        names: Display names of accounts.
+        texts: Display names of models and meters, by ID.
+        zone: The time zone of the period.
     """
 
     made: Statement
@@ -55,7 +55,7 @@ class Sheet:
 
     @property
     def title(self) -> str:
-        """Returns the owner, the period and the opening balance."""
+        """The heading line, with the account, period and opening balance."""
         made = self.made
         since = self._time(made.from_ns) if made.from_ns else "the beginning"
         until = self._time(made.to_ns) if made.to_ns < LAST_NS else "now"
@@ -65,16 +65,14 @@ class Sheet:
 
     @property
     def end(self) -> str:
-        """Returns the closing balance."""
+        """The footer line, with the closing balance."""
         closing = self.made.closing
         return f"closing balance {self._balance(closing.balance, closing.debits_pending)}"
 
     def rows(self, keys: Sequence[str], *, with_usage: bool) -> Iterator[tuple[str, ...]]:
-        """Yields what, count, in, out and on hold; amounts are in the statement's unit.
+        """Yields the rows for each breakdown in `keys`, followed by the total.
 
-        Args:
-            keys: By what movements are broken down.
-            with_usage: Whether meters follow.
+        The columns are label, count, in, out and on hold. `with_usage` adds quantities by meter.
         """
         for by in keys:
             yield (_TITLES[by], "", "", "", "")

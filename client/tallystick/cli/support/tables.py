@@ -1,8 +1,8 @@
-"""Tables for a terminal of any width, in which no number, date or id is ever cut.
+"""Draws tables that fit the terminal's width.
 
-Columns of numbers are as wide as they have to be. Texts share the rest and go on in the next line.
-Where not even that fits, a row whose cells say what they are is written as a sentence; any other
-becomes a block of lines, a column each.
+Numbers, dates and IDs are never split. Numeric columns get their full width, and text columns share
+the rest and wrap. If the table still does not fit, each row is printed as a sentence if it is
+self-explanatory, or else as a block with one line per column.
 """
 
 import re
@@ -22,7 +22,7 @@ _WHOLE_WORDS: Final[Any] = {
     "break_long_words": False,
     "break_on_hyphens": False,
 }
-_TEXT_WIDTH: Final = 12  # a column of texts is not made narrower than that for others' sake
+_TEXT_WIDTH: Final = 12  # minimum width to which a text column is shrunk
 _INSTANT: Final = re.compile(r"\d{4}-\d\d-\d\d[ T]\d\d:\d\d(:\d\d)?Z?")
 _NUMBER_OR_ID: Final = re.compile(r"[+-]?\d[\d.,:-]*|[0-9a-f]{8,}")
 
@@ -30,12 +30,12 @@ _NUMBER_OR_ID: Final = re.compile(r"[+-]?\d[\d.,:-]*|[0-9a-f]{8,}")
 def print_table(
     headings: Sequence[str], rows: Sequence[Sequence[str]], *, explains_itself: bool = False
 ) -> None:
-    """Prints a table as wide as the terminal allows.
+    """Prints a table, or one block of text per row if the terminal is too narrow.
 
     Args:
-        headings: One that ends in `>` is of numbers, aligned to the right.
-        rows: Text for each column; taken as it is, without markup.
-        explains_itself: Whether a row can be understood without the headings.
+        headings: The column headings. A trailing `>` marks a right-aligned numeric column.
+        rows: The cell text, printed literally without markup.
+        explains_itself: Whether the rows are understandable without headings.
     """
     console = Console(highlight=False, markup=False, emoji=False)
     widths = column_widths(headings, rows, console.width)
@@ -60,7 +60,7 @@ def print_table(
 def column_widths(
     headings: Sequence[str], rows: Sequence[Sequence[str]], width: int
 ) -> list[int] | None:
-    """Returns how wide each column is to be; None if a number would have to be cut."""
+    """Returns column widths that fit within `width`, or None if none do."""
     columns = list(zip(*([heading.rstrip(">") for heading in headings], *rows), strict=True))
     wanted = [max(map(cell_len, column)) for column in columns]
     least = [
@@ -77,7 +77,7 @@ def column_widths(
 
 
 def _least(cell: str) -> int:
-    """How narrow a text's column may be: numbers, dates and ids in it stay whole."""
+    """Returns the minimum width of a cell that splits no number, ID or timestamp."""
     if _INSTANT.fullmatch(cell):
         return len(cell)
     words = cell.split()

@@ -1,8 +1,8 @@
-"""The ledgers whose receipts `tallystick verify` can check, and what it calls their accounts.
+"""The ledgers whose receipts `tallystick verify` accepts.
 
-They are those of `--genesis`, that of the profile, and those of the payees in the address book.
-The nodes of another ledger can sign anything about any account id. So its receipts never
-show the names of your own accounts, only those that were introduced on that ledger.
+A ledger is trusted if it is given with `--genesis`, is the profile's, or hosts a payee in the
+address book. A remote ledger's nodes can sign anything about any account ID, so its receipts show
+only the names introduced on that ledger, never those of your own accounts.
 """
 
 from collections.abc import Sequence
@@ -29,18 +29,18 @@ from tallystick_ledger.records import Destination
 
 
 class TrustedLedgers:
-    """The ledgers that a user trusts.
+    """The ledgers trusted through `--genesis`, the profile or the address book.
 
     Attributes:
-        directory: That of the profile.
-        given: Those that the command line names.
+        directory: The profile's directory.
+        given: The ledgers given with `--genesis`.
     """
 
     def __init__(self, genesis: Sequence[Path], profile: Path | None) -> None:
-        """Reads the geneses and the introductions.
+        """Loads the given genesis files and those that the profile knows.
 
         Raises:
-            ConfigurationError: A file cannot be used, or no ledger is known at all.
+            ConfigurationError: A file is invalid, or no ledger is known.
         """
         found = find_profile(profile)
         self.directory = Path() if found is None else found.parent
@@ -58,10 +58,10 @@ class TrustedLedgers:
             )
 
     def pick(self, origins: Sequence[tuple[Path, str]]) -> list[Genesis]:
-        """Returns the genesis for each receipt, given its file and the origin that it names.
+        """Returns the trusted genesis for each receipt file and origin.
 
         Raises:
-            CommandFailed: A ledger is unknown; or --genesis names some, and no receipt is of them.
+            CommandFailed: A receipt's ledger is unknown, or no receipt matches `--genesis`.
         """
         known = {origin_of(each): each for each in self.given}
         if not known or any(origin in known for _, origin in origins):
@@ -77,7 +77,10 @@ class TrustedLedgers:
         return [known[origin] for _, origin in origins]
 
     def require_one(self, destination: Destination) -> None:
-        """Raises CommandFailed if a destination fits two ledgers: it has four bytes of an id."""
+        """Raises `CommandFailed` if a destination matches more than one known ledger.
+
+        A destination holds only the first four bytes of a ledger ID.
+        """
         known = (*self.given, self._own, *(each.genesis for each in self._introduced.values()))
         fitting = {origin_of(each) for each in known if each and destination.is_on(each.ledger_id)}
         if len(fitting) > 1:
@@ -88,18 +91,18 @@ class TrustedLedgers:
     def history(
         self, genesis: Genesis, among: Sequence[Genesis], members: Sequence[Path] | None
     ) -> History:
-        """Returns the longest known history of a ledger's nodes; see `history_of`."""
+        """Returns the longest known membership history of a ledger."""
         found = [history_of(genesis, among, members, self.directory)]
         found += [each for each in self._introduced.values() if each.genesis == genesis]
         return max(found, key=lambda history: len(history.steps))
 
     def name(self, genesis: Genesis) -> str:
-        """Returns what the address book calls another ledger; empty for any that it does not."""
+        """Returns a remote ledger's name in the address book, or "" for any other ledger."""
         named = (name for name, each in self._introduced.items() if each.genesis == genesis)
         return "" if genesis == self._own else next(named, "")
 
     def names(self, genesis: Genesis) -> Names:
-        """Returns the names of a ledger's accounts and units."""
+        """Returns the display names for a ledger's accounts and units."""
         known = RemoteAddressBook(self.directory)
         if not self.name(genesis) and self._own in (None, genesis):
             agents = known.agents().items()

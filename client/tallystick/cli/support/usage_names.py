@@ -1,4 +1,4 @@
-"""Names the model and meters of a charge in a receipt.
+"""Caches model and meter names so that receipts can be described offline.
 
 A receipt proves quantities and meter ids. The names of meters, and the model of a hold, are in
 other records. `tallystick receipt` looks them up and caches them beside the profile, so that
@@ -29,11 +29,9 @@ _MAX_ENTRIES: Final = 10_000
 
 @dataclass(frozen=True, slots=True)
 class NamedUsage:
-    """The usage of a charge.
+    """A charge's usage with model and meter names, as text and as JSON data.
 
-    Attributes:
-        text: For people.
-        data: For `--json`. Unknown names are None.
+    Unknown names are None in `data`.
     """
 
     text: str
@@ -43,7 +41,7 @@ class NamedUsage:
 def look_up_usage(
     opened: Session, account: AccountId, receipt: SignedReceipt, origin: str
 ) -> NamedUsage | None:
-    """Describes a receipt's usage with names and prices from the ledger, and caches the names."""
+    """Fetches and caches the names for a receipt's usage. Returns None if it has none."""
     charge = _charge(receipt)
     if charge is None:
         return None
@@ -64,7 +62,7 @@ def look_up_usage(
 
 
 def cached_usage(directory: Path, receipt: SignedReceipt, origin: str) -> NamedUsage | None:
-    """Describes a receipt's usage offline, with ids where no name is cached."""
+    """Describes a receipt's usage offline, using IDs where no name is cached."""
     charge = _charge(receipt)
     return None if charge is None else _named(*charge, _read_cache(directory), origin)
 
@@ -77,7 +75,7 @@ def _charge(receipt: SignedReceipt) -> tuple[Capture | Meter, ServedUsage] | Non
 
 
 def _model_key(record: Capture | Meter) -> bytes:
-    """Returns the id under which the name of a charge's model is cached."""
+    """Returns the cache key for a charge's model: its model ID, or else its hold ID."""
     return record.model if isinstance(record, Meter) else record.hold
 
 
@@ -102,7 +100,7 @@ def _named(
 
 
 def _read_cache(directory: Path) -> dict[str, str]:
-    with suppress(ConfigurationError):  # missing or damaged
+    with suppress(ConfigurationError):  # missing or corrupt
         if isinstance(cache := read_json(directory / FILE_NAME), dict):
             return {key: text for key, text in cache.items() if isinstance(text, str)}
     return {}

@@ -1,30 +1,31 @@
-"""From what an API says was used to disjoint meters.
+"""Converts provider API responses to usage counts by meter.
 
-    reading = read_usage(body)              # the JSON answer, with its usage object in it
+Example:
+
+    reading = read_usage(body)              # the JSON response, including its usage object
     reading.usage, reading.model, reading.tier
 
 | dialect | input count includes cached tokens | where |
 |---|---|---|
 | openai-chat | yes | `usage.prompt_tokens`; also Groq, Mistral, DeepSeek, OpenRouter, vLLM, xAI |
 | openai-responses | yes | `usage.input_tokens`; also realtime, transcriptions and images |
-| openai-embeddings | nothing comes out | `usage.prompt_tokens` |
+| openai-embeddings | input only | `usage.prompt_tokens` |
 | openai-duration | seconds of audio, no tokens | `usage.seconds` of a transcription |
 | anthropic | **no** | `usage.input_tokens`; also on Bedrock, Vertex and Azure |
-| gemini | yes; tool prompts and thoughts are apart | `usageMetadata`, `usage_metadata` |
+| gemini | yes; tool prompts and thoughts are separate | `usageMetadata`, `usage_metadata` |
 | bedrock | **no** | `usage.inputTokens` of Converse |
 | cohere | yes | `usage.billed_units` |
 | otel | yes | attributes `gen_ai.usage.*` of a span |
 
-An adapter subtracts what the API includes, so that later code need not. It refuses, with a
-reason (`UsageReason`), a body that contradicts itself or leaves out what matters, and one in which
-it would lose counts of another API. It never guesses, and a missing count is never a zero, except
-where the body's own total shows that it is.
+Each adapter subtracts overlapping counts, so the resulting meters are disjoint. It raises
+`UsageRefused` if a response is inconsistent, is incomplete, or contains another API's counts. A
+missing count is treated as zero only if the response's own total proves it.
 
-Whatever an adapter did not read is refused by `guard`, unless it is known to cost nothing. `fees`
-counts the searches and the like that stand among what an answer says, `served` finds its tier.
+`unread_fields` rejects any field that no adapter read, unless it is known to be free. `fees` counts
+billable tool calls, and `service_tiers` finds the tier.
 
-Model, tier and region are facts of the answer: what was served may differ from what was asked for,
-and what was served is what has a price.
+Model, tier and region come from the response, not the request, because the price depends on what
+was actually served.
 """
 
 from collections.abc import Callable, Collection, Mapping
@@ -80,21 +81,20 @@ def read_usage(
     null_details_are_none: bool = False,
     free: Collection[str] = (),
 ) -> Reading:
-    """Reads what an answer says was used.
+    """Extracts the usage, model, tier and region from a provider's API response.
 
     Args:
-        body: The answer's JSON object; for OpenTelemetry, a span or its attributes. A line of a
-            batch's results and a `response.done` event are read as the answer in them. For the
-            events of a stream, what `join_events` makes of them.
-        dialect: Which API's. Default: what `detect` finds.
-        null_details_are_none: Take a null detail object for an absent one. Some servers (vLLM, for
-            one) write null where they do not split tokens; whoever runs such a server may say so.
-        free: Fields that cost nothing, such as `usage.queue_time`; `[]` stands for any place in a
-            list. They are not looked at.
+        body: The JSON response, or an OpenTelemetry span or its attributes. Batch result lines and
+            `response.done` events are unwrapped. For a stream, pass the result of `join_events`.
+        dialect: The response format. Detected automatically by default.
+        null_details_are_none: Whether to treat a null details object as absent. Some servers, such
+            as vLLM, send null when they do not break down tokens.
+        free: Fields to ignore because they cost nothing, such as `usage.queue_time`. `[]` matches
+            any list index.
 
     Raises:
-        UsageRefused: It cannot be read without guessing, or holds a field that may cost something
-            and that Tallystick does not know (`UsageRefused.field`).
+        UsageRefused: The usage is ambiguous, or has an unknown field that may be billable (see
+            `UsageRefused.field`).
     """
     free = [free] if isinstance(free, str) else free
     answer, is_batch = unwrapped(body)
@@ -111,11 +111,10 @@ def read_usage(
 
 
 def detect(body: Mapping[str, object]) -> Dialect:
-    """Finds out which API a body comes from, by its usage object.
+    """Detects which provider's format a response is in.
 
     Raises:
-        UsageRefused: NO_USAGE, or UNKNOWN_SHAPE where it fits none, or two that mean different
-            things by the same names.
+        UsageRefused: NO_USAGE, or UNKNOWN_SHAPE if the usage matches no format or is ambiguous.
     """
     if any(key.startswith(otel.PREFIX) for key in body):
         return Dialect.OTEL
@@ -134,7 +133,7 @@ def detect(body: Mapping[str, object]) -> Dialect:
         raise UsageRefused(UsageReason.NO_USAGE)
     found = _of_usage(usage) if isinstance(usage, Mapping) else None
     if found is None and isinstance(usage, Mapping) and body.get("type") == "message":
-        return Dialect.ANTHROPIC  # no other API calls its answers so
+        return Dialect.ANTHROPIC  # only Anthropic uses this type name
     if found is None:
         raise UsageRefused(UsageReason.UNKNOWN_SHAPE, "", "usage")
     return found

@@ -1,17 +1,17 @@
-"""Anthropic's usage object.
+"""Reads usage from Anthropic Messages API responses.
 
-`input_tokens` counts neither what was read from the cache nor what was written to it: nothing is
-subtracted. Writes come with their lifetime in `cache_creation`, or as a total of unstated lifetime.
-`output_tokens` is the billing total; thinking is inside. Null is documented to mean "none" here.
+`input_tokens` excludes cache reads and writes, so nothing is subtracted. Cache writes are broken
+down by lifetime in `cache_creation`, or given only as a total. `output_tokens` is the billed total
+and includes thinking. The API documents null as zero.
 
-`iterations` lists the calls that an answer took. The totals are the sum of those that wrote the
-message; those that compacted the conversation come on top, and so do those of an advisor, which is
-another model: its tokens have other prices, and such an answer is refused.
+`iterations` lists the model calls behind a response. The totals cover the calls that wrote the
+message. Compaction and advisor calls are billed in addition. A response with calls to a different
+model is rejected, because that model has its own prices.
 
-The last event of a stream repeats the counts and leaves out what stands in the first one: for how
-long the cache keeps what was written, tier, speed and model. `join_events` puts them together.
+A stream's last event repeats the counts but omits the cache lifetimes, tier, speed and model, which
+are in the first event. `join_events` merges them.
 
-`speed: fast` is the tier `fast`; `inference_geo` is a region if it has a price of its own.
+`speed: fast` maps to the tier `fast`. `inference_geo` is a region if it is priced separately.
 
 Sources: anthropic-sdk-python `types/usage.py`, `types/cache_creation.py`,
 `types/beta/beta_iterations_usage.py`; the pages on compaction, fast mode and data residency.
@@ -38,11 +38,7 @@ _ON_TOP: Final = frozenset({"compaction", "advisor_message"})
 
 
 def read(body: Counts) -> Reading:
-    """Reads `usage` of a message.
-
-    Raises:
-        UsageRefused: See `tallystick.prices.adapters`.
-    """
+    """Extracts the usage from an Anthropic message."""
     usage = body.root("usage").with_nulls_absent()
     _refuse_foreign(usage)
     _refuse_credit(usage)
@@ -91,7 +87,7 @@ def _writes(usage: Counts) -> dict[Meter, int]:
 
 
 def _on_top(usage: Counts, model: str) -> list[Usage]:
-    """What the totals leave out."""
+    """Returns the usage of iterations that are billed in addition to the message."""
     iterations = usage.objects("iterations")
     of_the_message = dict.fromkeys(_ALL, 0)
     on_top = []
@@ -119,7 +115,10 @@ def _on_top(usage: Counts, model: str) -> list[Usage]:
 
 
 def _refuse_foreign(usage: Counts) -> None:
-    """Refuses OpenAI's cached tokens: inside its input count, which means another thing."""
+    """Rejects a response that also has OpenAI-style cache counts.
+
+    OpenAI includes cached tokens in its input count, and Anthropic does not.
+    """
     details = usage.inner("input_tokens_details")
     for key in ("cached_tokens", "cache_write_tokens"):
         if details.optional(key):
@@ -128,7 +127,10 @@ def _refuse_foreign(usage: Counts) -> None:
 
 
 def _refuse_credit(usage: Counts) -> None:
-    """Refuses an answer that was billed as if another model had served all along."""
+    """Rejects a response to which a fallback credit was applied.
+
+    Such a response was billed as if a different model had served all of it.
+    """
     status = usage.inner("fallback_credit").inner("status")
     kind = status.text("type")
     if kind == "not_applied":

@@ -1,7 +1,7 @@
-"""What all adapters share: dialects, readings, and taking counts out of untrusted JSON.
+"""Types and helpers shared by the usage adapters.
 
-`Counts` remembers every field that an adapter reads. What is left over is the business of `guard`:
-a count that was not read could be money that was not billed.
+`Counts` records every field that an adapter reads, and `unread_fields` checks the rest, because an
+unread count could be unbilled usage.
 """
 
 import re
@@ -17,7 +17,7 @@ from tallystick.prices.meters import Meter
 from tallystick.prices.usage import Usage
 
 _INDEX: Final = re.compile(r"\[[0-9]+\]")
-# A whole number as SDKs write it that read all numbers as floats: `60.0`.
+# Matches an integer such as `60.0`, from SDKs that parse all numbers as floats.
 _WHOLE: Final = re.compile(r"([0-9]{1,15})\.0")
 _CAPITAL: Final = re.compile(r"(?<=[a-z])(?=[A-Z])")
 _USUAL_TIERS: Final = frozenset(
@@ -32,7 +32,7 @@ _TIERS: Final = {
 
 
 class Dialect(Enum):
-    """Whose way of reporting usage."""
+    """A provider's response format."""
 
     OPENAI_CHAT = "openai-chat"
     OPENAI_RESPONSES = "openai-responses"
@@ -47,17 +47,17 @@ class Dialect(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Reading:
-    """What a body says.
+    """The usage, model, tier and region extracted from one API response.
 
     Attributes:
-        dialect: How it was read.
-        usage: Disjoint counts.
-        model: The model that served, as the body names it; empty if it does not.
-        tier: The service tier that was given; STANDARD if the body does not say.
-        region: Where it was served, if the API has a price of its own for that; else empty.
-        notes: Remarks on what is not in `usage`, for people.
-        unstated: Meters that some of the tokens may belong to, because the body has a null where it
-            would say so, and the caller declared nulls to be none.
+        dialect: The response format.
+        usage: The disjoint counts by meter.
+        model: The model named in the response, or "".
+        tier: The service tier, or STANDARD if the response names none.
+        region: The region, if the API prices it separately, or else "".
+        notes: Human-readable warnings about costs that `usage` may not reflect.
+        unstated: Meters that may account for some tokens, because their breakdown was null and the
+            caller chose to treat nulls as zero.
     """
 
     dialect: Dialect
@@ -70,7 +70,7 @@ class Reading:
 
 
 class Null(Enum):
-    """What a null stands for."""
+    """How to treat a null where a count is expected."""
 
     REFUSED = "the server knows the count and leaves it out"
     DECLARED = "nothing, according to the caller; noted in `Read.nulls`"
@@ -79,12 +79,14 @@ class Null(Enum):
 
 @dataclass(slots=True)
 class Read:
-    """What was read of a body so far; shared by all `Counts` of it.
+    """Tracks which fields of a response have been read, and which are declared free.
+
+    All `Counts` of one response share an instance.
 
     Attributes:
-        paths: Fields that were read, such as `usage.prompt_tokens`.
-        nulls: Fields that were null and taken for absent on the caller's word.
-        free: Fields that the caller says cost nothing, with `[]` for any place in a list.
+        paths: The fields that were read, such as `usage.prompt_tokens`.
+        nulls: The null fields that were treated as absent at the caller's request.
+        free: The fields that the caller declared free. `[]` matches any list index.
     """
 
     paths: set[str] = field(default_factory=set)
@@ -92,7 +94,7 @@ class Read:
     free: frozenset[str] = frozenset()
 
     def is_free(self, path: str) -> bool:
-        """Whether the caller said that a field, or what it is in, costs nothing."""
+        """Returns whether the caller declared the field, or a parent of it, to be free."""
         plain = _INDEX.sub("[]", path)
         return any(
             each == name or each.startswith((f"{name}.", f"{name}["))
@@ -103,10 +105,9 @@ class Read:
 
 @final
 class Counts:
-    """An object of a body, whose values may be anything.
+    """A validating view of one JSON object in a response that records each read.
 
-    Absent and null are kept apart: an absent optional count was not used; a null one says that
-    the server knows it and leaves it out.
+    Missing and null are distinct: a missing optional count is zero, while a null one is unknown.
     """
 
     __slots__ = ("_has_snake_names", "_null", "_path", "_values", "read")
@@ -128,30 +129,30 @@ class Counts:
         self.read = Read() if read is None else read
 
     def with_nulls_absent(self) -> "Counts":
-        """The same object, for an API that documents null as "none"."""
+        """Returns a view that treats null values as missing."""
         return self._made(self._values, self._path, null=Null.ABSENT)
 
     def with_snake_names(self) -> "Counts":
-        """The same object, whose fields are named `token_count` where the API has `tokenCount`."""
+        """Returns a view that converts camelCase keys to snake_case before lookup."""
         return self._made(self._values, self._path, has_snake_names=True)
 
     def where(self, key: str) -> str:
-        """The path of a field in the body: `usage.prompt_tokens`."""
+        """Returns the full path of a field, for use in error messages."""
         return f"{self._path}{self._name(key)}"
 
     def has(self, key: str) -> bool:
-        """Whether there is a value, null included."""
+        """Returns whether the field is present, even if it is null."""
         return self._name(key) in self._values
 
     def says(self, key: str) -> bool:
-        """Whether there is a value that is not null, 0 or empty."""
+        """Returns whether the field is present and not empty."""
         return bool(self._values.get(self._name(key)))
 
     def count(self, key: str) -> int | None:
-        """A count, or None where there is none.
+        """Returns a field as a non-negative integer, or None if it is missing.
 
         Raises:
-            UsageRefused: It is null (NULL_DETAILS) or no count (NOT_A_COUNT).
+            UsageRefused: The value is null (NULL_DETAILS) or invalid (NOT_A_COUNT).
         """
         value = self._value(key)
         if value is None:
@@ -165,29 +166,24 @@ class Counts:
         return value
 
     def optional(self, key: str) -> int:
-        """A count that may be absent, and then was not used.
+        """Returns a count, or 0 if it is missing.
 
-        Raises:
-            UsageRefused: As `count`.
+        Raises `UsageRefused` as `count` does.
         """
         return self.count(key) or 0
 
     def needed(self, key: str, reason: UsageReason) -> int:
-        """A count that must be there.
-
-        Raises:
-            UsageRefused: `reason`, or as `count`.
-        """
+        """Returns a count, or raises `UsageRefused` with `reason` if it is missing."""
         count = self.count(key)
         if count is None:
             raise UsageRefused(reason, self.where(key), self.where(key))
         return count
 
     def inner(self, key: str) -> "Counts":
-        """A detail object; an empty one where it is absent.
+        """Returns a nested object, which is empty if the field is missing.
 
         Raises:
-            UsageRefused: It is null (NULL_DETAILS) or no object (UNKNOWN_SHAPE).
+            UsageRefused: The value is null (NULL_DETAILS) or not an object (UNKNOWN_SHAPE).
         """
         value = self._value(key)
         if value is None:
@@ -197,20 +193,16 @@ class Counts:
         return self._made(value, f"{self.where(key)}.")
 
     def root(self, key: str) -> "Counts":
-        """The usage object itself.
-
-        Raises:
-            UsageRefused: There is none (NO_USAGE), or it is no object (UNKNOWN_SHAPE).
-        """
+        """Returns the usage object at `key`, or raises `UsageRefused` if it is missing."""
         if self._values.get(self._name(key)) is None:
             raise UsageRefused(UsageReason.NO_USAGE, self._name(key))
         return self.inner(key)
 
     def objects(self, key: str) -> list["Counts"]:
-        """A list of objects; an empty one where it is absent.
+        """Returns a list of nested objects, which is empty if the field is missing.
 
         Raises:
-            UsageRefused: It is null (NULL_DETAILS), or no list of objects (UNKNOWN_SHAPE).
+            UsageRefused: The value is null (NULL_DETAILS) or not a list of objects (UNKNOWN_SHAPE).
         """
         value = self._value(key)
         if value is None:
@@ -221,26 +213,26 @@ class Counts:
         return [self._made(each, f"{where}[{place}].") for place, each in enumerate(value)]
 
     def items(self, key: str) -> Iterator["Counts"]:
-        """The objects in a list of the answer's content, which may be missing or anything else."""
+        """Yields the objects in a list field, ignoring values of any other type."""
         value = self._values.get(self._name(key))
         for place, each in enumerate(value if isinstance(value, list) else ()):
             if isinstance(each, Mapping):
                 yield self._made(each, f"{self.where(key)}[{place}].", null=Null.ABSENT)
 
     def part(self, key: str) -> "Counts":
-        """An object of the answer's content; an empty one where it is missing or anything else."""
+        """Returns a nested object without validation, or an empty one if there is none."""
         value = self._values.get(self._name(key))
         found = value if isinstance(value, Mapping) else {}
         return self._made(found, f"{self.where(key)}.", null=Null.ABSENT)
 
     def texts(self, key: str) -> list[str]:
-        """The texts in a list of the answer's content that are not empty."""
+        """Returns the non-empty strings in a list field."""
         value = self._values.get(self._name(key))
         listed = value if isinstance(value, list) else []
         return [each for each in listed if isinstance(each, str) and each]
 
     def text(self, key: str) -> str:
-        """A text, or an empty one where there is none."""
+        """Returns a string field, or "" if it is missing or not a string."""
         value = self._values.get(self._name(key))
         if isinstance(value, str):
             self.read.paths.add(self.where(key))
@@ -248,11 +240,7 @@ class Counts:
         return ""
 
     def refuse(self, reason: UsageReason, key: str, detail: str = "") -> None:
-        """Refuses a field, unless the caller said that it costs nothing.
-
-        Raises:
-            UsageRefused: `reason`, with the field's path.
-        """
+        """Raises `UsageRefused` for a field, unless the caller declared it free."""
         where = self.where(key)
         if not self.read.is_free(where):
             raise UsageRefused(reason, detail or where, where)
@@ -291,10 +279,9 @@ class Counts:
 
 
 def rest(whole: int, parts: int, what: str, reason: UsageReason | None = None) -> int:
-    """What is left of a whole.
+    """Returns `whole - parts`, or raises `UsageRefused` if that would be negative.
 
-    Raises:
-        UsageRefused: The parts are more than the whole: `reason`, or PART_ABOVE_WHOLE.
+    The error's reason defaults to PART_ABOVE_WHOLE.
     """
     if parts > whole:
         detail = f"{what}: {parts} of {whole}"
@@ -303,10 +290,10 @@ def rest(whole: int, parts: int, what: str, reason: UsageReason | None = None) -
 
 
 def agreed(*stated: tuple[Counts, str]) -> int:
-    """One count that servers put into several fields, or into one of them; 0 where none has it.
+    """Returns the count that several equivalent fields agree on, or 0 if none is set.
 
     Raises:
-        UsageRefused: Two fields do not agree (CONTRADICTS), or as `Counts.count`.
+        UsageRefused: The fields disagree (CONTRADICTS), or one is not a valid count.
     """
     found = {each.where(key): each.count(key) for each, key in stated}
     counts = {where: count for where, count in found.items() if count is not None}
@@ -317,6 +304,6 @@ def agreed(*stated: tuple[Counts, str]) -> int:
 
 
 def tier_of(stated: str) -> str:
-    """The service tier by its name in price lists; an unknown one keeps its own, in lower case."""
-    name = stated.rpartition(".")[2].lower()  # Python's enumerations print as `TrafficType.FLEX`
+    """Maps a service tier to its price list name. Unknown names are lowercased."""
+    name = stated.rpartition(".")[2].lower()  # Python enums print as `TrafficType.FLEX`
     return STANDARD if name in _USUAL_TIERS else _TIERS.get(name, name)

@@ -1,9 +1,9 @@
-"""Amazon Bedrock's Converse usage: like Anthropic's, cache reads and writes are apart from input.
+"""Reads usage from Amazon Bedrock Converse API responses.
 
-`cacheDetails` gives the lifetimes of writes. `serviceTier` says which tier served, and a model that
-was run with `optimized` latency is a tier of its own, `optimized`. The model is not in the body but
-in the request, unless a prompt router chose it. Guardrails, which a trace counts, have their own
-prices: the guard refuses them.
+As with Anthropic, the input count excludes cache reads and writes. `cacheDetails` gives the
+lifetimes of writes. `serviceTier` gives the tier, and `optimized` latency counts as a tier of its
+own. The response names the model only if a prompt router chose it. Guardrail usage in a trace is
+priced separately, so `unread_fields` rejects it.
 
 Source: the API reference of ConverseResponse, TokenUsage, CacheDetail and ServiceTier.
 """
@@ -20,11 +20,7 @@ _LIFETIMES: Final = {"5m": Meter.CACHE_WRITE_5M, "1h": Meter.CACHE_WRITE_1H}
 
 
 def read(body: Counts) -> Reading:
-    """Reads `usage` of a Converse answer.
-
-    Raises:
-        UsageRefused: See `tallystick.prices.adapters`.
-    """
+    """Extracts the usage from a Bedrock Converse response."""
     usage = body.root("usage")
     given = usage.needed("inputTokens", UsageReason.NO_INPUT_COUNT)
     made = usage.needed("outputTokens", UsageReason.NO_OUTPUT_COUNT)

@@ -1,8 +1,9 @@
-"""Cohere's usage object: `billed_units` are what is billed, `tokens` what the model saw.
+"""Reads usage from Cohere API responses.
 
-The model is not in the body but in the request.
+`billed_units` holds the billed counts, and `tokens` the counts that the model processed. The
+response does not name the model.
 
-Source: the API's reference of ApiMetaBilledUnits.
+Source: the API reference of ApiMetaBilledUnits.
 """
 
 from tallystick.prices.adapters.base import Counts, Dialect, Reading
@@ -12,16 +13,12 @@ from tallystick.prices.usage import Usage
 
 
 def read(body: Counts) -> Reading:
-    """Reads `usage.billed_units` of a chat, or `meta.billed_units` of a rerank or an embedding.
-
-    Raises:
-        UsageRefused: See `tallystick.prices.adapters`.
-    """
+    """Extracts the billed units from a Cohere chat, rerank or embed response."""
     usage = body.root("usage" if body.has("usage") else "meta")
     billed = usage.inner("billed_units")
     for key in ("input_tokens", "output_tokens"):
         usage.inner("tokens").optional(key)
-    usage.optional("cached_tokens")  # of `tokens`, not of what is billed
+    usage.optional("cached_tokens")  # part of `tokens`, not of the billed units
     searches = billed.optional("search_units")
     given = billed.optional("input_tokens")
     if not searches:

@@ -1,14 +1,14 @@
-"""Fees that no usage object states: tool calls that stand among what an answer says.
+"""Counts separately billed tool calls, such as web searches, in API responses.
 
-Providers bill searches, and containers that run code, by the call or session, beside the tokens.
-Each kind of item is either known to cost nothing of its own, counted here, or refused.
+Providers bill searches and code containers per call or session, in addition to tokens. Each kind of
+output item is known to be free, counted here, or rejected.
 
 | API | counted |
 |---|---|
-| OpenAI responses | calls that search the web or files, and containers that run code |
-| OpenAI chat | nothing: a search shows only by the pages that it cites, and is refused |
-| Anthropic | nothing: searches stand in `usage`; code is billed by time, and refused |
-| Gemini | searches and map look-ups: `billedToolCalls`, or else those of `groundingMetadata` |
+| OpenAI responses | web searches, file searches and code containers |
+| OpenAI chat | nothing: a search that shows only as citations is rejected |
+| Anthropic | nothing: searches are in `usage`; code execution is billed by time and rejected |
+| Gemini | searches and map lookups, from `billedToolCalls` or else `groundingMetadata` |
 
 Sources: the types of openai-python, anthropic-sdk-python and google-genai; Google's price page.
 """
@@ -27,8 +27,8 @@ CONTAINER_NOTE: Final = (
 )
 SEARCH_NOTE: Final = "each search counts; what the provider gives for free every day is not known"
 
-# Items of an answer that cost nothing beside their tokens. Tools that run at the caller's, and
-# those of other companies (MCP), are among them.
+# Output items that cost nothing beyond their tokens, including client-side and third-party (MCP)
+# tools.
 _FREE_ITEMS: Final = frozenset(
     {
         "",
@@ -63,19 +63,19 @@ _FREE_ITEMS: Final = frozenset(
     }
 )
 _FREE_ACTIONS: Final = frozenset({"open_page", "find_in_page", "find"})
-# Models that search the web before each answer, such as gpt-4o-search-preview.
+# Models that search the web for every response, such as gpt-4o-search-preview.
 _SEARCHING: Final = re.compile(r"-search-(?:preview|api)")
 _TOOLS: Final = {"GOOGLE_SEARCH": Meter.WEB_SEARCH, "GOOGLE_MAPS": Meter.MAPS_SEARCH}
-# Where links lead that a Gemini model found by a search.
+# The redirect URL of links that a Gemini model found by searching.
 _CITES_A_SEARCH: Final = "vertexaisearch.cloud.google.com/grounding-api-redirect"
 _ANTHROPIC_FREE: Final = ("web_search", "web_fetch", "tool_search", "advisor")
 
 
 def of_responses(body: Counts) -> dict[Meter, int]:
-    """Fees of an answer of OpenAI's Responses API.
+    """Counts the billable tool calls in an OpenAI Responses API response.
 
     Raises:
-        UsageRefused: An item is of a kind whose price is not known (UNREAD).
+        UsageRefused: An output item has an unknown type (UNREAD).
     """
     searches = files = 0
     containers: set[str] = set()
@@ -99,7 +99,10 @@ def of_responses(body: Counts) -> dict[Meter, int]:
 
 
 def _is_search(action: Counts) -> bool:
-    """Whether a search call searched; looking at a page that a search had found is free."""
+    """Returns whether a web search action is billed as a search.
+
+    Opening a page that a search already found is free.
+    """
     kind = action.text("type")
     if kind not in {"", "search"} | _FREE_ACTIONS:
         action.refuse(UsageReason.UNREAD, "type", f"{action.where('type')}={kind!r}")
@@ -107,16 +110,16 @@ def _is_search(action: Counts) -> bool:
 
 
 def _billable_searches(body: Counts, seen: int) -> int:
-    """What the answer itself says is billable, where it does; its image tokens stay unread."""
+    """Returns the provider's own count of billed searches if present, or else `seen`."""
     billed = body.part("tool_usage").part("web_search").count("num_requests")
     return seen if billed is None else billed
 
 
 def of_chat(body: Counts, usage: Counts, details: Counts) -> dict[Meter, int]:
-    """Fees of a chat completion.
+    """Counts the web searches in a Chat Completions response.
 
     Raises:
-        UsageRefused: It searched the web, or ran tools, and no count says how often (UNREAD).
+        UsageRefused: The response used search or tools but has no count for them (UNREAD).
     """
     tools = usage.with_nulls_absent().inner("server_tool_use")
     given = details.with_nulls_absent()
@@ -134,14 +137,14 @@ def of_chat(body: Counts, usage: Counts, details: Counts) -> dict[Meter, int]:
 
 
 def of_anthropic(body: Counts, usage: Counts) -> dict[Meter, int]:
-    """Fees of a message.
+    """Counts the web searches in an Anthropic message.
 
     Raises:
-        UsageRefused: It ran code, which is billed by time, or searched, and no count says how
-            often (UNREAD).
+        UsageRefused: The message ran code, which is billed by time, or searched without reporting a
+            count (UNREAD).
     """
     tools = usage.inner("server_tool_use")
-    tools.optional("web_fetch_requests")  # the tokens that it fetched are all that it costs
+    tools.optional("web_fetch_requests")  # billed only for the fetched tokens
     tools.optional("tool_search_requests")
     searches = tools.count("web_search_requests")
     for block in body.items("content"):
@@ -155,14 +158,14 @@ def of_anthropic(body: Counts, usage: Counts) -> dict[Meter, int]:
 
 
 def of_gemini(body: Counts, usage: Counts, model: str, tool_tokens: int) -> dict[Meter, int]:
-    """Fees of Google Search and Google Maps.
+    """Counts the Google Search and Maps grounding calls in a Gemini response.
 
-    Where the answer says what is billed, that counts. Models up to Gemini 2 are billed for each
-    answer that searched, later ones for each query.
-    Tokens that a search brought are not billed, but nothing tells them from those of other tools.
+    `billedToolCalls` takes precedence if present. Otherwise, models up to Gemini 2 are billed per
+    response that searched, and later ones per query. Tokens from search results are free, but
+    cannot be distinguished from those of other tools.
 
     Raises:
-        UsageRefused: The price of a search or look-up is not known (UNREAD).
+        UsageRefused: The cost of a search or lookup cannot be determined (UNREAD).
     """
     billed = _billed_calls(usage)
     queries: set[str] = set()
@@ -195,7 +198,7 @@ def of_gemini(body: Counts, usage: Counts, model: str, tool_tokens: int) -> dict
 
 
 def _billed_calls(usage: Counts) -> dict[Meter, int]:
-    """What Gemini says that it bills, by meter; empty if it does not say."""
+    """Returns the counts in Gemini's `billedToolCalls`, by meter."""
     found: dict[Meter, int] = {}
     for each in usage.objects("billedToolCalls"):
         tool = each.text("tool").rpartition(".")[2].upper()

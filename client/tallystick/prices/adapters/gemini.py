@@ -1,13 +1,13 @@
-"""Gemini's `usageMetadata`.
+"""Reads usage from Google Gemini API responses.
 
-`promptTokenCount` includes `cachedContentTokenCount`; prompts of the provider's own tools
-(`toolUsePromptTokenCount`) and thoughts (`thoughtsTokenCount`) are apart from prompt and
-candidates. Details list modalities, and may list fewer tokens than the count: what is not listed
-is text. Counts of zero are left out of the JSON, and Python's SDK writes null for them; a missing
-candidates count is zero only where the total shows it, or in an embedding, which makes no tokens.
+`promptTokenCount` includes `cachedContentTokenCount`. Built-in tool prompts
+(`toolUsePromptTokenCount`) and thoughts (`thoughtsTokenCount`) are counted separately from the
+prompt and candidates. Tokens that the details do not assign to a modality are text. The API omits
+zero counts, and the Python SDK writes them as null. A missing candidates count is treated as zero
+only if the total proves it, or in an embedding.
 
-Python's SDK names the fields `usage_metadata` and `prompt_token_count`; both forms are read. Live
-sessions say `responseTokenCount` where others say `candidatesTokenCount`.
+The Python SDK's names, such as `usage_metadata` and `prompt_token_count`, are also accepted. Live
+sessions use `responseTokenCount` instead of `candidatesTokenCount`.
 
 Source: google-genai `types.py`, GenerateContentResponseUsageMetadata and UsageMetadata.
 """
@@ -52,11 +52,7 @@ _OUTPUT: Final = {
 
 
 def read(body: Counts) -> Reading:
-    """Reads `usageMetadata` of an answer.
-
-    Raises:
-        UsageRefused: See `tallystick.prices.adapters`.
-    """
+    """Extracts the usage from a Gemini response."""
     if body.has("usage_metadata") and not body.has("usageMetadata"):
         body = body.with_snake_names()
     usage = body.root("usageMetadata").with_nulls_absent()
@@ -85,7 +81,7 @@ def read(body: Counts) -> Reading:
     counts[Meter.REASONING] = thoughts
     tier = tier_in(body, usage)
     model = body.text("modelVersion")
-    if SPEAKS.search(model):  # it makes nothing else, whether the details say so or not
+    if SPEAKS.search(model):  # speech models output only audio, even if the details do not say so
         counts[Meter.OUTPUT_AUDIO] += counts.pop(Meter.OUTPUT)
     charged = fees.of_gemini(body, usage, model, tools)
     notes = (fees.SEARCH_NOTE,) if any(charged.values()) else ()
@@ -93,7 +89,7 @@ def read(body: Counts) -> Reading:
 
 
 def _made(usage: Counts, before: int) -> int:
-    """The candidates' tokens; the total has to agree, and may show that there are none."""
+    """Returns the output token count, after checking it against the total."""
     is_said = any(usage.count(key) is not None for key in _MADE)
     made = agreed(*((usage, key) for key in _MADE))
     total = usage.count("totalTokenCount")
@@ -126,7 +122,10 @@ def _by_modality(usage: Counts, key: str, whole: int) -> dict[str, int]:
 
 
 def _cached(usage: Counts, cached: int, prompt_by: dict[str, int]) -> dict[str, int]:
-    """The cached tokens by modality, which has to be said if the prompt has more than one."""
+    """Splits the cached token count by modality.
+
+    The response must give the breakdown if the prompt has several modalities.
+    """
     present = [modality for modality, count in prompt_by.items() if count]
     if cached and not any(usage.objects("cacheTokensDetails")) and present != [_TEXT]:
         if len(present) > 1:

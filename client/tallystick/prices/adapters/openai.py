@@ -1,24 +1,24 @@
-"""OpenAI's usage objects, which many other servers write as well.
+"""Reads usage from OpenAI and OpenAI-compatible API responses.
 
-`prompt_tokens` (chat) and `input_tokens` (responses) include cached, written and audio tokens;
-`completion_tokens` and `output_tokens` include reasoning, audio and predictions that were rejected.
-All of these parts are subtracted here, and what is left is plain text.
+`prompt_tokens` (chat) and `input_tokens` (responses) include cached, cache-write and audio tokens.
+`completion_tokens` and `output_tokens` include reasoning, audio and rejected predictions. The
+separately priced parts are subtracted, which leaves plain text.
 
-What servers do differently, each in its own field:
+Servers differ as follows:
 
-- Details stand in `prompt_tokens_details` or `input_tokens_details`; with realtime answers,
-  transcriptions and some servers of Mistral it is `token`, in the singular.
-- Cached tokens also stand in `cached_tokens` (Moonshot), `num_cached_tokens` (Mistral) or
-  `prompt_cache_hit_tokens` (DeepSeek) of the usage object itself. If several are there, they agree.
-- LiteLLM's proxy repeats cached and written tokens under Anthropic's names. These count only where
-  another field says the same: alone, they may be tokens beside the prompt.
-- xAI counts reasoning beside the completion, and its total shows that.
+- Details are in `prompt_tokens_details` or `input_tokens_details`. Realtime responses,
+  transcriptions and some Mistral servers use the singular `token`.
+- Cached tokens may also be in the usage object's `cached_tokens` (Moonshot), `num_cached_tokens`
+  (Mistral) or `prompt_cache_hit_tokens` (DeepSeek). All that are present must agree.
+- LiteLLM's proxy repeats cache reads and writes under Anthropic's names. These are accepted only if
+  another field confirms them, since they might otherwise be in addition to the prompt.
+- xAI excludes reasoning from the completion count, which its total reveals.
 
-An API that makes one thing only does not say so in its counts: what comes out of the one for speech
-is audio, and of the one for images, images. What goes into a transcription is audio and maybe text.
+Single-purpose APIs do not state the modality: speech output is audio, and image output is images.
+Transcription input is audio and possibly text.
 
-Cached audio is in two parts at once. `cached_tokens_details`, where a server gives it, says how
-much; a body with cached and audio tokens but without it is refused (AMBIGUOUS_OVERLAP).
+Cached audio is counted both as cached and as audio. `cached_tokens_details` gives the overlap; a
+response with both kinds of tokens but without it is rejected (AMBIGUOUS_OVERLAP).
 
 Sources: openai-python `types/completion_usage.py`, `types/responses/response_usage.py`,
 `types/realtime/realtime_response_usage.py`, `types/audio/transcription.py`,
@@ -51,7 +51,7 @@ _OUTPUT: Final = {
     "image_tokens": Meter.OUTPUT_IMAGE,
     "video_tokens": Meter.OUTPUT_VIDEO,
 }
-# Meters that a null may hide, by the last part of the field's name.
+# Meters that a null field could hide, keyed by the last component of its path.
 _HIDDEN: Final = {
     **{key: frozenset({meter, _CACHED[meter]}) for key, meter in _INPUT.items()},
     "cached_tokens": frozenset({Meter.CACHE_READ}),
@@ -63,11 +63,7 @@ _HIDDEN_OUTPUT: Final = frozenset({Meter.REASONING, *_OUTPUT.values()})
 
 
 def read_chat(body: Counts) -> Reading:
-    """Reads `usage` of a chat completion.
-
-    Raises:
-        UsageRefused: See `tallystick.prices.adapters`.
-    """
+    """Extracts the usage from a Chat Completions response."""
     usage = body.root("usage")
     given = usage.needed("prompt_tokens", UsageReason.NO_INPUT_COUNT)
     made = usage.count("completion_tokens")
@@ -85,11 +81,7 @@ def read_chat(body: Counts) -> Reading:
 
 
 def read_responses(body: Counts) -> Reading:
-    """Reads `usage` of the Responses API, of realtime answers, transcriptions and images.
-
-    Raises:
-        UsageRefused: See `tallystick.prices.adapters`.
-    """
+    """Extracts the usage from a Responses, Realtime, image or audio API response."""
     usage = body.root("usage")
     kind = body.text("type")
     is_transcription = usage.text("type") == "tokens" or kind.startswith("transcript.")
@@ -116,10 +108,9 @@ def read_responses(body: Counts) -> Reading:
 
 
 def read_embeddings(body: Counts) -> Reading:
-    """Reads `usage` of an embedding, where only a prompt is counted.
+    """Extracts the usage from an embeddings response.
 
-    Raises:
-        UsageRefused: Also when something came out (FOREIGN_COUNTS): then it is no embedding.
+    Raises `UsageRefused` (FOREIGN_COUNTS) if the response has completion tokens.
     """
     usage = body.root("usage")
     given = usage.needed("prompt_tokens", UsageReason.NO_INPUT_COUNT)
@@ -130,11 +121,7 @@ def read_embeddings(body: Counts) -> Reading:
 
 
 def read_duration(body: Counts) -> Reading:
-    """Reads `usage` of a transcription that is billed by the second of audio.
-
-    Raises:
-        UsageRefused: See `tallystick.prices.adapters`.
-    """
+    """Extracts the usage from a transcription that is billed by duration."""
     usage = body.root("usage")
     usage.text("type")
     seconds = usage.needed("seconds", UsageReason.NO_INPUT_COUNT)
@@ -162,7 +149,7 @@ def _reading(
 
 
 def _details(usage: Counts, usual: str, other: str) -> Counts:
-    """The details, by whichever of two names they have."""
+    """Returns a details object under its standard name or an alternative name."""
     return usage.inner(other if usage.has(other) and not usage.has(usual) else usual)
 
 
@@ -189,7 +176,7 @@ def _input(given: int, usage: Counts, details: Counts) -> dict[Meter, int]:
 
 
 def _cached(given: int, usage: Counts, details: Counts) -> int:
-    """Prompt tokens that were read from a cache, wherever the server says so."""
+    """Returns the cached input token count, which providers report under many names."""
     cached = agreed(
         (details, "cached_tokens"),
         (usage, "cached_tokens"),
@@ -205,7 +192,7 @@ def _cached(given: int, usage: Counts, details: Counts) -> int:
 
 
 def _written(usage: Counts, details: Counts) -> tuple[int, dict[Meter, int]]:
-    """Prompt tokens that were written to a cache, and how long they stay there."""
+    """Returns the tokens written to the cache, in total and by cache lifetime."""
     written = agreed((details, "cache_write_tokens"), (details, "cache_creation_tokens"))
     _refuse_unless_repeated(usage, _WRITTEN, written)
     lives = details.with_nulls_absent()
@@ -216,22 +203,22 @@ def _written(usage: Counts, details: Counts) -> tuple[int, dict[Meter, int]]:
         Meter.CACHE_WRITE_1H: anthropic.optional("ephemeral_1h_input_tokens"),
         Meter.CACHE_WRITE_12H: openai.optional("ttl_12h_tokens"),
     }
-    openai.optional("ttl_30m_tokens")  # the usual life
+    openai.optional("ttl_30m_tokens")  # the default lifetime
     usual = rest(written, sum(by_life.values()), "written tokens by how long they stay")
     return written, {Meter.CACHE_WRITE: usual, **by_life}
 
 
 def _refuse_unless_repeated(usage: Counts, key: str, known: int) -> None:
-    """Refuses Anthropic's count, unless it repeats one that is part of the prompt."""
+    """Rejects an Anthropic-style cache count unless it equals the known count."""
     repeated = usage.with_nulls_absent().optional(key)
     if repeated and repeated != known:
         raise UsageRefused(UsageReason.FOREIGN_COUNTS, usage.where(key), usage.where(key))
 
 
 def _check_text(details: Counts, *sums: int) -> None:
-    """Text tokens repeat what the other counts leave, with cached ones or without."""
+    """Checks that `text_tokens`, if present, equals one of the expected values."""
     text = details.with_nulls_absent().count("text_tokens")
-    if text and text not in sums:  # some servers fill in zeros
+    if text and text not in sums:  # some servers always send zero
         where = details.where("text_tokens")
         raise UsageRefused(UsageReason.TOTAL_MISMATCH, f"{where}={text}, not {sums[0]}", where)
 
@@ -239,7 +226,7 @@ def _check_text(details: Counts, *sums: int) -> None:
 def _cached_parts(
     cached: int, written: int, parts: dict[Meter, int], details: Counts
 ) -> dict[Meter, int]:
-    """How much of each modality was cached."""
+    """Returns the cached audio, image and video token counts."""
     matters = any(parts.values()) and cached + written > 0
     if matters and (written or not details.has("cached_tokens_details")):
         raise UsageRefused(UsageReason.AMBIGUOUS_OVERLAP, "cached tokens and other than text")
@@ -264,12 +251,12 @@ def _output(given: int, made: int, usage: Counts, details: Counts) -> dict[Meter
 
 
 def _beside(total: int, usage: Counts, reasoning: int) -> int:
-    """Reasoning tokens that are no part of the completion: the total shows it."""
+    """Returns the reasoning tokens that are not included in the output token count."""
     return reasoning if reasoning and usage.count("total_tokens") == total + reasoning else 0
 
 
 def _unstated(usage: Counts, used: Usage) -> frozenset[Meter]:
-    """The meters that nulls may hide, where there is something that they could hide."""
+    """Returns the meters whose usage could be hidden by null fields."""
     hidden: set[Meter] = set()
     for where in usage.read.nulls:
         name = where.rpartition(".")[2]

@@ -1,15 +1,15 @@
-"""OpenTelemetry's GenAI attributes, as a span or an event carries them.
+"""Reads usage from OpenTelemetry GenAI span attributes.
 
-Read are the bare attributes, what Python's `span.to_json()` writes, and a span of OTLP's JSON.
+Accepts bare attributes, the output of Python's `span.to_json()`, and OTLP JSON spans.
 
-`gen_ai.usage.input_tokens` includes cached tokens, by the conventions; instrumentations that leave
-them out are found when more was cached than went in, and refused. Many instrumentations have names
-of their own for cached tokens, such as `cache_read_input_tokens`, and some of these do not include
-them: a total tells, and without one such a span is refused, as it is with the deprecated
-`prompt_tokens`, which never promised either.
+By convention, `gen_ai.usage.input_tokens` includes cached tokens, so a span with more cached than
+input tokens is rejected. Many instrumentations use their own names, such as
+`cache_read_input_tokens`, and some of these exclude cached tokens from the input. The total shows
+which case applies; without a total, such a span is rejected. The same goes for the deprecated
+`prompt_tokens`, which never specified it.
 
-The tier is that of the response; a request that asked for another tier than the usual one, and no
-word of what it got, is refused.
+The tier comes from the response. A span that requested a non-default tier but does not report the
+tier served is rejected.
 
 Source: the attribute registry of semantic-conventions-genai (status: development).
 """
@@ -54,7 +54,7 @@ _ASKED: Final = "openai.request.service_tier"
 
 
 def attributes_of(body: Mapping[str, object]) -> Mapping[str, object] | None:
-    """The attributes with a usage in them, wherever a span has them; None if it is no such span."""
+    """Returns a span's attributes if they include GenAI usage, or else None."""
     found = body.get("attributes")
     if isinstance(found, list):  # OTLP: [{"key": …, "value": {"intValue": "5"}}]
         pairs = [each for each in found if isinstance(each, Mapping)]
@@ -66,11 +66,7 @@ def attributes_of(body: Mapping[str, object]) -> Mapping[str, object] | None:
 
 
 def read(attributes: Counts) -> Reading:
-    """Reads `gen_ai.usage.*` and `gen_ai.response.model`.
-
-    Raises:
-        UsageRefused: See `tallystick.prices.adapters`.
-    """
+    """Extracts the usage from OpenTelemetry GenAI attributes."""
     given = _needed(attributes, _GIVEN, UsageReason.NO_INPUT_COUNT)
     made = _needed(attributes, _MADE, UsageReason.NO_OUTPUT_COUNT)
     cached = agreed(*_named(attributes, _CACHED))
@@ -91,7 +87,7 @@ def read(attributes: Counts) -> Reading:
 
 
 def _is_beside(attributes: Counts, total: int, cached: int) -> bool:
-    """Whether cached tokens are not part of the input, by the conventions or the total."""
+    """Returns whether cached tokens are reported in addition to the input tokens."""
     stated = agreed(*((attributes, key) for key in _TOTALS))
     if stated and stated not in {total, total + cached}:
         raise UsageRefused(UsageReason.TOTAL_MISMATCH, f"total_tokens={stated}", _TOTALS[0])
@@ -124,7 +120,7 @@ def _named(attributes: Counts, names: tuple[str, ...]) -> list[tuple[Counts, str
 
 
 def _otlp_value(value: object) -> object:
-    """A value as OTLP's JSON wraps it; integers of 64 bits are texts there."""
+    """Unwraps an OTLP JSON attribute value, converting integer strings."""
     if not isinstance(value, Mapping):
         return value
     number = value.get("intValue")

@@ -1,7 +1,7 @@
-"""Which service tier an answer was given at, by the name that price lists have for it.
+"""Reads the service tier and region from API responses.
 
-APIs name the usual tier in many ways, and put the tier into many places. Two tiers at once, such as
-a fast answer of a batch, are refused: no price list has a price for both.
+APIs have many names for the default tier, and many fields for the tier. A response with two tiers,
+such as fast mode in a batch, is rejected, because no price list covers the combination.
 """
 
 from typing import Final
@@ -14,19 +14,18 @@ _FIELDS: Final = ("service_tier", "serviceTier", "speed", "trafficType")
 
 
 def tier_in(body: Counts, usage: Counts, *more: tuple[Counts, str]) -> str:
-    """The tier that an answer names, whichever of the usual fields it uses, or one of `more`.
+    """Returns the service tier from any of the known fields of a response.
 
-    Raises:
-        UsageRefused: As `tier_among`.
+    Raises `UsageRefused` as `tier_among` does.
     """
     return tier_among(*((each, key) for each in (body, usage) for key in _FIELDS), *more)
 
 
 def tier_among(*stated: tuple[Counts, str]) -> str:
-    """The one tier that an answer names in any of these fields.
+    """Returns the service tier in the given fields, which must not conflict.
 
     Raises:
-        UsageRefused: It names two besides the usual one (CONTRADICTS).
+        UsageRefused: The fields name two non-default tiers (CONTRADICTS).
     """
     found = {tier_of(each.text(key)): each.where(key) for each, key in stated}
     found.pop(STANDARD, None)
@@ -37,10 +36,10 @@ def tier_among(*stated: tuple[Counts, str]) -> str:
 
 
 def region_among(*stated: tuple[Counts, str]) -> str:
-    """Where Anthropic served, if that has a price of its own; empty for the usual `global`.
+    """Returns the region in the given fields, or "" for the default region.
 
     Raises:
-        UsageRefused: Two fields do not agree (CONTRADICTS).
+        UsageRefused: The fields disagree (CONTRADICTS).
     """
     found = {each.text(key).lower(): each.where(key) for each, key in stated}
     for usual in ("", "global", "not_available"):

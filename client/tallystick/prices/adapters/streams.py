@@ -1,13 +1,13 @@
-"""The whole answer out of the events of a stream.
+"""Reassembles a streamed API response from its events.
 
-Only a part of the events has counts, and what changes their price may stand in another:
+Only some events have counts, and other events may hold details that affect the price:
 
-| API | what the last event with counts leaves out |
+| API | missing from the last event with counts |
 |---|---|
-| Anthropic | `message_start` has model, tier, speed, and how long the cache keeps tokens |
-| OpenAI chat, and servers that imitate it | earlier chunks have the pages that a search cited |
-| Gemini | earlier chunks have the searches |
-| OpenAI responses, Bedrock | nothing: one event has the whole |
+| Anthropic | model, tier, speed and cache lifetimes, which are in `message_start` |
+| OpenAI chat and compatible servers | search citations, which are in earlier chunks |
+| Gemini | searches, which are in earlier chunks |
+| OpenAI responses, Bedrock | nothing: one event has everything |
 """
 
 from collections.abc import Iterable, Mapping
@@ -18,13 +18,14 @@ _COUNTS: Final = ("usage", "usageMetadata", "usage_metadata")
 
 
 def join_events(events: Iterable[Event]) -> Mapping[str, object] | None:
-    """The answer that a stream is, as `read_usage` takes it.
+    """Merges the events of a stream into one response that `read_usage` accepts.
 
     Args:
         events: The JSON objects of all events, in order.
 
     Returns:
-        None where no event has counts, or the last one is missing, or there are several answers.
+        The response, or None if no event has counts, the final event is missing, or the events
+        belong to several responses.
     """
     listed = list(events)
     starts = [each.get("message") for each in listed if each.get("type") == "message_start"]
@@ -39,14 +40,14 @@ def join_events(events: Iterable[Event]) -> Mapping[str, object] | None:
 
 
 def has_counts(event: Event) -> bool:
-    """Whether an event has a usage object with something in it."""
+    """Returns whether a stream event carries usage counts."""
     response = event.get("response")
     places = (event, response if isinstance(response, Mapping) else {})
     return any(place.get(key) for place in places for key in _COUNTS)
 
 
 def _message(start: object, events: list[Event]) -> Mapping[str, object] | None:
-    """Anthropic's: the first event's message, with the cumulative counts of the last one."""
+    """Merges the events of an Anthropic stream into one message."""
     ends = [each["usage"] for each in events if each.get("type") == "message_delta"]
     if not isinstance(start, Mapping) or not ends or not isinstance(ends[-1], Mapping):
         return None
@@ -58,7 +59,7 @@ def _message(start: object, events: list[Event]) -> Mapping[str, object] | None:
 
 
 def _chunks(last: Event, events: list[Event], key: str) -> Mapping[str, object]:
-    """Returns the last counts together with the other fields of all chunks."""
+    """Merges the chunks of a Chat Completions or Gemini stream into one response."""
     said = [item for each in events for item in _items(each, key)]
     if key == "choices":
         said = [{"message": item.get("delta")} for item in said]

@@ -1,11 +1,10 @@
-"""Looks through a body for anything that changes the price and was not read.
+"""Rejects responses with unrecognised fields that could affect the price.
 
-An adapter reads the fields that it knows. Every other field of a usage object is a refusal, unless
-its value says "nothing" (0, false, an empty text, null) or the field is known to cost nothing. The
-same holds for fields beside the usage object whose names speak of usage, tiers or speed. So a new
-kind of token, a new tier or a new fee is never billed as if it were not there.
+Any unread field of a usage object is rejected, unless it is empty (0, false, "" or null) or known
+to be free. The same applies to top-level fields whose names mention usage, tiers or speed. A new
+token type, tier or fee is therefore never silently left unbilled.
 
-The texts of an answer and the arguments of tool calls are its user's and are not looked at.
+Generated text and tool call arguments are user content and are not inspected.
 """
 
 import re
@@ -15,13 +14,13 @@ from typing import Final
 from tallystick.prices.adapters.base import Read
 from tallystick.prices.errors import UsageReason, UsageRefused
 
-# Names of top-level fields that speak of what was used, or of what changes its price.
+# Top-level field names that suggest usage or something else that affects the price.
 _WATCHED: Final = re.compile(
     r"usage|tier|speed|traffic|billing|billed|surcharge|(?:^|[._])geo", re.IGNORECASE
 )
-# Usage objects deeper inside, such as those of guardrails in a trace.
+# Nested usage objects, such as those of guardrails in a trace.
 _USAGE: Final = re.compile(r"(?:.*[a-z]U|.*_u|u)sage")
-# What users and models wrote, and what a request asked for; no bill is in there.
+# User content, model output and request parameters, which carry no billing data.
 _CONTENT: Final = frozenset(
     {
         "attributes",
@@ -44,8 +43,8 @@ _CONTENT: Final = frozenset(
         "words",
     }
 )
-# Fields that report and cost nothing: how long a server took (Groq, Azure), and what it charged
-# itself (OpenRouter, xAI, DeepInfra, Pydantic's gateway).
+# Informational fields: server timings (Groq, Azure) and the server's own cost figures (OpenRouter,
+# xAI, DeepInfra, Pydantic's gateway).
 _FREE: Final = frozenset(
     f"{root}.{name}"
     for root in ("usage", "usageMetadata")
@@ -64,19 +63,14 @@ _FREE: Final = frozenset(
     )
 )
 _JOINT: Final = re.compile(r"[.\[]")
-_MAX_DEPTH: Final = 12  # deeper than any real answer; JSON can nest without end
+_MAX_DEPTH: Final = 12  # deeper than any real response; bounds recursion on hostile JSON
 _MAX_SHOWN: Final = 40
 
 
 def check_all_read(body: Mapping[str, object], read: Read) -> None:
-    """Makes sure that nothing is left in a body that could change its price.
+    """Raises `UsageRefused` if a field that could affect the price was not read.
 
-    Args:
-        body: The answer.
-        read: What its adapter read.
-
-    Raises:
-        UsageRefused: UNREAD, with the first such field and its value.
+    The error has the reason UNREAD and names the first such field and its value.
     """
     for path, value in _left_over(body):
         if path not in read.paths and not read.is_free(path):
@@ -85,7 +79,7 @@ def check_all_read(body: Mapping[str, object], read: Read) -> None:
 
 
 def _unread_part(path: str, read: Read) -> str:
-    """The field, or the largest object around it of which nothing was read."""
+    """Returns the shortest prefix of `path` under which no field was read."""
     for end in (match.start() for match in _JOINT.finditer(path)):
         inside = (f"{path[:end]}.", f"{path[:end]}[")
         if not any(each.startswith(inside) for each in read.paths):
@@ -99,12 +93,12 @@ def _left_over(body: Mapping[str, object]) -> Iterator[tuple[str, object]]:
             yield from _values(key, value)
         elif key not in _CONTENT:
             for path, usage in _usages(key, value):
-                if usage != body.get("usage"):  # some servers say the same in two places
+                if usage != body.get("usage"):  # some servers repeat the usage object
                     yield from _values(path, usage)
 
 
 def _values(path: str, value: object, depth: int = 0) -> Iterator[tuple[str, object]]:
-    """The values in an object that say something, with their paths."""
+    """Yields the path and value of each non-empty leaf under `value`."""
     if not value or path in _FREE:
         return
     if depth >= _MAX_DEPTH:
@@ -120,7 +114,7 @@ def _values(path: str, value: object, depth: int = 0) -> Iterator[tuple[str, obj
 
 
 def _usages(path: str, value: object, depth: int = 0) -> Iterator[tuple[str, object]]:
-    """The usage objects inside a value, with their paths."""
+    """Yields each nested usage object under `value`, with its path."""
     if depth >= _MAX_DEPTH:
         return
     if isinstance(value, Mapping):

@@ -1,20 +1,22 @@
-"""Answers that stand inside something else, as people save them.
+"""Extracts an API response from a batch result, stream event or span.
 
-| what | where the answer is |
+The response is found as follows:
+
+| wrapper | location of the response |
 |---|---|
-| an event of OpenAI: `response.done`, `response.completed` | `response` |
-| a line of the results of OpenAI's batches, and Groq's, Mistral's, Azure's | `response.body` |
-| a line of the results of Anthropic's batches | `result.message` |
-| a line of the results of Gemini's batches, with a `key`, maybe in `metadata` | `response` |
-| a line of the results of Vertex AI's batches, with a `processed_time` | `response` |
-| a line of the results of Bedrock's batches | `modelOutput` |
-| an answer of Cloudflare's API | `result` |
-| a span of OpenTelemetry | `attributes` |
+| OpenAI event: `response.done`, `response.completed` | `response` |
+| OpenAI, Groq, Mistral or Azure batch result | `response.body` |
+| Anthropic batch result | `result.message` |
+| Gemini batch result, with a `key`, possibly in `metadata` | `response` |
+| Vertex AI batch result, with a `processed_time` | `response` |
+| Bedrock batch result | `modelOutput` |
+| Cloudflare API response | `result` |
+| OpenTelemetry span | `attributes` |
 
-A batch has its own price, and its lines are the only place that always says that it was one: an
-answer in them may name the usual tier, or none.
+Batches have their own prices, and only the wrapper reliably identifies one: the inner response may
+name the default tier, or none.
 
-Sources: the pages of OpenAI, Anthropic, Google AI, Vertex AI and Amazon Bedrock on batches.
+Sources: the batch documentation of OpenAI, Anthropic, Google AI, Vertex AI and Amazon Bedrock.
 """
 
 from collections.abc import Iterator, Mapping
@@ -26,7 +28,7 @@ BATCH: Final = "batch"
 
 
 def unwrapped(body: Mapping[str, object]) -> tuple[Mapping[str, object], bool]:
-    """The answer in a body, and whether a batch gave it."""
+    """Returns the response inside a wrapper, and whether it came from a batch."""
     attributes = attributes_of(body)
     if attributes is not None:
         return attributes, False
@@ -39,7 +41,7 @@ def unwrapped(body: Mapping[str, object]) -> tuple[Mapping[str, object], bool]:
 
 
 def _inside(body: Mapping[str, object]) -> Iterator[tuple[object, bool]]:
-    """What may be the answer, and whether it is one of a batch then."""
+    """Yields candidate inner responses, each with whether it came from a batch."""
     response, result = body.get("response"), body.get("result")
     if isinstance(response, Mapping) and str(body.get("type", "")).startswith("response."):
         yield response, False
@@ -55,7 +57,7 @@ def _inside(body: Mapping[str, object]) -> Iterator[tuple[object, bool]]:
 
 
 def _is_of_a_batch(body: Mapping[str, object], response: Mapping[str, object]) -> bool:
-    """Whether a vendor's batch wrote this; a log that has requests beside answers looks similar."""
+    """Returns whether `body` is a batch result, as opposed to a similar request log."""
     if "custom_id" in body:
         return True
     metadata = body.get("metadata")

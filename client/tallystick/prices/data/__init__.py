@@ -1,11 +1,13 @@
-"""Public price books that come with the package; NOTICE.md names their sources.
+"""The bundled snapshots of public price catalogs.
 
-| file | what | from, licence |
+NOTICE.md lists their sources.
+
+| file | contents | source, licence |
 |---|---|---|
-| litellm-1.109.1.json.gz | price book of 4,553 entries | BerriAI/litellm, MIT |
-| genai-prices-data.v2.json.gz | price book of 1,466 models | pydantic/genai-prices, MIT |
+| litellm-1.109.1.json.gz | 4,553 entries | BerriAI/litellm, MIT |
+| genai-prices-data.v2.json.gz | 1,466 models | pydantic/genai-prices, MIT |
 
-Prices in these files are what their authors collected on a day; they are no offer of anybody.
+These prices are point-in-time snapshots collected by third parties, not binding offers.
 """
 
 import gzip
@@ -17,5 +19,5 @@ GENAI: Final = "genai-prices-data.v2.json.gz"
 
 
 def read(name: str) -> bytes:
-    """One of the files, unpacked."""
+    """Returns the decompressed contents of a bundled price catalog."""
     return gzip.decompress(files(__package__).joinpath(name).read_bytes())

@@ -1,11 +1,11 @@
-//! Envelopes as clients send them: screened, verified, put into a block.
+//! Fuzzes admission: client envelopes are screened, verified and put into a block.
 //!
-//! Input: which parts to repair, the signer, the id's distance from "now" in ms, where in the story
-//! this is, then the message.
+//! Input: the parts to repair, the signer, the id's offset from "now" in ms, the position in the
+//! story, then the message.
 //!
-//! Properties: the entries tile the message without a gap; a code that screening gave is not
-//! changed by verification; neither threads nor other messages in the same call change an answer;
-//! and what admission lets through is a block that every follower accepts and the kernel applies.
+//! Properties: the entries cover the message without gaps; verification never changes a code from
+//! screening; results do not depend on threads or on other messages in the call; and the admitted
+//! envelopes form a block that every follower accepts and the kernel applies.
 
 use tallystick_core::admission::Admission;
 use tallystick_core::format::limits::MAX_ENVELOPE_BYTES;
@@ -87,7 +87,7 @@ fn check_codes(screened: &[Code], verified: &[Code]) {
     }
 }
 
-/// What was let through is good for everybody else.
+/// Checks that followers and the kernel accept the admitted envelopes.
 fn order(mut kernel: Kernel, now_ns: u64, admission: &Admission<&[u8]>) {
     let body: Vec<u8> = admission.ok_slices(0).flatten().copied().collect();
     if body.is_empty() {

@@ -1,11 +1,11 @@
-//! A block as a leader sends it: checked before it is appended, applied once it is committed.
+//! Fuzzes a leader's block, which is checked before it is appended and applied once committed.
 //!
-//! Input: which parts of the envelopes to repair, the signer, which header fields to put right,
-//! then the block. Its first sequence number says where in the story it comes.
+//! Input: the envelope parts to repair, the signer, the header fields to repair, then the block.
+//! Its first sequence number selects the position in the story.
 //!
-//! Properties: what the check lets through, the kernel applies; a block that the kernel refuses
-//! leaves its state as it was, down to the checkpoint's bytes; the answer has a result for each
-//! record and an outcome for each envelope; the invariants of semantics.md section 4 hold.
+//! Properties: the kernel applies every block that passes the check; a rejected block leaves the
+//! snapshot bytes unchanged; there is a result for each record and an outcome for each envelope;
+//! the invariants of semantics.md section 4 hold.
 
 use tallystick_core::format::limits::{
     BLOCK_HEADER_BYTES, BLOCK_MAGIC, EFFECT_BYTES, FORMAT_VERSION, RESULT_BYTES,

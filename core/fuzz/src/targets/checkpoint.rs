@@ -1,11 +1,11 @@
-//! A checkpoint of state as a disk or another node gives it.
+//! Fuzzes restoring a snapshot that comes from disk or from another node.
 //!
-//! Input: whether the hash, the lengths and the ledger id are put right, a time to wait, then the
-//! checkpoint; or, if what follows does not begin like one, changes to the rows of a checkpoint of
-//! the story: which one in two bytes, then five a change.
+//! Input: whether to repair the hash, the lengths and the ledger id, a wait time, then the
+//! snapshot. If the rest does not start like a snapshot, it mutates the rows of one from the story:
+//! two bytes select it, then five bytes per mutation.
 //!
-//! Properties: what is restored writes exactly the bytes that it was restored from, and behaves:
-//! blocks on the accounts and holds that stand in it are applied, and its invariants go on holding.
+//! Properties: a restored kernel writes back exactly the same bytes, applies blocks on its accounts
+//! and holds, and keeps its invariants.
 
 use sha2::{Digest, Sha256};
 use tallystick_core::format::{u16_at, u32_at, u64_at, Id16, Key32};
@@ -52,12 +52,12 @@ pub fn run(data: &[u8]) {
     live(kernel, wait_ns);
 }
 
-/// Where the rows begin, behind their length.
+/// Returns the offset of the rows, after their length field.
 fn rows_at(bytes: &[u8]) -> usize {
     FIXED_BYTES + HASH_BYTES * u64_at(bytes, 48).count_ones() as usize + 8
 }
 
-/// A checkpoint of the story with other rows.
+/// Returns a snapshot from the story with mutated rows.
 fn changed(mut source: Source<'_>) -> Vec<u8> {
     let bytes = &story().moment(source.u16()).checkpoint;
     let (head, rows) = bytes[..bytes.len() - HASH_BYTES].split_at(rows_at(bytes));
@@ -109,7 +109,7 @@ fn put_right(bytes: &mut [u8], what: u8, ledger_id: &[u8; 32]) {
     }
 }
 
-/// What stands in the rows that a block can name.
+/// The keys and ids in the state rows that a block can refer to.
 #[derive(Default)]
 struct Named {
     keys: Vec<Key32>,
@@ -156,7 +156,7 @@ fn live(mut kernel: Kernel, wait_ns: u64) {
             };
             let block = write_block(&kernel, now_ns, &[envelope]);
             if kernel.apply(&block).is_err() {
-                return; // sequence number or time at their end
+                return; // sequence number or time is exhausted
             }
             assert_eq!(kernel.verify_invariants(), Vec::<String>::new());
             now_ns = kernel.status().min_next_timestamp_ns;
@@ -165,7 +165,7 @@ fn live(mut kernel: Kernel, wait_ns: u64) {
     }
 }
 
-/// A bit of everything, on what is there.
+/// Returns a mix of record kinds that act on the existing objects.
 fn records(named: &Named, now_ns: u64, round: u8) -> Vec<Record> {
     let accounts: Vec<Id16> = named.accounts.iter().copied().take(4).collect();
     let expires = now_ns.saturating_add(2 * SECOND_NS);

@@ -1,15 +1,15 @@
-//! Raft cores under a schedule of the worst kind.
+//! Fuzzes a cluster of Raft cores under an adversarial schedule.
 //!
-//! Input: whether three or five vote, beside a learner; then a program of two bytes a step. Steps
-//! let clocks tick, deliver a frame, late, twice or never, finish writes, kill a node with what its
-//! disk had not finished, start it again, cut links, propose, read, and hand leadership over. Each
-//! frame goes through the wire format. A disk that was not made slow finishes its writes at once:
-//! so short programs come far.
+//! Input: three or five voters, plus a learner; then a program with two bytes per step. Steps tick
+//! clocks, deliver a frame (late, twice or never), complete writes, kill a node and lose its
+//! pending writes, restart it, cut links, propose, read, and transfer leadership. Every frame goes
+//! through the wire format. A disk completes writes immediately unless it was made slow, so short
+//! programs get far.
 //!
-//! Properties: one leader and one vote of a node a term; every node is handed the same entries as
-//! committed, in order; each of them is on a majority of disks by then; a read is never older than
-//! what was committed when it was asked; no honest frame is refused; and once all is healed, the
-//! next proposal is committed everywhere.
+//! Properties: one leader per term, and one vote per node and term; every node commits the same
+//! entries in order, each already on a majority of disks; a read sees everything committed before
+//! it was requested; no honest frame is rejected; and after healing, the next proposal commits
+//! everywhere.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -27,10 +27,10 @@ const MAX_STEPS: usize = 400;
 /// Five voters and a learner.
 const MOST_MEMBERS: usize = 6;
 const ELECTION_TICK: usize = 10;
-/// Rounds in which frames are delivered and writes finished before it is called endless.
+/// Maximum rounds of frame delivery and writes before the cluster counts as stuck.
 const MAX_ROUNDS: usize = 200;
 
-/// What a crash leaves.
+/// The state that survives a crash.
 #[derive(Default)]
 struct Disk {
     term: u64,
@@ -45,11 +45,11 @@ struct Node {
     engine: Option<RaftEngine>,
     disk: Disk,
     is_slow: bool,
-    /// What the disk has still to finish.
+    /// Pending disk writes.
     writes: VecDeque<Ready>,
     handed_out: u64,
     runs: u64,
-    /// Reads under way: how much was committed when they were asked.
+    /// Reads in flight, with the number of entries committed when each was requested.
     reads: BTreeMap<u64, u64>,
 }
 
@@ -64,7 +64,7 @@ struct Cluster {
     nodes: Vec<Node>,
     frames: VecDeque<Frame>,
     is_cut: [[bool; MOST_MEMBERS]; MOST_MEMBERS],
-    /// All that was committed: (term, payload).
+    /// All committed entries, as (term, payload).
     history: Vec<(u64, Bytes)>,
     leaders: BTreeMap<u64, usize>,
     votes: BTreeMap<(usize, u64), u64>,
@@ -95,7 +95,7 @@ impl Disk {
         runs
     }
 
-    /// One atomic batch.
+    /// Writes one batch atomically.
     fn write(&mut self, ready: &Ready) {
         if let Some(first) = ready.truncate_from {
             assert!(first > self.commit, "a committed entry is deleted");
@@ -173,7 +173,7 @@ impl Cluster {
         }
     }
 
-    /// Does something with a node that runs, and then what follows from it.
+    /// Calls `act` on a node if it is running, then processes the resulting work.
     fn with(&mut self, who: usize, act: impl FnOnce(&mut RaftEngine)) {
         if let Some(engine) = &mut self.nodes[who].engine {
             act(engine);
@@ -218,7 +218,7 @@ impl Cluster {
         self.work(who);
     }
 
-    /// What the disk had not finished is gone.
+    /// Crashes a node, losing its pending writes.
     fn crash(&mut self, who: usize) {
         let node = &mut self.nodes[who];
         node.engine = None;
@@ -230,7 +230,7 @@ impl Cluster {
         self.made += 1;
         let payload = Bytes::copy_from_slice(&self.made.to_le_bytes());
         self.with(who, |engine| {
-            // Refused by all but a leader.
+            // Only a leader accepts it.
             let _ = engine.propose(payload);
         });
     }
@@ -246,11 +246,11 @@ impl Cluster {
         self.work(who);
     }
 
-    /// Keeps the applied state, as a checkpoint does, and frees memory.
+    /// Persists the applied index, as a snapshot does, and frees memory.
     fn save(&mut self, who: usize) {
         let node = &mut self.nodes[who];
         if let Some(engine) = &mut node.engine {
-            // Applied is committed, and on this disk by now, or not yet.
+            // Applied entries are committed, but may not be on this disk yet.
             node.disk.applied = node.handed_out.min(node.disk.log.len() as u64);
             engine.trim(node.disk.applied);
         }
@@ -275,7 +275,7 @@ impl Cluster {
         });
     }
 
-    /// Delivers everything and finishes all writes, so many times over.
+    /// Delivers all frames and completes all writes, then repeats `rounds` times.
     fn settle(&mut self, rounds: usize) {
         for _ in 0..=rounds {
             for _ in 0..self.frames.len() {
@@ -312,7 +312,7 @@ impl Cluster {
         }
     }
 
-    /// Takes all work out of a core.
+    /// Processes all pending work of a core.
     fn work(&mut self, who: usize) {
         self.feed(who);
         while let Some(ready) = self.nodes[who].engine.as_mut().and_then(RaftEngine::ready) {
@@ -327,7 +327,7 @@ impl Cluster {
             }
             for (index, context) in &ready.read_states {
                 let context = u64::from_le_bytes(context[..].try_into().expect("our context"));
-                // A frame that comes twice brings the answer twice.
+                // A duplicated frame produces a duplicate response.
                 let committed = node.reads.get(&context).expect("it was asked here");
                 assert!(index >= committed, "a read of the past");
             }
@@ -340,7 +340,7 @@ impl Cluster {
         self.check(who);
     }
 
-    /// Reads for lagging followers what is not in memory any more.
+    /// Loads entries that are no longer in memory, for lagging followers.
     fn feed(&mut self, who: usize) {
         let node = &mut self.nodes[who];
         let Some(engine) = &mut node.engine else {
@@ -399,7 +399,7 @@ impl Cluster {
         }
     }
 
-    /// All nodes run, all links and disks are good: what is proposed now is committed everywhere.
+    /// Restores all nodes, links and disks, and checks that a new proposal commits everywhere.
     fn heal(&mut self) {
         self.is_cut = [[false; MOST_MEMBERS]; MOST_MEMBERS];
         for who in self.members() {

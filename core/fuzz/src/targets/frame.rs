@@ -1,7 +1,7 @@
-//! A frame between nodes, by itself.
+//! Fuzzes the decoding of a single peer frame.
 //!
-//! Input: the frame. Properties: what decodes is written back as exactly these bytes, so that there
-//! is one encoding of each message; and its entries follow each other.
+//! Input: the frame. Properties: a decoded frame re-encodes to exactly the same bytes, so each
+//! message has one encoding; and its entries are consecutive.
 
 use bytes::Bytes;
 use tallystick_core::raft::frame::{decode, encode_into, encoded_len};

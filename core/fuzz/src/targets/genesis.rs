@@ -1,9 +1,9 @@
-//! A genesis as somebody hands it over.
+//! Fuzzes the parsing of an untrusted genesis.
 //!
-//! Input: whether keys are replaced by acceptable ones, then the genesis.
+//! Input: whether to replace the keys with valid ones, then the genesis.
 //!
-//! Properties: what parses makes a kernel whose invariants hold and whose checkpoint comes back;
-//! one byte more or less does not parse.
+//! Properties: a parsed genesis yields a kernel whose invariants hold and whose snapshot can be
+//! restored; with one byte more or less, it does not parse.
 
 use tallystick_core::format::limits::{GENESIS_FIXED_BYTES, GENESIS_NODE_BYTES};
 use tallystick_core::format::{sha256, u32_at, Genesis};
@@ -39,7 +39,7 @@ pub fn run(data: &[u8]) {
     assert!(Genesis::parse(&bytes).is_err());
 }
 
-/// Keys cannot be guessed, and their length has to fit the counts.
+/// Inserts valid keys, which a fuzzer cannot guess. Their length must match the counts.
 fn put_right(bytes: &mut Vec<u8>, what: u8) {
     let operators = u32_at(bytes, 124) as usize % 20;
     let nodes = u32_at(bytes, 128) as usize % 12;

@@ -1,16 +1,16 @@
-//! The kernel under a story that goes other ways.
+//! Fuzzes the kernel with variations of the story in the conformance vectors.
 //!
-//! Input: two bytes that say where in the story of the conformance vectors it begins, then a
-//! program of eight bytes a step. All zeros tell the story on as it was. Other steps tell an
-//! envelope out of turn, once more or by another signer, change a field of its last records, let
-//! time pass, restart from a checkpoint, or send a damaged block (`retell`, `change`).
+//! Input: two bytes for the starting point in the story, then a program with eight bytes per step.
+//! All zeros replay the story unchanged. Other steps send an envelope out of order, again or from
+//! another signer, mutate a field of its last records, advance time, restart from a snapshot, or
+//! send a corrupt block (`retell`, `change`).
 //!
-//! Properties: no panic; the invariants of semantics.md section 4 hold after each block; a refused
-//! block changes nothing; an ATOMIC envelope that fails leaves all lasting rows as they were; a
-//! kernel restored from a checkpoint answers every later block exactly as the one that wrote it.
+//! Properties: no panic; the invariants of semantics.md section 4 hold after each block; a rejected
+//! block changes nothing; a failed ATOMIC envelope leaves all lasting rows unchanged; a kernel
+//! restored from a snapshot gives the same results for every later block as the original.
 //!
-//! With `TALLYSTICK_BLOCKS` set to a file, the blocks of each input are written there, too:
-//! `tests/fuzz/compare.py` has the specification judge them.
+//! If `TALLYSTICK_BLOCKS` names a file, the blocks of each input are also written there, for
+//! `tests/fuzz/compare.py` to check against the specification.
 
 mod change;
 mod retell;
@@ -32,7 +32,7 @@ use crate::support::postings::Postings;
 use crate::support::SECOND_NS;
 
 const MAX_STEPS: usize = 160;
-/// More records in a block take time and say nothing new.
+/// Larger blocks are slower and add no coverage.
 const MAX_BLOCK_RECORDS: usize = 400;
 const WAITS_NS: [u64; 8] = [
     0,
@@ -44,7 +44,7 @@ const WAITS_NS: [u64; 8] = [
     86_401 * SECOND_NS,
     400 * 86_400 * SECOND_NS,
 ];
-/// Where the blocks are to be written, if anywhere.
+/// Environment variable that names an optional file to write the blocks to.
 const BLOCKS_VARIABLE: &str = "TALLYSTICK_BLOCKS";
 
 /// An envelope to be sent.
@@ -75,17 +75,17 @@ impl Draft {
 struct Machine {
     story: &'static Story,
     kernel: Kernel,
-    /// Restored at some point; gets every block from then on.
+    /// A kernel restored from a snapshot, which gets every later block too.
     twin: Option<Kernel>,
     now_ns: u64,
-    /// Number of the story's envelope that comes next.
+    /// Index of the story's next envelope.
     next: usize,
-    /// Of the first one that was not told when this began.
+    /// Index of the first story envelope that has not been sent yet.
     first_untold: usize,
     drafts: Vec<Draft>,
     sent: Vec<Draft>,
     made: u64,
-    /// What the story's objects and records are called here, where they were made once more.
+    /// Maps the story's ids and sequence numbers to those of their re-created copies.
     renamed: BTreeMap<Id16, Id16>,
     renumbered: BTreeMap<u64, u64>,
     postings: Postings,
@@ -107,7 +107,7 @@ pub fn run(data: &[u8]) {
     machine.write_down(start);
 }
 
-/// Tells the story on from one moment to a later one; returns the digest of the state.
+/// Replays `envelopes` envelopes of the story from `start`, and returns the state digest.
 #[cfg(test)]
 pub fn told_on(start: u16, envelopes: usize) -> [u8; 32] {
     let mut machine = Machine::new(story().moment(start));
@@ -159,7 +159,7 @@ impl Machine {
         kernel
     }
 
-    /// An envelope that was sent before, as it was.
+    /// Resends an earlier envelope unchanged.
     fn repeat(&mut self, which: u8) {
         let count = self.sent.len().max(1);
         if let Some(draft) = self.sent.get(usize::from(which) % count) {
@@ -190,13 +190,13 @@ impl Machine {
         self.now_ns = self.now_ns.saturating_add(wait_ns).max(least);
     }
 
-    /// The drafts as a block that fits here.
+    /// Builds the next block from the drafts.
     fn block(&self, drafts: &[Draft]) -> Vec<u8> {
         let envelopes: Vec<Envelope> = drafts.iter().map(Draft::envelope).collect();
         write_block(&self.kernel, self.now_ns, &envelopes)
     }
 
-    /// What a block cites: records of the story, or of what came after it.
+    /// Returns the postings that a block cites, from the story or from later blocks.
     fn citations(&self, block: &[u8]) -> Vec<u8> {
         let find = |sequence: u64| {
             let is_told = sequence < self.first_sequence;
@@ -228,7 +228,7 @@ impl Machine {
         check_answer(&applied);
         let is_aborted = codes(&applied).any(|code| code == Code::AtomicAborted);
         if let (Some(rows), true) = (swept, is_aborted) {
-            // The block itself changes the ledger over, and so brings the table of nodes.
+            // The block itself upgrades the rules, which adds the membership table.
             let changed_over = self.kernel.status().rules_version != rules_version;
             let is_as_before = rows == lasting_rows(&self.kernel);
             assert!(changed_over || is_as_before, "aborted, but left a trace");
@@ -237,7 +237,7 @@ impl Machine {
         Some(applied)
     }
 
-    /// What sweeping and pruning leave, which come before the envelopes of a block.
+    /// Returns the rows left after sweeping and pruning, which run before a block's envelopes.
     fn rows_when_swept(&self) -> Vec<u8> {
         let tick = self.story.told.iter().find(|told| {
             let is_tick = |item: &Item| item.kind() == kind::TICK;
@@ -260,7 +260,7 @@ impl Machine {
         );
     }
 
-    /// A block with a byte changed anywhere.
+    /// Applies a block with one corrupted byte.
     fn hostile_block(&mut self, step: [u8; 8]) {
         let drafts = std::mem::take(&mut self.drafts);
         let Some(draft) = drafts.first().or(self.sent.last()) else {
@@ -310,8 +310,8 @@ fn check_answer(applied: &Applied) {
     }
 }
 
-/// All rows but those of the ledger and the live ids, which every envelope changes, and that of the
-/// rules, which belongs to the block.
+/// Returns all rows except the ledger and live id rows, which every envelope changes, and the rules
+/// rows, which the block changes.
 fn lasting_rows(kernel: &Kernel) -> Vec<u8> {
     let rows = kernel.state_rows();
     let (mut rest, mut out) = (&rows[..], Vec::new());

@@ -1,5 +1,5 @@
-//! The targets. [`ALL`] is what the corpus is replayed against; each has a file of its own name in
-//! `fuzz_targets`.
+//! The fuzz targets. The corpus is replayed against [`ALL`]. Each target has a file of the same
+//! name in `fuzz_targets`.
 
 pub mod admission;
 pub mod block;
@@ -11,7 +11,7 @@ pub mod kernel;
 pub mod node;
 pub mod signatures;
 
-/// What a fuzzer runs.
+/// The entry point of a fuzz target.
 pub type Target = fn(&[u8]);
 
 /// Every target by name.

@@ -1,12 +1,12 @@
-//! The Raft core of a live node among peers that may say anything.
+//! Fuzzes the Raft core of a live node whose peers may send anything.
 //!
-//! Input: a script. Steps let time pass, take and persist work, propose, ask for reads; the others
-//! are frames of peers, either raw or close to what the node's state makes plausible, and each goes
-//! through the wire format. A shadow of the disk is kept from what the core hands out.
+//! Input: a script. Steps advance time, collect and persist work, propose, and request reads. Other
+//! steps are peer frames, either raw or plausible for the node's state, and each goes through the
+//! wire format. A shadow disk is built from the core's output.
 //!
-//! Properties: no panic; a refused frame changes nothing; term and commit index never fall; one
-//! vote a term; committed entries come in order, each once, and are never replaced on disk; the log
-//! on disk and in memory is the same; what the core sends, a peer's parser takes.
+//! Properties: no panic; a rejected frame changes nothing; term and commit index never decrease;
+//! one vote per term; committed entries arrive in order, exactly once, and are never replaced on
+//! disk; the logs on disk and in memory match; peers can parse everything that the core sends.
 
 use bytes::Bytes;
 use raft::eraftpb::{Entry, Message, MessageType};
@@ -35,7 +35,7 @@ const TYPES: [MessageType; 12] = [
 
 struct Node {
     engine: RaftEngine,
-    /// The log on disk; entry 1 is at 0.
+    /// The log on disk, with entry 1 at index 0.
     disk: Vec<Entry>,
     handed_out: u64,
     applied: u64,
@@ -107,7 +107,7 @@ impl Node {
             }
             4 => {
                 let payload = Bytes::copy_from_slice(source.take(3));
-                // Refused by most roles.
+                // Most roles reject it.
                 let _ = self.engine.propose(payload);
             }
             5 => {
@@ -173,7 +173,7 @@ impl Node {
         )
     }
 
-    /// A message near to what a peer could send now.
+    /// Builds a message close to one that a peer could send now.
     fn plausible(&self, source: &mut Source<'_>) -> (u64, Message) {
         let raft = self.engine.raft();
         let (last, commit) = (raft.raft_log.last_index(), raft.raft_log.committed);
@@ -240,7 +240,7 @@ impl Node {
         }
     }
 
-    /// Takes all there is to do and, if asked to, says that it is on disk.
+    /// Collects all pending work and optionally reports it as persisted.
     fn work(&mut self, persist: bool) {
         for _ in 0..64 {
             while let Some(ready) = self.engine.ready() {
@@ -306,7 +306,7 @@ impl Node {
         self.applied = self.handed_out;
     }
 
-    /// Reads for lagging followers what the core asks for, or fails to.
+    /// Loads the entries that the core requests for lagging followers, or simulates a failure.
     fn feed(&mut self, fails: bool) {
         for (want, _) in self.engine.take_wants() {
             let range = want.low as usize - 1..(want.high as usize - 1).min(self.disk.len());

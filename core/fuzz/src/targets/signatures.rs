@@ -1,11 +1,11 @@
-//! Signatures in batches and alone.
+//! Fuzzes batch and single signature verification.
 //!
-//! Input: any number of signatures, each a recipe: a good one, one with a field damaged, or fields
-//! from a table of awkward encodings (small order, not canonical, no point) or from the input.
+//! Input: any number of signature recipes: valid, with one corrupt field, or with fields from the
+//! input or from a table of edge-case encodings (small order, non-canonical, not a point).
 //!
-//! Properties: a batch gives each signature the answer that it gets alone, whatever the threads and
-//! the secret; what is accepted holds by the bare equation of ZIP-215, too; whatever has canonical
-//! R and S and holds by the equation is accepted.
+//! Properties: each signature gets the same result in a batch as alone, for any thread count and
+//! secret; every accepted signature satisfies the plain ZIP-215 equation; every signature with
+//! canonical R and S that satisfies the equation is accepted.
 
 use tallystick_core::format::limits::ENVELOPE_PREFIX;
 use tallystick_core::verify::{
@@ -17,8 +17,8 @@ use crate::source::Source;
 use crate::story::story;
 use crate::support::public_key;
 
-/// Encodings that implementations disagree about: points of order 1, 2, 4 and 8, the same not
-/// canonically encoded, y = p and above, no point.
+/// Encodings that implementations disagree about: points of order 1, 2, 4 and 8, their
+/// non-canonical forms, y >= p, and non-points.
 const AWKWARD: [[u8; 32]; 10] = [
     filled(1, 0, 0),
     filled(1, 0, 0x80),
@@ -78,7 +78,7 @@ pub fn run(data: &[u8]) {
         let holds = verify_zip215(&one.key, &message, &one.signature);
         let r = one.signature.first_chunk().expect("64 bytes");
         assert_eq!(accepted, holds && point_is_canonical(r));
-        // Only that it answers.
+        // Only checks that it returns.
         key_is_acceptable(&one.key);
     }
 }

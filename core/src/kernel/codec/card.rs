@@ -1,4 +1,4 @@
-//! Rows of cards, price lines and terms, as bytes and back (format.md section 10).
+//! Row codec for rate cards, price lines and hold terms (format.md section 10).
 
 use super::row::{require, write_row, Decoded};
 use crate::format::limits::MAX_LENGTH_METERS;
@@ -145,7 +145,7 @@ impl State {
         Ok(())
     }
 
-    /// Enters the lines into their cards, in the cards' order.
+    /// Adds the decoded price lines to their cards in index order.
     pub(super) fn finish_price_lines(&mut self, mut lines: Vec<PriceLine>) -> Decoded {
         lines.sort_unstable_by_key(|line| (line.card, line.index));
         for line in lines {
@@ -159,7 +159,9 @@ impl State {
         Ok(())
     }
 
-    /// `priced`: holds without their terms so far, ascending, as the terms are.
+    /// Decodes a hold's pricing terms and removes the hold from `priced`.
+    ///
+    /// `priced` lists the holds that still need terms, sorted by ID.
     pub(super) fn decode_terms(&mut self, row: &[u8], priced: &mut Vec<(Id16, bool)>) -> Decoded {
         let row = TermsRow::decode(row)?;
         let terms = Terms {
@@ -198,12 +200,12 @@ impl State {
         self.terms.rows().filter(|row| row.mandate != ZERO_ID)
     }
 
-    /// Rows of table 43.
+    /// Returns the number of holds that were placed under a mandate.
     pub fn mandated_count(&self) -> usize {
         self.mandated_terms().count()
     }
 
-    /// Table 43: the mandates under which payees have made holds.
+    /// Writes a row for each hold that was placed under a mandate.
     pub fn write_mandated_holds(&self, sink: &mut impl FnMut(&[u8])) {
         let mut rows: Vec<_> = self.mandated_terms().collect();
         rows.sort_unstable_by_key(|row| row.hold);
@@ -227,7 +229,7 @@ impl State {
         Ok(())
     }
 
-    /// A hold that is not due, or may still be captured late, has its card or quote.
+    /// Checks that a hold that can still be captured has its rate card or quote.
     fn require_card_of(&self, hold: Slot, terms: &Terms) -> Decoded {
         let hold = self.holds.get(hold);
         let now_ns = self.min_next_timestamp_ns;

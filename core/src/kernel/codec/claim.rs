@@ -1,4 +1,4 @@
-//! Rows of claims, as bytes and back (format.md section 10).
+//! Row codec for claims (format.md section 10).
 
 use super::row::{require, Decoded};
 use crate::format::rows::ClaimRow;
@@ -36,7 +36,7 @@ impl State {
         };
         self.require_pinnable(claim.payer, claim.payee)?;
         require(claim.checked_rest().is_some(), "a claim paid too often")?;
-        // Whether status, rest and times fit is asked of all rows in the end.
+        // Status, remainder and timestamps are validated by the final invariant check.
         self.enter_claim(claim);
         Ok(())
     }

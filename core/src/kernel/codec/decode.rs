@@ -1,8 +1,8 @@
-//! State rows, back into tables.
+//! Rebuilds the state from its encoded rows.
 //!
-//! The rows come from a file or from another node: every field is judged, every reference between
-//! tables is resolved, order and lengths must be exactly those that `encode.rs` writes. What is
-//! derived (counters, orders, indexes) is built anew. Nothing here panics on any bytes.
+//! Rows come from a file or another node and are untrusted. Every field and cross-table reference
+//! is validated, and order and lengths must match `encode.rs` exactly. Derived data such as
+//! counters and indexes is rebuilt. No input can cause a panic.
 
 use std::collections::BTreeSet;
 
@@ -22,22 +22,22 @@ use crate::kernel::rows::{
 };
 use crate::kernel::state::State;
 
-/// A slot that is not known yet; replaced before `decode` returns.
+/// Placeholder for a unit's issuance account until that account is decoded.
 const UNKNOWN: Slot = Slot::MAX;
 
-/// What can only be entered once other rows are there.
+/// Data that can only be processed after later rows have been decoded.
 #[derive(Default)]
 struct Pending {
-    /// Ended holds.
+    /// Slots of the ended holds.
     ended: Vec<Slot>,
     lines: Vec<PriceLine>,
-    /// Priced holds whose terms have not come yet, ascending, and whether a quote prices them.
+    /// Holds that still need a terms row, and whether a quote prices each one.
     priced: Vec<(Id16, bool)>,
-    /// Disputes that were rolled over, by their cited records.
+    /// Cited sequence numbers of the disputes that have the `rolled` flag.
     rolled: BTreeSet<u64>,
 }
 
-/// The state whose rows these are, all of them and nothing else.
+/// Decodes and validates a complete set of state rows.
 pub fn decode(mut rows: &[u8], genesis: &Genesis) -> Result<State, RowError> {
     let mut state = State {
         card_memory: CardMemory::of(genesis),
@@ -193,7 +193,7 @@ impl State {
         Ok(())
     }
 
-    /// Its issuance account comes with table 6.
+    /// Decodes a unit. Its issuance account is linked when that account is decoded.
     fn decode_unit(&mut self, row: &[u8]) -> Decoded {
         let row = UnitRow::decode(row)?;
         let unit = Unit {
@@ -306,7 +306,7 @@ impl State {
         self.require_pinnable(channel.payer, channel.payee)?;
         let payer = self.accounts.get(channel.payer).owner;
         let key = self.keys.find_row(channel.key);
-        // It may have been forgotten.
+        // The key may have been pruned.
         require(
             key.is_none_or(|key| key.principal == payer && key.scope == Scope::Channel),
             "a channel whose key is none of its payer",
@@ -315,7 +315,7 @@ impl State {
             channel.deposit > 0 && channel.paid <= channel.deposit,
             "a channel paid more than its deposit",
         )?;
-        // Whether status and times fit is asked of all rows in the end.
+        // Status and timestamps are validated by the final invariant check.
         self.insert_channel(channel);
         Ok(())
     }
@@ -441,7 +441,7 @@ impl State {
         let payer = self.accounts.get(mandate.payer);
         let is_issuance = payer.is(account_flag::ISSUANCE);
         require(!is_issuance, "a mandate against an issuance account")?;
-        // Whether amounts and times fit is asked of all rows in the end.
+        // Amounts and timestamps are validated by the final invariant check.
         self.insert_mandate(mandate);
         Ok(())
     }

@@ -1,6 +1,6 @@
-//! State rows as bytes, and the digest over them (format.md section 10).
+//! Encodes the state as canonical rows (format.md section 10).
 //!
-//! One stream of rows serves the digest, the checkpoint and the reads of single rows.
+//! The state digest, snapshots and single-row reads all use this encoding.
 
 use sha2::{Digest, Sha256};
 
@@ -104,7 +104,7 @@ impl State {
         row.encode()
     }
 
-    /// The mode of a hold's RESERVE.
+    /// Returns how a hold is priced: flat, by rate card or by quote.
     fn mode_of(&self, row: &Hold) -> ReserveMode {
         match self.terms_of(row) {
             None => ReserveMode::Flat,
@@ -201,7 +201,7 @@ impl State {
         row.encode()
     }
 
-    /// Hands the bytes of all rows to `sink`, in the order of section 10.
+    /// Writes all rows to `sink`, sorted by table and then by key.
     pub fn write_rows(&self, sink: &mut impl FnMut(&[u8])) {
         write_row(sink, table::LEDGER, &self.ledger_row());
         for row in self.principals.sorted() {
@@ -273,7 +273,7 @@ impl State {
         }
     }
 
-    /// Tables 18 to 25: grants and limits.
+    /// Writes tables 18 to 25, which hold grants and limits.
     fn write_bounds(&self, sink: &mut impl FnMut(&[u8])) {
         for row in self.grants.sorted() {
             write_row(sink, table::GRANT, &self.grant_row(row));
@@ -307,7 +307,7 @@ impl State {
         keys
     }
 
-    /// Bytes that `write_rows` hands out in all.
+    /// Returns the number of bytes that [`Self::write_rows`] writes.
     pub fn rows_bytes(&self) -> usize {
         let counts = [
             0,
@@ -358,7 +358,7 @@ impl State {
         listed + heads.sum::<usize>()
     }
 
-    /// `H(prefix ‖ ledger id ‖ rows)`.
+    /// Returns the state digest, a hash of the ledger ID and all rows.
     pub fn digest(&self, ledger_id: &Hash32) -> Hash32 {
         let mut hash = Sha256::new()
             .chain_update(STATE_PREFIX)

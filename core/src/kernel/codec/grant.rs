@@ -1,4 +1,4 @@
-//! Rows of grants, shares, lists and relations, as bytes and back (format.md section 10).
+//! Row codec for grants, hold shares, lists and relations (format.md section 10).
 
 use super::row::{require, Decoded};
 use crate::format::limits::{MAX_LIST_IDS, MAX_SHARES, RATIO_UNITS};
@@ -9,10 +9,10 @@ use crate::kernel::rows::{
 };
 use crate::kernel::state::State;
 
-/// One of a row's shares: grant, maximum, what it paid.
+/// Size of one encoded share: account, maximum and amount paid.
 const SHARE_BYTES: usize = 48;
 
-/// Whether a row of table 24 can be so long.
+/// Returns whether `bytes` is a valid length for a list row.
 pub fn is_list_length(bytes: usize) -> bool {
     let ids = bytes.saturating_sub(ListRow::BYTES);
     ids % 16 == 0 && (1..=MAX_LIST_IDS).contains(&(ids / 16))

@@ -1,4 +1,4 @@
-//! Rows of limits, lines of keys, marks and zones, as bytes and back (format.md section 10).
+//! Row codec for limits, key lineage, marks and time zones (format.md section 10).
 
 use super::row::{require, Decoded};
 use crate::format::limits::MAX_TRANSITIONS;
@@ -13,7 +13,7 @@ use crate::kernel::state::State;
 const NO_KEY: Key32 = [0; 32];
 
 impl LimitKey {
-    /// A limit by what its row says, if there can be one.
+    /// Checks that the `Held` window is used if and only if the target is a payee.
     fn checked(self) -> Result<Self, RowError> {
         let of_payee = self.target == LimitTarget::Payee;
         let is_kind = of_payee == (self.window == LimitWindow::Held);
@@ -38,7 +38,7 @@ impl State {
         row.encode()
     }
 
-    /// Of a key that is in a line.
+    /// Encodes a key's rotation and delegation lineage.
     pub fn line_row(&self, row: &Key) -> [u8; LineRow::BYTES] {
         let key_at = |slot: Slot, other: Key32| match slot {
             Slot::MAX => other,
@@ -118,7 +118,7 @@ impl State {
         Ok(())
     }
 
-    /// Whose spending a limit bounds.
+    /// Returns the principal that a limit applies to, validating its subject.
     fn limited_principal(&self, key: &LimitKey) -> Result<Slot, RowError> {
         let (first, second) = (id16_at(&key.subject, 0), id16_at(&key.subject, 16));
         let account = |id| self.accounts.find_row(id);
@@ -212,7 +212,7 @@ impl State {
         Ok(())
     }
 
-    /// Keys that have a row of table 21.
+    /// Returns the number of keys that have a lineage row.
     pub fn line_count(&self) -> usize {
         self.keys.rows().filter(|key| key.is_in_line()).count()
     }

@@ -1,4 +1,4 @@
-//! State rows as bytes and back (format.md section 10), for digests, checkpoints and reads.
+//! Converts between the state and its canonical rows (format.md section 10).
 
 pub mod card;
 pub mod claim;

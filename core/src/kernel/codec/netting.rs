@@ -1,4 +1,4 @@
-//! Rows of tables 26 to 29 and 35, there and back (format.md section 10).
+//! Row codec for netting: tables 26 to 29 and 35 (format.md section 10).
 
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
@@ -15,7 +15,7 @@ fn wrong(why: &str) -> RowError {
 }
 
 impl State {
-    /// Deferred units, ascending by id.
+    /// Returns the netting state of each deferred unit, sorted by unit ID.
     fn sorted_netting(&self) -> Vec<(Id16, &Netting)> {
         let units = self.netting.iter();
         let mut units: Vec<_> = units
@@ -49,7 +49,7 @@ impl State {
         row.encode()
     }
 
-    /// Rows of the windows of a unit that are not open, ascending.
+    /// Encodes a unit's settled windows, followed by its closed window if it has one.
     pub fn window_rows(&self, unit: Id16, row: &Netting) -> Vec<[u8; WindowRow::BYTES]> {
         let settled = row.settled.iter().map(|window| WindowRow {
             unit,
@@ -72,7 +72,7 @@ impl State {
         settled.chain(closed).map(|row| row.encode()).collect()
     }
 
-    /// Rows of the pairs of a unit of which `wanted` is true, ascending.
+    /// Encodes the pairwise debts of a unit that `wanted` selects, in key order.
     pub fn pair_rows(
         &self,
         unit: Id16,
@@ -141,7 +141,7 @@ impl State {
         }
     }
 
-    /// How many rows tables 26 to 29 have.
+    /// Returns the row counts of the deferred unit, member, window and pair tables.
     pub fn netting_counts(&self) -> [usize; 4] {
         let mut counts = [self.netting.len(), 0, 0, 0];
         for row in self.netting.values() {
@@ -267,8 +267,9 @@ impl State {
         Ok(())
     }
 
-    /// Once all pairs are there: what they come to, and the disputes that wait for a cut-off. Wrong
-    /// sums are refused here already, since nothing else may add them up before.
+    /// Validates the decoded netting state and rebuilds positions and dispute indexes.
+    ///
+    /// Totals are validated here, before any other code adds them up.
     pub fn finish_netting(&mut self, rolled: &BTreeSet<u64>) -> Decoded {
         let units: Vec<Slot> = self.netting.keys().copied().collect();
         for unit in units {
@@ -282,7 +283,7 @@ impl State {
         }
         let disputes = std::mem::take(&mut self.disputes);
         for (sequence, dispute) in &disputes {
-            // The first window: any before the open one says the same.
+            // Window 1 stands in for any window before the open one.
             let since = u64::from(rolled.contains(sequence));
             if let Some(netting) = self.netting_for(dispute) {
                 let is_debt = netting.can_wait_for(dispute) || !netting.waits_for(dispute, since);
@@ -298,7 +299,7 @@ impl State {
         Ok(())
     }
 
-    /// Whether what is paid to and by each account stays within its posted columns.
+    /// Returns whether each member's debts and dues are within its posted totals.
     fn do_sums_fit(&self, netting: &Netting) -> bool {
         let closed = netting.closed.as_ref().map(|closed| &closed.pairs);
         netting.members.iter().all(|(&slot, member)| {

@@ -1,4 +1,4 @@
-//! Rows of who runs the ledger, as bytes and back (format.md section 10).
+//! Row codec for nodes, operator quorum and TLS authorities (format.md section 10).
 
 use super::row::{require, write_row, Decoded};
 use crate::format::limits::{MAX_OPERATORS, MAX_RAFT_ID};

@@ -1,4 +1,4 @@
-//! Rows of the rules in force and of orders, as bytes and back (format.md section 10).
+//! Row codec for operator proposals and rules upgrades (format.md section 10).
 
 use super::row::{require, write_row, Decoded};
 use crate::format::limits::REFERENCE_WINDOW_RANGE_NS;
@@ -8,7 +8,7 @@ use crate::kernel::rows::Order;
 use crate::kernel::state::State;
 
 impl State {
-    /// How many rows say that the ledger has changed over: one or none.
+    /// Returns the number of RULES rows: 1 if the ledger has been upgraded, else 0.
     pub fn rules_count(&self) -> usize {
         usize::from(self.changed_over_at != 0)
     }
@@ -45,7 +45,7 @@ impl State {
         require(is_newer, "a change-over to rules that were in force")?;
         self.log_version = row.version;
         self.changed_over_at = row.since;
-        // Newer ones come with the row of the change-over.
+        // Version 3 and later take effect when the CHANGE_OVER row is decoded.
         self.rules = if row.version < THIRD || genesis.rules_version >= THIRD {
             rules
         } else {

@@ -1,4 +1,4 @@
-//! Rows of quotes and exchange quotes, as bytes and back (format.md section 10).
+//! Row codec for price quotes and exchange quotes (format.md section 10).
 
 use super::row::{require, write_row, Decoded};
 use crate::format::limits::MAX_QUOTE_LINES;
@@ -69,12 +69,12 @@ impl State {
         self.quotes.rows().filter(|row| row.key != NO_KEY)
     }
 
-    /// Rows of tables 36 and 37.
+    /// Returns the row counts of the `QUOTE_KEY` and `FORGOTTEN_KEY` tables.
     pub fn late_key_counts(&self) -> [usize; 2] {
         [self.signed_quotes().count(), self.forgotten_keys.len()]
     }
 
-    /// Tables 36 and 37: the keys of quotes, and what is left of forgotten ones.
+    /// Writes the rows of the `QUOTE_KEY` and `FORGOTTEN_KEY` tables.
     pub fn write_late_keys(&self, sink: &mut impl FnMut(&[u8])) {
         let mut quotes: Vec<_> = self.signed_quotes().collect();
         quotes.sort_unstable_by_key(|row| row.id);

@@ -1,4 +1,4 @@
-//! Rows of recoveries, as bytes and back (format.md section 10).
+//! Row codec for pending key recoveries (format.md section 10).
 
 use super::row::{require, write_row, Decoded};
 use crate::format::rows::RecoveryRow;

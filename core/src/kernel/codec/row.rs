@@ -1,10 +1,10 @@
-//! What all rows share as bytes: their prefix, and ids in place of slots.
+//! Helpers shared by the row encoders and decoders.
 
 use crate::format::{account_flag, Id16, RowError};
 use crate::kernel::rows::Slot;
 use crate::kernel::state::State;
 
-/// Bytes of `u16 table ‖ u16 0 ‖ u32 length` in front of each row.
+/// Size of the prefix before each row: table number, padding and length.
 pub const ROW_PREFIX_BYTES: usize = 8;
 
 pub type Decoded = Result<(), RowError>;
@@ -57,7 +57,7 @@ impl State {
             .ok_or_else(|| RowError("a row names a unit that is not there".to_owned()))
     }
 
-    /// Holds and channels are between two accounts of a unit, neither its own nor a grant's.
+    /// Checks that two accounts differ, share a unit and are not issuance or grant accounts.
     pub(super) fn require_pinnable(&self, payer: Slot, payee: Slot) -> Decoded {
         let (a, b) = (self.accounts.get(payer), self.accounts.get(payee));
         let special = account_flag::ISSUANCE | account_flag::GRANT;

@@ -1,4 +1,4 @@
-//! What admission asks the kernel: registered keys and consumed ids, as far as it has applied.
+//! The kernel's implementation of the state lookups that admission needs.
 
 use crate::admission::{AdmissionState, Seen, Signer};
 use crate::format::{Code, EnvelopeHeader, Id16, Key32, Scope};

@@ -1,8 +1,8 @@
-//! One kernel for many threads: one applies, others read and admit.
+//! A read-write lock around the kernel that is poisoned by a panic.
 //!
-//! Whoever changes the kernel takes it out of the cell and puts it back when done. A panic on the
-//! way (a broken invariant) leaves the cell empty, and everything after it is refused: a state
-//! that was half changed is never read again.
+//! One thread applies blocks while others read. The writer takes the kernel out of the cell and
+//! puts it back when done. A panic leaves the cell empty and all later calls fail, so a partially
+//! updated state is never read.
 
 use parking_lot::RwLock;
 
@@ -10,11 +10,11 @@ use crate::admission::{AdmissionState, Seen, Signer};
 use crate::format::{EnvelopeHeader, Id16, Key32};
 use crate::kernel::rules::kernel::Kernel;
 
-/// The kernel panicked before, and is gone.
+/// Error returned after the kernel has panicked during an update.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Broken;
 
-/// A kernel, or nothing after a panic.
+/// A kernel shared between one writer and many readers.
 pub struct Cell {
     kernel: RwLock<Option<Box<Kernel>>>,
 }
@@ -26,8 +26,10 @@ impl Cell {
         }
     }
 
+    /// Runs `change` under the write lock. If it panics, the kernel is dropped.
+    ///
     /// # Errors
-    /// [`Broken`]
+    /// [`Broken`] if an earlier update panicked.
     pub fn change<T>(&self, change: impl FnOnce(&mut Kernel) -> T) -> Result<T, Broken> {
         let mut guard = self.kernel.write();
         let mut kernel = guard.take().ok_or(Broken)?;
@@ -36,16 +38,19 @@ impl Cell {
         Ok(answer)
     }
 
+    /// Runs `read` under the read lock.
+    ///
     /// # Errors
-    /// [`Broken`]
+    /// [`Broken`] if an earlier update panicked.
     pub fn read<T>(&self, read: impl FnOnce(&Kernel) -> T) -> Result<T, Broken> {
         let guard = self.kernel.read();
         guard.as_deref().map(read).ok_or(Broken)
     }
 }
 
-/// Locks for each question, so that a long admission never holds up a block. A kernel that is gone
-/// knows no signer; whoever admits looks for that afterwards.
+/// Locks once per lookup, so that a long admission never delays a block.
+///
+/// A broken kernel reports every signer as unknown. The caller checks for this afterwards.
 impl AdmissionState for Cell {
     fn signer(&self, key: &Key32) -> Option<Signer> {
         self.read(|kernel| kernel.signer(key)).ok().flatten()

@@ -1,19 +1,20 @@
-//! A kernel as bytes: what a restart or a joining node starts from.
+//! Serializes the kernel as a snapshot and restores it.
+//!
+//! A restarting or joining node starts from a snapshot. Counters, indexes and caches are not
+//! stored, but rebuilt from the rows.
 //!
 //! | size | field |
 //! |---|---|
 //! | 4 | magic `TSCK` |
 //! | 2 | version = 1 |
 //! | 2 | rules version = 1 |
-//! | 32 | ledger id |
-//! | 8 | applied index of the replicated log, given by the caller |
-//! | 8 | size of the log tree |
-//! | 32 × set bits of that size | its frontier, largest subtree first |
-//! | 8 | bytes of rows |
-//! | … | the rows of format.md section 10 |
-//! | 32 | SHA-256 over all of the above |
-//!
-//! Everything that is not in here (counters, orders, indexes, caches) follows from the rows.
+//! | 32 | ledger ID |
+//! | 8 | applied Raft index, supplied by the caller |
+//! | 8 | size of the log's Merkle tree |
+//! | 32 × set bits of that size | the tree's frontier, largest subtree first |
+//! | 8 | total size of the rows |
+//! | … | the rows (format.md section 10) |
+//! | 32 | SHA-256 of all of the above |
 
 use sha2::{Digest, Sha256};
 
@@ -27,10 +28,10 @@ use crate::tree::Frontier;
 const MAGIC: &[u8; 4] = b"TSCK";
 const VERSION: u16 = 1;
 const HASH_BYTES: usize = 32;
-/// Up to and with the size of the log tree.
+/// Size of the snapshot header, up to the Merkle frontier.
 const FIXED_BYTES: usize = 56;
 
-/// Bytes that are no checkpoint of this ledger, and why.
+/// The reason why a snapshot is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct CheckpointError(pub String);
@@ -41,7 +42,7 @@ impl From<RowError> for CheckpointError {
     }
 }
 
-/// What a checkpoint says of itself.
+/// The header fields of a serialized snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[cfg_attr(
     feature = "python",
@@ -55,7 +56,7 @@ pub struct CheckpointInfo {
     pub min_next_timestamp_ns: u64,
 }
 
-/// A checkpoint taken apart; its hash and its layout are right.
+/// A snapshot with a verified checksum, split into header fields and rows.
 struct Parts<'a> {
     ledger_id: Hash32,
     applied_index: u64,
@@ -114,7 +115,7 @@ impl<'a> Parts<'a> {
 }
 
 impl Kernel {
-    /// The kernel as it is, while this one goes on: for `checkpoint` and `state_digest` only.
+    /// Returns a copy of the kernel, to be used only for `checkpoint` and `state_digest`.
     pub fn snapshot(&self) -> Self {
         Self {
             genesis: self.genesis.clone(),
@@ -124,14 +125,14 @@ impl Kernel {
         }
     }
 
-    /// All of the kernel; `applied_index` is the index of the log entry applied last.
+    /// Serializes the kernel. `applied_index` is the last applied Raft log index.
     pub fn checkpoint(&self, applied_index: u64) -> Vec<u8> {
         let mut out = Vec::new();
         self.write_checkpoint(applied_index, &mut |bytes| out.extend_from_slice(bytes));
         out
     }
 
-    /// Hands the bytes of a checkpoint to `sink`, little by little.
+    /// Streams the serialized snapshot to `sink`.
     pub fn write_checkpoint(&self, applied_index: u64, sink: &mut impl FnMut(&[u8])) {
         let mut hash = Sha256::new();
         let mut write = |bytes: &[u8]| {
@@ -152,10 +153,10 @@ impl Kernel {
         sink(&hash.finalize());
     }
 
-    /// The kernel that `checkpoint` wrote. It behaves as that one in every respect.
+    /// Restores a kernel from a serialized snapshot.
     ///
     /// # Errors
-    /// [`CheckpointError`] for bytes that are torn, damaged, of another ledger, or no state.
+    /// [`CheckpointError`] if the snapshot is truncated, corrupt or from another ledger.
     pub fn restore(genesis: Genesis, checkpoint: &[u8]) -> Result<Self, CheckpointError> {
         let parts = Parts::parse(checkpoint)?;
         if parts.ledger_id != genesis.ledger_id {
@@ -170,13 +171,13 @@ impl Kernel {
     }
 }
 
-/// Reads a checkpoint's fields without building its state.
+/// Parses a snapshot's header and verifies its checksum without loading the state.
 ///
 /// # Errors
-/// [`CheckpointError`] for bytes that are torn, damaged or no checkpoint.
+/// [`CheckpointError`] if the snapshot is truncated or corrupt.
 pub fn checkpoint_info(checkpoint: &[u8]) -> Result<CheckpointInfo, CheckpointError> {
     let parts = Parts::parse(checkpoint)?;
-    // The row of table 1 comes first: 8 bytes in front of it, then its two fields.
+    // The ledger row comes first: an 8-byte prefix, then its two fields.
     let Some(ledger) = parts.rows.get(8..24) else {
         return refuse("the rows are cut off");
     };

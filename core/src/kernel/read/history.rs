@@ -1,11 +1,11 @@
-//! What the history index asks of the kernel (`crate::history`).
+//! Kernel methods for collecting and searching account history postings.
 
 use crate::format::Id16;
 use crate::history::{Chunk, Search};
 use crate::kernel::rows::Slot;
 use crate::kernel::rules::kernel::Kernel;
 
-/// The index ends before the state: the records between can be had from the log only.
+/// Error: the kernel has applied records that the history index is missing.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the history index ends at {indexed}, but the state is already that of {state}")]
 pub struct HistoryGap {
@@ -14,13 +14,13 @@ pub struct HistoryGap {
 }
 
 impl Kernel {
-    /// Gathers postings from the block at sequence number `since` on.
+    /// Starts collecting history postings at sequence number `since`.
     ///
-    /// `chunk_first`: where the chunk begins that `since` lies in. A chunk ends with the first
-    /// block that takes it to `chunk_records` records.
+    /// `chunk_first` is the start of the chunk that contains `since`. A chunk ends with the first
+    /// block that brings it to `chunk_records` records.
     ///
     /// # Errors
-    /// [`HistoryGap`] when blocks from `since` on were applied already.
+    /// [`HistoryGap`] if the kernel is already past `since`.
     pub fn start_history(
         &mut self,
         chunk_first: u64,
@@ -38,36 +38,36 @@ impl Kernel {
         Ok(())
     }
 
-    /// First sequence number whose postings are still here.
+    /// Returns the first sequence number whose postings are still in the kernel.
     pub fn history_first(&self) -> u64 {
         let first = self.state.gather.first_sequence();
         first.unwrap_or(self.state.next_sequence)
     }
 
-    /// Whether a chunk has ended, so that it is time to take it.
+    /// Returns whether the current history chunk is complete.
     pub fn is_history_full(&self) -> bool {
         self.state.gather.is_full(self.state.next_sequence)
     }
 
-    /// Hands out what was gathered since the last time; None if that is nothing.
+    /// Removes and returns the postings collected since the last call, if any.
     pub fn take_history(&mut self) -> Option<Chunk> {
         self.state.gather.take(self.state.next_sequence)
     }
 
-    /// Ids of the accounts in some slots.
+    /// Returns the account ID for each slot.
     pub fn account_ids(&self, slots: &[Slot]) -> Vec<Id16> {
         let id_of = |&slot: &Slot| self.state.accounts.get(slot).id;
         slots.iter().map(id_of).collect()
     }
 
-    /// Where an account stands, for as long as this kernel lives.
+    /// Returns an account's slot, which is stable for the lifetime of this kernel.
     pub fn account_slot(&self, account: Id16) -> Option<Slot> {
         self.state.accounts.find(account)
     }
 
-    /// Searches what is gathered. Returns its first sequence number.
+    /// Searches the in-memory postings and returns [`Self::history_first`].
     ///
-    /// A search for the oldest finds nothing here while it still misses records before those.
+    /// An oldest-first search finds nothing here until it has covered all earlier records.
     pub fn search_history(&self, search: &mut Search) -> u64 {
         let first = self.history_first();
         let misses_some = !search.is_newest_first() && search.low() < first;
@@ -77,7 +77,7 @@ impl Kernel {
         first
     }
 
-    /// Up to `limit` accounts of a principal, ascending.
+    /// Returns up to `limit` account IDs of a principal, sorted. Scans all accounts.
     pub fn accounts_of(&self, principal: Id16, limit: usize) -> Vec<Id16> {
         let Some(owner) = self.state.principals.find(principal) else {
             return Vec::new();

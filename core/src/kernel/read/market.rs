@@ -1,16 +1,16 @@
-//! Lists of cards and of their lines.
+//! Queries that list rate cards and their price lines.
 
 use crate::format::Id16;
 use crate::kernel::rows::Card;
 use crate::kernel::rules::kernel::Kernel;
 
-/// Which cards a list is of; `None` stands for any.
+/// Filters for listing rate cards.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct CardList {
-    /// Whose drafts are in it, too. Published cards are everybody's.
+    /// Include only this principal's drafts. `None` includes all drafts.
     pub drafts_of: Option<Id16>,
     pub owner: Option<Id16>,
-    /// One that it has lines for.
+    /// Include only cards with price lines for this model.
     pub model: Option<Id16>,
 }
 
@@ -24,7 +24,7 @@ impl CardList {
 }
 
 impl Kernel {
-    /// Rows of table 11 behind the id `after`: up to `limit`, ascending.
+    /// Returns up to `limit` matching card rows with IDs above `after`, in ID order.
     pub fn card_list(&self, list: &CardList, after: Id16, limit: usize) -> Vec<u8> {
         let state = &self.state;
         let behind = state.cards.rows().filter(|card| card.id > after);
@@ -39,8 +39,7 @@ impl Kernel {
         found.iter().flat_map(|card| state.card_row(card)).collect()
     }
 
-    /// Rows of table 12 of a card, from line number `first` on: up to `limit`, in order; of one
-    /// model if one is named.
+    /// Returns up to `limit` price line rows of a card, starting at index `first`.
     pub fn card_lines(&self, card: Id16, model: Option<Id16>, first: u32, limit: usize) -> Vec<u8> {
         let state = &self.state;
         let Some(card) = state.cards.find_row(card) else {

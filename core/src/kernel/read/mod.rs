@@ -1,4 +1,4 @@
-//! What the shell asks of a kernel, and the kernel as a checkpoint.
+//! Read access to the kernel: queries, snapshots and Python bindings.
 
 pub mod admit;
 #[cfg(any(test, feature = "python"))]

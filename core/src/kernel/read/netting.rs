@@ -1,32 +1,33 @@
-//! What the shell reads of a deferred unit, in one go: all of it is of one moment.
+//! The query for a deferred unit's netting state.
 
 use crate::format::Id16;
 use crate::kernel::rows::netting::figures_of;
 use crate::kernel::rows::{Pair, Position, Slot};
 use crate::kernel::rules::kernel::Kernel;
 
-/// Rows of tables 26 to 29 of a unit, with what they come to, back to back.
+/// A deferred unit's rows (tables 26 to 29) and totals, as visible to one reader.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct NettingView {
-    /// The row of table 26.
+    /// The deferred unit's row.
     pub unit: Vec<u8>,
     pub windows: Vec<u8>,
     pub members: Vec<u8>,
-    /// Net positions: account ‖ u128 it owes ‖ u128 due to it.
+    /// Net positions in the closed window: account, amount owed, amount due.
     pub closed: Vec<u8>,
     pub open: Vec<u8>,
     pub pairs: Vec<u8>,
-    /// u128 each: gross and moved of the closed, then of the open window, as far as the pairs and
-    /// positions are visible. (From the sums of all, a member could tell every payment of others.)
+    /// Gross and moved totals (`u128`) of the closed window, then of the open window.
+    ///
+    /// Only visible debts and positions count. Overall totals would reveal other members' payments.
     pub figures: Vec<u8>,
 }
 
 impl Kernel {
-    /// What a principal may see of a deferred unit; None for one who may see everything.
+    /// Returns a deferred unit's netting state, or `None` if the unit is not deferred.
     ///
-    /// The issuer sees all, a member the windows, its own positions and (by account) its own pairs,
-    /// others the unit alone. `account`: whose pairs are asked for. None if the unit is not
-    /// deferred.
+    /// The issuer sees everything, as does a `principal` of `None`. A member sees the windows and
+    /// its own positions and debts. Anyone else sees only the unit. `account` selects the account
+    /// whose debt pairs are returned.
     pub fn netting_view(
         &self,
         unit: Id16,
@@ -92,7 +93,7 @@ impl Kernel {
     }
 }
 
-/// As `figures_of`, of some accounts alone: what they owe and are owed, and what settling moves.
+/// Returns the gross and moved totals of the accounts that `is_within` selects.
 fn figures_within(
     pairs: impl Iterator<Item = (Pair, u128)>,
     positions: &[Position],

@@ -1,20 +1,21 @@
-//! What an applied block becomes for the shell: fixed layouts back to back, so that nobody loops
-//! over records or envelopes in Python. The layouts are documented in `_kernel.pyi`.
+//! Packs a block's results into byte arrays, so that Python need not loop over records.
+//!
+//! The layouts are documented in `_kernel.pyi`.
 
 use crate::format::limits::RESULT_BYTES;
 use crate::kernel::rules::apply::{Applied, EnvelopeOutcome};
 
-/// Bytes of an entry of `envelopes`.
+/// Size of one entry of [`Applied::envelope_entries`].
 pub const ENVELOPE_ENTRY_BYTES: usize = 48;
-/// Bytes of an entry of `outcomes`, the layout of the public interface.
+/// Size of one entry of [`Applied::outcomes`].
 pub const OUTCOME_BYTES: usize = 32;
-/// Bytes of an entry of `ids`.
+/// Size of one entry of [`Applied::ids`].
 pub const ID_ENTRY_BYTES: usize = 40;
-/// Bytes of an entry of `subtrees`.
+/// Size of one entry of [`Applied::subtrees`].
 pub const SUBTREE_ENTRY_BYTES: usize = 41;
 
 impl Applied {
-    /// `u32 index in the block ‖ result` of each record that is no plain success.
+    /// Returns each nonzero result, prefixed with its record's `u32` index.
     pub fn sparse_results(&self) -> Vec<u8> {
         let mut out = Vec::new();
         if self.plain {
@@ -30,19 +31,19 @@ impl Applied {
         out
     }
 
-    /// `u32` for each envelope.
+    /// Returns the number of effects of each envelope, as packed `u32`.
     pub fn effect_counts(&self) -> Vec<u8> {
         let counts = self.envelopes.iter().map(|envelope| envelope.effect_count);
         counts.flat_map(u32::to_le_bytes).collect()
     }
 
-    /// 32 bytes for each envelope.
+    /// Returns the Merkle leaf hash of each envelope, concatenated.
     pub fn leaf_hashes(&self) -> Vec<u8> {
         let hashes = self.envelopes.iter().map(|envelope| envelope.leaf_hash);
         hashes.flatten().collect()
     }
 
-    /// `u8 level ‖ u64 index, big-endian ‖ root` of each subtree that it completed.
+    /// Returns the level, index and root of each Merkle subtree the block completed.
     pub fn subtrees(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(SUBTREE_ENTRY_BYTES * self.subtrees.len());
         for subtree in &self.subtrees {
@@ -53,17 +54,17 @@ impl Applied {
         out
     }
 
-    /// 48 bytes for each envelope.
+    /// Returns a fixed-size summary of each envelope.
     pub fn envelope_entries(&self) -> Vec<u8> {
         self.envelopes.iter().flat_map(envelope_entry).collect()
     }
 
-    /// 32 bytes for each envelope.
+    /// Returns each envelope's outcome, encoded as in `SubmitResponse.outcomes`.
     pub fn outcomes(&self) -> Vec<u8> {
         self.envelopes.iter().flat_map(outcome).collect()
     }
 
-    /// 40 bytes for each consumed id, ascending.
+    /// Returns a sorted index entry for each envelope ID that the block used.
     pub fn ids(&self) -> Vec<u8> {
         let consumed = self.envelopes.iter().filter(|envelope| envelope.consumed);
         let mut entries: Vec<_> = consumed.map(id_entry).collect();

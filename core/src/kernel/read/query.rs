@@ -1,11 +1,11 @@
-//! Reads of what the kernel says of itself, and of what operators and originals need.
+//! Status and whole-table queries on the kernel.
 
 use crate::format::rows::NodeRow;
 use crate::format::{Genesis, Hash32, Id16};
 use crate::kernel::rows::{Slot, NEVER};
 use crate::kernel::rules::kernel::Kernel;
 
-/// How far the ledger has come, and how much it remembers.
+/// The kernel's log position and table sizes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[cfg_attr(
     feature = "python",
@@ -14,9 +14,11 @@ use crate::kernel::rules::kernel::Kernel;
 pub struct KernelStatus {
     pub next_sequence: u64,
     pub min_next_timestamp_ns: u64,
-    /// Version of the rules in force.
+    /// Version of the rules currently in force.
     pub rules_version: u16,
-    /// That the last block names: newer while the operators in office have not agreed to it.
+    /// Rules version in the last block's header.
+    ///
+    /// It is newer than `rules_version` until the current operators approve the upgrade.
     pub log_version: u16,
     pub tree_size: u64,
     pub tree_root: Hash32,
@@ -27,16 +29,15 @@ pub struct KernelStatus {
     pub accounts: usize,
     pub holds: usize,
     pub open_holds: usize,
-    /// Open and closing ones, and closed ones that are still remembered.
+    /// Number of payment channels, including closed ones that are still retained.
     pub channels: usize,
     pub live_ids: usize,
     pub references: usize,
-    /// How long a reference is remembered that is used now.
+    /// How long the ledger remembers an idempotency key that is used now.
     pub reference_window_ns: u64,
-    /// How many operators decide.
+    /// Number of operators that must approve a proposal.
     pub operator_quorum: usize,
-    /// When a hold or grant expires, a channel closes or a recovery takes effect next; 0 without
-    /// any.
+    /// Time of the next hold, grant, channel or key recovery deadline, or 0 if none.
     pub next_expiry_ns: u64,
 }
 
@@ -73,14 +74,14 @@ impl Kernel {
         }
     }
 
-    /// The ids of all operators, those that joined after the genesis included.
+    /// Returns the principal ID of each operator, concatenated.
     pub fn operators(&self) -> Vec<u8> {
         let principals = &self.state.principals;
         let all = self.state.operators.iter();
         all.flat_map(|&slot| principals.get(slot).id).collect()
     }
 
-    /// Rows of table 34. Of the signers there are those who could still sign.
+    /// Returns the rows of pending proposals, listing only current operators as signers.
     pub fn order_rows(&self) -> Vec<u8> {
         let state = &self.state;
         let present = state.operators_without(Slot::MAX);
@@ -92,7 +93,7 @@ impl Kernel {
         rows.collect()
     }
 
-    /// Rows of table 40.
+    /// Returns the encoded row of each node, concatenated.
     pub fn node_rows(&self) -> Vec<u8> {
         self.state
             .nodes
@@ -101,12 +102,12 @@ impl Kernel {
             .collect()
     }
 
-    /// Digest over all state rows (format.md section 10).
+    /// Returns the hash of all state rows.
     pub fn state_digest(&self) -> Hash32 {
         self.state.digest(&self.genesis.ledger_id)
     }
 
-    /// All state rows, as the digest and the checkpoint have them.
+    /// Returns all state rows, ordered and encoded as for the state digest.
     pub fn state_rows(&self) -> Vec<u8> {
         let mut rows = Vec::with_capacity(self.state.rows_bytes());
         self.state
@@ -114,7 +115,9 @@ impl Kernel {
         rows
     }
 
-    /// What is wrong with the state (semantics.md section 4), in words; nothing if it is right.
+    /// Checks the state's invariants and returns a message for each violation.
+    ///
+    /// The invariants are listed in semantics.md section 4.
     pub fn verify_invariants(&self) -> Vec<String> {
         self.state.verify_invariants()
     }

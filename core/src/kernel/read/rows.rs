@@ -1,7 +1,7 @@
-//! Reads of state rows: by their keys, or page by page out of a list.
+//! Row lookups and paginated lists, filtered by read access.
 //!
-//! What is not for the one who reads is left out here, by what `format::rows::READERS` says of each
-//! table. A table has a line in `Kernel::row`, and one in `Kernel::list` for each of its lists.
+//! `format::rows::READERS` defines who may read each table. A readable table has a match arm in
+//! `Kernel::row`, and one in `Kernel::list` for each of its lists.
 
 use std::ops::Bound;
 
@@ -12,33 +12,33 @@ use crate::format::{
 use crate::kernel::rows::{LimitKey, RelationKey, Row, Slot, Table};
 use crate::kernel::rules::kernel::Kernel;
 
-/// What somebody may see.
+/// The reader of a query, which determines the rows that are visible.
 #[derive(Debug, Clone, Copy)]
 pub struct Sight {
-    /// Whose key asks; None sees everything, and the zero id what is for everybody.
+    /// The reading principal. `None` sees everything, and the zero ID only public rows.
     pub principal: Option<Id16>,
-    /// Whether it gets rows, too, of which some fields are hidden.
+    /// Whether to return partially visible rows, with their hidden fields zeroed.
     pub in_part: bool,
 }
 
-/// Rows of `table` that belong to one row of another table.
+/// Selects the rows of `table` that belong to the parent row `id`.
 #[derive(Debug, Clone, Copy)]
 pub struct List {
     pub table: u16,
-    /// The other table.
+    /// The parent row's table.
     pub of: u16,
     pub id: Id16,
 }
 
-/// A part of a list.
+/// One page of a list of rows.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct Page {
     pub rows: Vec<u8>,
-    /// The key behind which the list goes on; empty at its end.
+    /// The `after` key for the next page. Empty on the last page.
     pub next: Vec<u8>,
 }
 
-/// Tables of which `State::parties` knows whom their rows concern.
+/// The tables that `State::parties` indexes by principal.
 const LISTED: [u16; 6] = [
     table::QUOTE,
     table::MANDATE,
@@ -51,7 +51,7 @@ const LISTED: [u16; 6] = [
 type Keys<'a> = Box<dyn Iterator<Item = Vec<u8>> + 'a>;
 
 impl Sight {
-    /// Of one who may see everything.
+    /// Unrestricted read access.
     pub const ALL: Self = Self {
         principal: None,
         in_part: false,
@@ -59,7 +59,9 @@ impl Sight {
 }
 
 impl Kernel {
-    /// The content of a row; None if there is none, or nobody reads its table.
+    /// Returns an encoded row without checking read access.
+    ///
+    /// Returns `None` if the row is not found or the table does not support lookups.
     pub fn row(&self, table: u16, key: &[u8]) -> Option<Vec<u8>> {
         let state = &self.state;
         if KEY_BYTES.get(usize::from(table)) != Some(&key.len()) || key.is_empty() {
@@ -115,13 +117,13 @@ impl Kernel {
         })
     }
 
-    /// The keys of a list behind `after`, ascending; None if there is no such list.
+    /// Returns a list's keys after `after`, or `None` if the list is unsupported.
     ///
-    /// `after` has as many bytes as keys of the table. More than `limit` need not come.
+    /// `after` must have the table's key length. The keys ascend and may stop after `limit`.
     fn list<'a>(&'a self, list: &List, after: &[u8], limit: usize) -> Option<Keys<'a>> {
         let state = &self.state;
         let principal = state.principals.find(list.id);
-        let party = principal.unwrap_or(Slot::MAX); // nobody has this one
+        let party = principal.unwrap_or(Slot::MAX); // No principal has this slot.
         Some(match (list.table, list.of) {
             (table::KEY, table::PRINCIPAL) => {
                 let slots = principal.map_or(&[][..], |slot| &state.principals.get(slot).keys);
@@ -176,8 +178,9 @@ impl Kernel {
         })
     }
 
-    /// The row for each key, back to back; all zero where there is none, or not for this reader. Of
-    /// a list of ids these are the bytes before the ids.
+    /// Returns the row for each key. Missing or unreadable rows are all zeros.
+    ///
+    /// A missing LIST row has the length of its fixed part, without IDs.
     pub fn rows(&self, table: u16, keys: &[u8], sight: Sight) -> Vec<u8> {
         let place = usize::from(table);
         let (Some(&key_bytes @ 1..), Some(&row_bytes)) =
@@ -196,12 +199,12 @@ impl Kernel {
         rows
     }
 
-    /// Up to `limit` rows of a list behind the key `after` (empty for its beginning), ascending.
+    /// Returns one page of a list, or `None` if the list or `after` is invalid.
     ///
-    /// Rows that are not for this reader are left out, and count. The list of a principal is for
-    /// itself, and that of a unit for its issuer. Others get the accounts there that are their own:
-    /// `next` would tell them whose else there are. None if there is no such list, or `after` is no
-    /// key.
+    /// Scans up to `limit` rows after the key `after` (empty for the first page). Unreadable rows
+    /// are omitted but count towards `limit`. A principal's list is visible only to that principal,
+    /// and a unit's list only to its issuer. Other readers page through their own accounts in the
+    /// unit, because `next` would otherwise leak other account IDs.
     pub fn page(&self, list: &List, after: &[u8], limit: usize, sight: Sight) -> Option<Page> {
         let key_bytes = *KEY_BYTES.get(usize::from(list.table))?;
         let zero = vec![0; key_bytes];
@@ -241,7 +244,7 @@ impl Kernel {
         Some(page)
     }
 
-    /// The accounts, principals and so on because of which some may read these rows: 16 bytes each.
+    /// Returns the IDs of the objects and principals that give read access to `rows`.
     pub fn concerned(&self, table: u16, rows: &[u8], limit: usize) -> Vec<Id16> {
         let Some(readers) = READERS.get(usize::from(table)) else {
             return Vec::new();
@@ -276,7 +279,7 @@ impl Kernel {
         }
     }
 
-    /// What of a row is for somebody; None if nothing is.
+    /// Returns the row as visible to the reader, or `None` if access is denied.
     fn seen(&self, table: u16, mut row: Vec<u8>, sight: Sight) -> Option<Vec<u8>> {
         let Some(principal) = sight.principal else {
             return Some(row);
@@ -296,7 +299,7 @@ impl Kernel {
         })
     }
 
-    /// Whether a path leads from a row to a field that is as it should be.
+    /// Follows `path` from `row` and returns whether the final field satisfies `is`.
     fn leads(&self, row: &[u8], path: &[(usize, usize, u16)], is: &dyn Fn(&[u8]) -> bool) -> bool {
         match path {
             [] => false,
@@ -316,7 +319,7 @@ fn found<R: Row, const N: usize>(
     table.find_row(key).map(|row| encode(row).into())
 }
 
-/// The first of some rows that stand back to back, and the others.
+/// Splits the first row off `rows`. Returns `None` if it is incomplete.
 fn split_row(table: u16, rows: &[u8]) -> Option<(&[u8], &[u8])> {
     let head = *ROW_BYTES
         .get(usize::from(table))
@@ -332,7 +335,7 @@ fn relation_key(key: &[u8]) -> RelationKey {
     [0, 16, 32].map(|start| id16_at(key, start))
 }
 
-/// The key of a limit out of the 56 bytes of its row's; None if those are none.
+/// Decodes a limit's key, or returns `None` if it is invalid.
 fn limit_key(key: &[u8]) -> Option<LimitKey> {
     let (head, unit) = key.split_at_checked(40)?;
     Some(LimitKey {

@@ -1,21 +1,23 @@
-//! Units and accounts.
+//! In-memory rows for units and accounts.
 
 use super::exact::{broken, sum};
 use super::table::{keyed, Row, Slot};
 use crate::format::{account_flag, Id16};
 
-/// Table 5.
+/// A currency or other unit that amounts are counted in.
 #[derive(Debug, Clone, Copy)]
 pub struct Unit {
     pub id: Id16,
     pub issuer: Slot,
     pub symbol: [u8; 16],
     pub exponent: u8,
-    /// Its issuance account.
+    /// The unit's issuance account.
     pub account: Slot,
 }
 
-/// Table 6. Two cache lines, and never a third.
+/// A balance in one unit, owned by one principal.
+///
+/// Aligned so that it occupies exactly two cache lines.
 #[derive(Debug, Clone, Copy)]
 #[repr(align(128))]
 pub struct Account {
@@ -23,7 +25,7 @@ pub struct Account {
     pub owner: Slot,
     pub unit: Slot,
     pub flags: u16,
-    /// Grants that are remembered and came from it.
+    /// Number of grants that this account funds.
     pub pool_count: u32,
     pub credit_limit: u128,
     pub debits_pending: u128,
@@ -36,8 +38,9 @@ keyed!(Unit, id: Id16);
 keyed!(Account, id: Id16);
 
 impl Account {
-    /// What its owner may spend or promise. Not for issuance accounts, which are below zero by
-    /// what they issued.
+    /// Returns the spendable amount, including unused credit.
+    ///
+    /// Not valid for issuance accounts, whose balance is negative by the amount issued.
     #[inline]
     pub fn available(&self) -> u128 {
         let funds = self.credits_posted.checked_add(self.credit_limit);
@@ -48,9 +51,9 @@ impl Account {
         }
     }
 
-    /// How far it is below zero, pins included: the least credit limit that it can have.
+    /// Returns how much of the credit limit is in use, including pending debits.
     pub fn use_of_credit(&self) -> u128 {
-        // What it used so far was covered by its credits and its limit, so this sum fits.
+        // Cannot overflow: all debits were covered by credits plus the credit limit.
         let used = sum(self.debits_posted, self.debits_pending, "use leaves u128");
         used.saturating_sub(self.credits_posted)
     }
@@ -60,7 +63,7 @@ impl Account {
         self.flags & flag != 0
     }
 
-    /// Whether money may neither leave nor reach it for the time being.
+    /// Returns whether the account is frozen or suspended.
     #[inline]
     pub fn is_frozen(&self) -> bool {
         self.is(account_flag::FROZEN | account_flag::SUSPENDED)

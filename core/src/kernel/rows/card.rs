@@ -1,4 +1,4 @@
-//! Rate cards, their lines, and the terms of the holds that they price.
+//! In-memory rows for rate cards, price lines and the pricing terms of holds.
 
 use hashbrown::HashMap;
 
@@ -11,24 +11,24 @@ use crate::tree::LeafStack;
 pub const MINUTES_PER_DAY: u16 = 1_440;
 const MINUTES_PER_WEEK: u64 = 7 * MINUTES_PER_DAY as u64;
 const NS_PER_MINUTE: u64 = 60_000_000_000;
-/// 1970-01-01 was a Thursday: three days into its week.
+/// The minute of the week at the Unix epoch, which was a Thursday.
 const EPOCH_MINUTE: u64 = 3 * MINUTES_PER_DAY as u64;
 pub const ALL_DAYS: u8 = 0x7F;
 
-/// (model, meter, tier, region): where a line is looked up.
+/// The key of a price within a rate card: (model, meter, tier, region).
 pub type Place = (Id16, Id16, Id16, Id16);
 
-/// What of a card changes after its draft.
+/// The mutable lifecycle fields of a rate card.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CardLife {
-    /// 0 for a draft.
+    /// 0 while the card is a draft.
     pub published_at_ns: u64,
-    /// 0 unless superseded.
+    /// When the card stops being effective, or 0 if it has not been superseded.
     pub superseded_from_ns: u64,
     pub is_published: bool,
 }
 
-/// Table 11, with what is derived from table 12.
+/// A provider's rate card.
 #[derive(Debug, Clone)]
 pub struct Card {
     pub id: Id16,
@@ -40,19 +40,19 @@ pub struct Card {
     pub created_at_ns: u64,
     pub line_count: u32,
     pub life: CardLife,
-    /// Ascending.
+    /// The meters whose sum is the context length that selects a price bracket.
     pub length_meters: Vec<Id16>,
-    /// Slots of its lines, in order.
+    /// The card's price lines, in index order.
     pub lines: Vec<Slot>,
-    /// The tree over them: publishing must not hash them all each time.
+    /// Incremental Merkle tree of the lines, so that publishing need not rehash them.
     pub tree: LeafStack,
-    /// The same, by place.
+    /// Index of the price lines by model, meter, tier and region.
     pub places: HashMap<Place, Vec<Slot>>,
-    /// How many lines a model has.
+    /// Number of price lines per model.
     pub models: HashMap<Id16, u32>,
 }
 
-/// A recurring part of the week, UTC.
+/// A weekly UTC time window: start and end minute of the day, and a weekday mask.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Window {
     pub start: u16,
@@ -60,7 +60,7 @@ pub struct Window {
     pub weekdays: u8,
 }
 
-/// Table 12.
+/// One price in a rate card.
 #[derive(Debug, Clone, Copy)]
 pub struct PriceLine {
     pub id: Id16,
@@ -78,14 +78,14 @@ pub struct PriceLine {
     pub window: Window,
 }
 
-/// Up to four names, ascending; unused ones are zero and come last.
+/// The tiers or regions that a hold allows, ascending and padded with zero IDs.
 pub type Permitted = [Id16; MAX_PERMITTED];
 
-/// Table 14.
+/// The pricing terms of a hold that is priced by a rate card or quote.
 #[derive(Debug, Clone, Copy)]
 pub struct Terms {
     pub hold: Id16,
-    /// The card that prices it, or the quote.
+    /// ID of the rate card, or of the quote if `is_quote` is set.
     pub card: Id16,
     pub is_quote: bool,
     pub model: Id16,
@@ -93,11 +93,11 @@ pub struct Terms {
     pub regions: Permitted,
     pub end_user: Id16,
     pub overrun: Overrun,
-    /// What may be charged above the maximum; not 0 with DEBT alone.
+    /// Maximum debt beyond the hold's maximum. 0 unless `overrun` is `Debt`.
     pub debt_limit: u128,
-    /// Table 43: the mandate under which the payee made the hold; zero if the payer did.
+    /// The mandate under which the payee placed the hold, or the zero ID.
     pub mandate: Id16,
-    /// What was charged so far that the hold did not pay.
+    /// The amount charged so far that the hold did not cover.
     pub beyond: u128,
 }
 
@@ -106,7 +106,7 @@ keyed!(PriceLine, id: Id16);
 keyed!(Terms, hold: Id16);
 
 impl Card {
-    /// Whether a RESERVE at `t` may name it.
+    /// Returns whether the card is published and in effect at time `t`.
     pub fn is_effective(&self, t: u64) -> bool {
         let ends = self.life.superseded_from_ns;
         self.life.is_published && self.effective_from_ns <= t && (ends == 0 || t < ends)
@@ -118,24 +118,28 @@ impl PriceLine {
         (self.model, self.meter, self.tier, self.region)
     }
 
-    /// Whether both price the same minute of the same band, if they are of one place.
+    /// Returns whether two lines have the same threshold and overlapping time windows.
+    ///
+    /// Only meaningful for lines with the same [`Place`].
     pub fn overlaps(&self, other: &Self) -> bool {
         self.above == other.above && self.window.overlaps(other.window)
     }
 }
 
 impl Terms {
-    /// Model and permitted regions, some of them zero.
+    /// Returns the model and regions that the payer agreed to.
     pub fn agreed(&self) -> (Id16, &[Id16]) {
         (self.model, &self.regions)
     }
 
-    /// Whether this tier and this region may have been served; none where none is listed.
+    /// Returns whether the terms allow this tier and region.
+    ///
+    /// If the terms list no tiers or no regions, only the zero ID is allowed there.
     pub fn permit(&self, tier: Id16, region: Id16) -> bool {
         permits(&self.tiers, tier) && permits(&self.regions, region)
     }
 
-    /// The part of an amount that the hold is asked for.
+    /// Returns the amount to bill, limited to `maximum` if `overrun` is `Cap`.
     pub fn billed(&self, maximum: u128, amount: u128) -> u128 {
         match self.overrun {
             Overrun::Reject | Overrun::Debt => amount,
@@ -152,7 +156,7 @@ fn permits(list: &Permitted, name: Id16) -> bool {
     }
 }
 
-/// Whether ids ascend strictly, none is zero, and those behind the last are all zero.
+/// Returns whether the IDs are strictly ascending, ignoring trailing zero IDs.
 pub fn is_ascending(ids: &[Id16]) -> bool {
     let count = ids
         .iter()
@@ -162,7 +166,7 @@ pub fn is_ascending(ids: &[Id16]) -> bool {
     used.windows(2).all(|pair| pair[0] < pair[1]) && rest.iter().all(|&id| id == ZERO_ID)
 }
 
-/// The week's minute of an instant; 0 is Monday 00:00 UTC.
+/// Returns the minutes since Monday 00:00 UTC.
 pub fn minute_of_week(at_ns: u64) -> u64 {
     (at_ns / NS_PER_MINUTE + EPOCH_MINUTE) % MINUTES_PER_WEEK
 }
@@ -174,7 +178,7 @@ impl Window {
         starts && ends && (1..=ALL_DAYS).contains(&self.weekdays)
     }
 
-    /// Minutes that it lasts: one that ends at or before its start crosses midnight.
+    /// Returns the length in minutes. A window with `end <= start` crosses midnight.
     fn length(self) -> u64 {
         let day = u64::from(MINUTES_PER_DAY);
         (u64::from(self.end) + day - u64::from(self.start) - 1) % day + 1
@@ -193,25 +197,25 @@ impl Window {
         self.starts().any(|start| since(start) < self.length())
     }
 
-    /// Whether some minute lies in both: one then begins inside the other.
+    /// Returns whether the two windows share a minute of the week.
     pub fn overlaps(self, other: Self) -> bool {
         self.starts().any(|minute| other.covers(minute))
             || other.starts().any(|minute| self.covers(minute))
     }
 }
 
-/// A draft that was not published so long is forgotten.
+/// How long an unpublished draft card is retained: 24 hours.
 const DRAFT_LIFETIME_NS: u64 = 86_400_000_000_000;
 
-/// How long a superseded card is remembered: until no hold can need it.
+/// How long a superseded rate card is retained: until no hold can need it.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct CardMemory {
     superseded_ns: u64,
-    /// How long after its expiry a hold may still need its card, at least.
+    /// Minimum time after its expiry for which a hold may still need its card.
     grace_ns: u64,
 }
 
-/// How long after its expiry a hold may be captured late.
+/// Returns how long after its expiry a hold can still be captured.
 pub fn grace_ns(genesis: &Genesis, rules: &Rules) -> u64 {
     if rules.caps_come_late {
         return genesis.hold_retention_ns;
@@ -232,8 +236,7 @@ impl CardMemory {
         self.grace_ns
     }
 
-    /// After which moment a card is forgotten; none for one that is in force for good. A moment
-    /// that does not fit never comes.
+    /// Returns the time after which the card is pruned, or `None` if it is kept.
     pub fn forgotten_after(self, card: &Card) -> Option<u64> {
         let life = card.life;
         let after = if !life.is_published {

@@ -1,22 +1,22 @@
-//! Claims: what payers owe for holds that charged more than they held.
+//! The in-memory row for claims.
 
 use super::exact::broken;
 use super::table::Slot;
 use crate::format::{ClaimStatus, Id16};
 
-/// Table 30.
+/// Money owed because a hold was charged more than the available funds.
 #[derive(Debug, Clone, Copy)]
 pub struct Claim {
-    /// That of the hold that it comes from.
+    /// The ID of the hold that created the claim.
     pub id: Id16,
     pub payer: Slot,
     pub payee: Slot,
-    /// What became a claim in all.
+    /// Total amount claimed, including what has been paid or waived.
     pub amount: u128,
     pub paid: u128,
     pub waived: u128,
     pub opened_at_ns: u64,
-    /// 0 while open.
+    /// 0 while the claim is open.
     pub ended_at_ns: u64,
     pub status: ClaimStatus,
 }
@@ -26,18 +26,18 @@ impl Claim {
         self.status == ClaimStatus::Open
     }
 
-    /// As `rest`; None if more was paid than there was.
+    /// Returns the outstanding amount, or `None` if it would be negative.
     pub fn checked_rest(&self) -> Option<u128> {
         self.amount.checked_sub(self.paid)?.checked_sub(self.waived)
     }
 
-    /// What is still owed.
+    /// Returns the outstanding amount.
     pub fn rest(&self) -> u128 {
         self.checked_rest()
             .unwrap_or_else(|| broken("more of a claim was paid than there was"))
     }
 
-    /// Its two accounts, from either side.
+    /// Returns (account, counterparty, is payer) for the payer and for the payee.
     pub fn sides(&self) -> [(Slot, Slot, bool); 2] {
         [
             (self.payer, self.payee, true),

@@ -1,9 +1,9 @@
-//! What was given back of earlier records, and disputes about them.
+//! In-memory rows for corrections and disputes of earlier payments.
 
 use super::table::Slot;
 use crate::format::{CorrectionReason, DisputeStatus};
 
-/// What a record moved, above 0.
+/// The payment made by an earlier record that a correction or dispute cites.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Citation {
     pub sequence: u64,
@@ -13,35 +13,35 @@ pub struct Citation {
     pub amount: u128,
 }
 
-/// Table 15.
+/// The running total of refunds and repricings of one payment.
 #[derive(Debug, Clone, Copy)]
 pub struct Correction {
-    /// What the record moved: the ceiling of all its corrections.
+    /// The original payment, whose amount caps the total of its corrections.
     pub cited: Citation,
-    /// What of it was given back.
+    /// Total amount returned to the payer so far.
     pub corrected: u128,
 }
 
-/// Table 16.
+/// A payer's dispute of a payment.
 #[derive(Debug, Clone, Copy)]
 pub struct Dispute {
-    /// What the record moved that it is about.
+    /// The disputed payment.
     pub cited: Citation,
     pub disputed: u128,
-    /// 0 until accepted.
+    /// The part of the disputed amount that the payee accepted.
     pub accepted: u128,
     pub deadline_ns: u64,
     pub opened_at_ns: u64,
-    /// 0 until answered.
+    /// 0 until the payee responds.
     pub answered_at_ns: u64,
     pub reason: CorrectionReason,
     pub status: DisputeStatus,
-    /// Whether an earlier one was rejected: netting does not wait for this one.
+    /// Whether an earlier dispute was rejected. If so, netting ignores this one.
     pub is_repeated: bool,
 }
 
 impl Dispute {
-    /// Whether it can still be answered.
+    /// Returns whether the dispute is unanswered and before its deadline at time `t`.
     #[inline]
     pub fn is_open_at(&self, t: u64) -> bool {
         self.status == DisputeStatus::Open && t < self.deadline_ns

@@ -1,13 +1,13 @@
-//! Arithmetic that the rules have proved to fit, and what happens if it does not.
+//! Checked arithmetic that panics on a violated invariant.
 
-/// What a counter or a column cannot do while the rules hold.
+/// Panics with a message about a violated kernel invariant.
 #[cold]
 #[inline(never)]
 pub fn broken(what: &str) -> ! {
     panic!("kernel invariant broken: {what}");
 }
 
-/// `a + b`, which the caller has proved to fit.
+/// Returns `a + b`, or panics with `what` on overflow.
 #[inline]
 pub fn sum(a: u128, b: u128, what: &str) -> u128 {
     match a.checked_add(b) {
@@ -16,7 +16,7 @@ pub fn sum(a: u128, b: u128, what: &str) -> u128 {
     }
 }
 
-/// `a * b` as its upper and its lower 128 bits.
+/// Returns the 256-bit product `a * b` as (high, low) halves.
 pub fn product(a: u128, b: u128) -> (u128, u128) {
     let halves = |x: u128| (x >> 64, x & u128::from(u64::MAX));
     let ((a_high, a_low), (b_high, b_low)) = (halves(a), halves(b));
@@ -24,11 +24,11 @@ pub fn product(a: u128, b: u128) -> (u128, u128) {
     let (low, carried_low) = (a_low * b_low).overflowing_add(middle << 64);
     let high = a_high * b_high + (middle >> 64);
     let carries = (u128::from(carried) << 64) + u128::from(carried_low);
-    // A product of two 128 bit numbers has 256 bits.
+    // Cannot overflow: the product of two 128-bit numbers fits in 256 bits.
     (high + carries, low)
 }
 
-/// `a - b`, which the caller has proved to be none below zero.
+/// Returns `a - b`, or panics with `what` on underflow.
 #[inline]
 pub fn difference(a: u128, b: u128, what: &str) -> u128 {
     match a.checked_sub(b) {

@@ -1,30 +1,30 @@
-//! Rows of subsidies: lists, grants, and the shares that grants pay of holds.
+//! In-memory rows for grants, ID lists and the grant-funded shares of holds.
 
 use super::exact::difference;
 use super::table::{keyed, Row, Slot};
 use crate::format::limits::MAX_SHARES;
 use crate::format::{GrantStatus, Id16};
 
-/// Table 24.
+/// A set of IDs that restricts where a grant can be spent.
 #[derive(Debug, Clone)]
 pub struct List {
     pub id: Id16,
     pub owner: Slot,
-    /// Ascending.
+    /// In ascending order.
     pub ids: Vec<Id16>,
 }
 
-/// What of a grant changes.
+/// The mutable lifecycle fields of a grant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct GrantLife {
     pub status: GrantStatus,
-    /// 0 while open.
+    /// 0 while the grant is open.
     pub ended_at_ns: u64,
-    /// When it had ended and no hold pinned any of it any more; 0 before.
+    /// When the grant had ended and no hold reserved any of it. 0 until then.
     pub settled_at_ns: u64,
 }
 
-/// What a grant may pay for: ids of lists, zero for anything.
+/// IDs of the lists that restrict a grant. The zero ID means no restriction.
 #[derive(Debug, Clone, Copy)]
 pub struct Earmarks {
     pub providers: Id16,
@@ -32,21 +32,23 @@ pub struct Earmarks {
     pub regions: Id16,
 }
 
-/// Table 18. What is left of it says its account.
+/// Money that a sponsor sets aside to pay a share of a grantee's usage.
+///
+/// The grant's account holds its remaining balance.
 #[derive(Debug, Clone, Copy)]
 pub struct Grant {
-    /// Also of its account.
+    /// Also the ID of the grant's account.
     pub id: Id16,
     pub account: Slot,
     pub pool: Slot,
     pub grantee: Slot,
     pub earmarks: Earmarks,
-    /// Principal whose relations count; zero for none.
+    /// The principal that declares related parties, or the zero ID if none.
     pub registrar: Id16,
-    /// Zero for none.
+    /// Grants with the same nonzero value never fund the same payment.
     pub exclusivity: Id16,
     pub amount: u128,
-    /// 0 for none.
+    /// Maximum amount that the grant pays per payment, or 0 for no limit.
     pub cap: u128,
     pub expires_at_ns: u64,
     pub created_at_ns: u64,
@@ -55,21 +57,21 @@ pub struct Grant {
     pub life: GrantLife,
 }
 
-/// What a grant pays of a hold.
+/// The part of a hold that one grant funds.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Share {
-    /// The grant's; it has the grant's id.
+    /// The grant's account.
     pub account: Slot,
-    /// Above 0.
+    /// The amount reserved in the grant's account.
     pub maximum: u128,
     pub paid: u128,
 }
 
-/// Table 19.
+/// The grant-funded shares of one hold.
 #[derive(Debug, Clone, Copy)]
 pub struct Shares {
     pub hold: Id16,
-    /// The hold's maximum at its RESERVE, of which the shares are parts.
+    /// The hold's maximum when it was placed, of which the shares are parts.
     pub whole: u128,
     pub count: usize,
     all: [Share; MAX_SHARES],
@@ -96,12 +98,14 @@ impl Grant {
         self.life.status == GrantStatus::Open
     }
 
-    /// Whether new holds can pin some of it.
+    /// Returns whether the grant is open and unexpired at time `t`.
     pub fn is_live(&self, t: u64) -> bool {
         self.is_open() && t < self.expires_at_ns
     }
 
-    /// Grants pay in this order; no two are alike, since no two records have one timestamp.
+    /// Returns the sort key that determines which grant is spent first.
+    ///
+    /// Keys are unique, because no two records have the same timestamp.
     pub fn burn_order(&self) -> (u16, u64, u64) {
         (self.priority, self.expires_at_ns, self.created_at_ns)
     }
@@ -128,7 +132,7 @@ impl Shares {
         self.count += 1;
     }
 
-    /// Adds a share; where there is no place, instead of the smallest, the last of equal ones.
+    /// Adds a share. If full, first evicts the smallest one (the last on a tie).
     pub fn push_greater(&mut self, share: Share) {
         if self.count == MAX_SHARES {
             let places = (0..MAX_SHARES).rev();
@@ -139,7 +143,7 @@ impl Shares {
         self.push(share);
     }
 
-    /// The smallest share where there is no place for another one, else 0.
+    /// Returns the amount that a new share must exceed: 0 unless all slots are used.
     pub fn least(&self) -> u128 {
         if self.count < MAX_SHARES {
             return 0;
@@ -159,7 +163,7 @@ impl Shares {
         &mut self.all[..self.count]
     }
 
-    /// What the shares pin together, and what they have paid together: parts of the hold's own.
+    /// Returns the total reserved and the total paid across all shares.
     pub fn totals(&self) -> (u128, u128) {
         let maxima = self.parts().iter().map(|share| share.maximum);
         let paid = self.parts().iter().map(|share| share.paid);
@@ -167,7 +171,7 @@ impl Shares {
     }
 }
 
-/// Registrar and both principals of a relation.
+/// The key of a relation: the registrar and two principal IDs in ascending order.
 pub type RelationKey = [Id16; 3];
 
 impl GrantLife {

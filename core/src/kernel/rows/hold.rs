@@ -1,4 +1,4 @@
-//! Holds and channels: what pins money.
+//! In-memory rows for holds and payment channels.
 
 use super::card::Terms;
 use super::exact::{difference, sum};
@@ -6,7 +6,7 @@ use super::table::{keyed, Row, Slot};
 use crate::format::rows::DestinationRow;
 use crate::format::{ChannelStatus, HoldStatus, Id16, Key32, Overrun, Rules};
 
-/// Table 7.
+/// Funds reserved for a payee until they are captured, released or expire.
 #[derive(Debug, Clone, Copy)]
 pub struct Hold {
     pub id: Id16,
@@ -16,47 +16,47 @@ pub struct Hold {
     pub captured: u128,
     pub expires_at_ns: u64,
     pub status: HoldStatus,
-    /// 0 while open.
+    /// 0 while the hold is open.
     pub ended_at_ns: u64,
-    /// When its RESERVE was applied.
+    /// Log time at which the hold was placed.
     pub created_at_ns: u64,
-    /// Slot of its terms; `Slot::MAX` for a FLAT hold.
+    /// Slot of the pricing terms, or `Slot::MAX` for a flat hold.
     pub terms: Slot,
-    /// Slot of its shares; `Slot::MAX` if no grant pays of it.
+    /// Slot of the grant-funded shares, or `Slot::MAX` if none.
     pub shares: Slot,
-    /// Slot of its destination; `Slot::MAX` if it has none.
+    /// Slot of the cross-ledger destination, or `Slot::MAX` if none.
     pub destination: Slot,
 }
 
-/// Whether these bytes are a destination: neither the account nor the amount is zero.
+/// Returns whether a cross-ledger destination has a nonzero account and amount.
 pub fn is_destination(bytes: &[u8; 32]) -> bool {
     bytes[..16] != [0; 16] && bytes[16..28] != [0; 12]
 }
 
-/// Table 10.
+/// A payment channel: a deposit that the payee draws on by redeeming vouchers.
 #[derive(Debug, Clone, Copy)]
 pub struct Channel {
     pub id: Id16,
     pub payer: Slot,
     pub payee: Slot,
-    /// Signs its vouchers.
+    /// The payer's key that signs the vouchers.
     pub key: Key32,
     pub deposit: u128,
     pub paid: u128,
-    /// The highest cumulative amount redeemed.
+    /// The highest cumulative amount of any redeemed voucher.
     pub highest: u128,
     pub challenge_ns: u64,
-    /// 0 unless closing.
+    /// End of the challenge period, or 0 if no close has been requested.
     pub closes_at_ns: u64,
     pub status: ChannelStatus,
-    /// 0 until closed.
+    /// 0 until the channel is closed.
     pub ended_at_ns: u64,
 }
 
-/// Between which accounts an amount is pinned, and what pins it.
+/// The fields shared by holds and channels, both of which reserve funds.
 #[derive(Debug, Clone, Copy)]
 pub struct Pin {
-    /// Of the hold or channel.
+    /// ID of the hold or channel.
     pub id: Id16,
     pub payer: Slot,
     pub payee: Slot,
@@ -87,7 +87,7 @@ impl From<&Channel> for Pin {
 }
 
 impl Hold {
-    /// What it still holds.
+    /// Returns the amount that has not been captured.
     #[inline]
     pub fn rest(&self) -> u128 {
         difference(
@@ -97,13 +97,13 @@ impl Hold {
         )
     }
 
-    /// What was charged so far, whoever has paid or owes it.
+    /// Returns the total charged, including any amount beyond what was captured.
     pub fn charged(&self, terms: Option<&Terms>) -> u128 {
         let beyond = terms.map_or(0, |terms| terms.beyond);
         sum(self.captured, beyond, "more was charged than fits")
     }
 
-    /// Whether its payer has signed for a last CAPTURE after its expiry.
+    /// Returns whether the hold has expired but its terms allow a late capture.
     pub fn may_come_late(&self, terms: Option<&Terms>, rules: &Rules) -> bool {
         let may_charge = terms.is_some_and(|terms| match terms.overrun {
             Overrun::Debt => true,
@@ -113,7 +113,7 @@ impl Hold {
         may_charge && self.status == HoldStatus::Expired
     }
 
-    /// Whether such a CAPTURE is still in time at `t`. While it is, the hold's card is there.
+    /// Returns whether `t` is before the end of the grace period after expiry.
     pub fn is_late_payable(&self, grace_ns: u64, t: u64) -> bool {
         let ends_ns = u128::from(self.expires_at_ns) + u128::from(grace_ns);
         u128::from(t) < ends_ns
@@ -121,7 +121,7 @@ impl Hold {
 }
 
 impl Channel {
-    /// What it may still pay or give back.
+    /// Returns the part of the deposit that has not been paid out.
     #[inline]
     pub fn rest(&self) -> u128 {
         difference(
@@ -131,7 +131,7 @@ impl Channel {
         )
     }
 
-    /// Whether it is closed, or its challenge period has passed at `t`, swept or not.
+    /// Returns whether the channel is closed or its challenge period has ended by `t`.
     #[inline]
     pub fn is_over(&self, t: u64) -> bool {
         match self.status {

@@ -1,4 +1,4 @@
-//! Limits, what counts against them, and the zones of their days.
+//! In-memory rows for spending limits and time zones.
 
 use super::table::Slot;
 use crate::format::limits::ZONE_PREFIX;
@@ -6,62 +6,62 @@ use crate::format::{
     id16_at, sha256, u32_at, u64_at, Hash32, Id16, Key32, LimitTarget, LimitWindow,
 };
 
-/// A `u64` instant and a `u32` offset.
+/// Size of one encoded time zone transition: `u64` time and `u32` offset.
 pub const TRANSITION_BYTES: usize = 12;
-/// Offsets stand in a table plus this many seconds.
+/// Seconds added to a UTC offset so that it can be stored unsigned.
 pub const OFFSET_BIAS_S: u32 = 86_400;
 
-/// Which limit it is. Its order is that of its bytes.
+/// Identifies a spending limit. Keys sort in the same order as their encodings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LimitKey {
     pub target: LimitTarget,
     pub window: LimitWindow,
-    /// The first key of a line, one id, or the ids of payer's and payee's account.
+    /// The first key of a rotation chain, one ID, or the payer and payee account IDs.
     pub subject: Key32,
     pub unit: Id16,
 }
 
-/// Table 20.
+/// A spending limit and its usage in the current window.
 #[derive(Debug, Clone, Copy)]
 pub struct Limit {
-    /// The principal whose spending it bounds.
+    /// The principal whose spending is limited.
     pub owner: Slot,
-    /// Zero for UTC.
+    /// The time zone of daily and monthly windows. The zero ID means UTC.
     pub zone: Id16,
     pub amount: u128,
-    /// What it has counted since `since_ns`.
+    /// The amount used in the current window.
     pub used: u128,
-    /// Timestamp of the record that began its window.
+    /// Timestamp of the record that started the current window.
     pub since_ns: u64,
-    /// 0 for a window that does not end.
+    /// End of the current window, or 0 if it never resets.
     pub ends_at_ns: u64,
-    /// What of `used` holds and channels have marks for: it may come back.
+    /// The part of `used` that holds and channels have reserved and may release.
     pub marked: u128,
 }
 
-/// Table 22: what a hold or channel counts against a limit.
+/// The amount that one hold or channel counts against one limit.
 #[derive(Debug, Clone, Copy)]
 pub struct Mark {
-    /// The limit's when this was counted.
+    /// Start of the limit window that the amount was counted in.
     pub since_ns: u64,
     pub amount: u128,
 }
 
-/// Table 23.
+/// A time zone, stored as a table of UTC offset transitions.
 #[derive(Debug, Clone)]
 pub struct Zone {
     pub name: [u8; 32],
     pub version: u32,
     pub from_ns: u64,
     pub horizon_ns: u64,
-    /// Seconds, plus a day; so are those of the transitions.
+    /// UTC offset at `from_ns`, in seconds plus [`OFFSET_BIAS_S`].
     pub first_offset: u32,
-    /// (instant, offset from then on), ascending.
+    /// (time, biased offset) of each offset change, in ascending order.
     pub transitions: Vec<(u64, u32)>,
 }
 
 impl LimitKey {
-    /// Not behind any other.
+    /// The smallest key, for use as a range bound.
     pub const LEAST: Self = Self {
         target: LimitTarget::Key,
         window: LimitWindow::Day,
@@ -71,7 +71,7 @@ impl LimitKey {
 }
 
 impl Limit {
-    /// Whether its window has ended, so that nothing counts any more.
+    /// Returns whether the limit's current window has ended by time `t`.
     #[inline]
     pub fn is_over_at(&self, t: u64) -> bool {
         self.ends_at_ns != 0 && self.ends_at_ns <= t
@@ -79,7 +79,7 @@ impl Limit {
 }
 
 impl Zone {
-    /// Whether name, instants and offsets are what they may be.
+    /// Returns whether the zone's name, times and offsets are valid.
     pub fn is_right(&self) -> bool {
         let length = self.name.iter().position(|&byte| byte == 0).unwrap_or(32);
         let (text, padding) = self.name.split_at(length);
@@ -99,7 +99,7 @@ impl Zone {
     }
 }
 
-/// 32 bytes out of two ids.
+/// Concatenates two IDs into a limit subject.
 pub fn pair(first: Id16, second: Id16) -> Key32 {
     let mut subject = [0; 32];
     subject[..16].copy_from_slice(&first);
@@ -107,7 +107,7 @@ pub fn pair(first: Id16, second: Id16) -> Key32 {
     subject
 }
 
-/// The transitions of a table, from their bytes.
+/// Decodes a sequence of time zone transitions.
 pub fn transitions_of(bytes: &[u8]) -> Vec<(u64, u32)> {
     let pairs = bytes.chunks_exact(TRANSITION_BYTES);
     pairs
@@ -115,7 +115,7 @@ pub fn transitions_of(bytes: &[u8]) -> Vec<(u64, u32)> {
         .collect()
 }
 
-/// First 16 bytes of a hash over ledger and name.
+/// Derives a time zone's ID from its name.
 pub fn zone_id(ledger_id: &Hash32, name: &[u8; 32]) -> Id16 {
     id16_at(
         &sha256(&[ZONE_PREFIX, &ledger_id[..], &name[..]].concat()),

@@ -1,33 +1,33 @@
-//! Mandates.
+//! The in-memory row for mandates.
 
 use super::table::{keyed, Row, Slot};
 use crate::format::Id16;
 
-/// Table 17.
+/// A payer's permission for a payee to charge its account, up to a cap.
 #[derive(Debug, Clone, Copy)]
 pub struct Mandate {
     pub id: Id16,
-    /// The account that pays.
+    /// The account to be charged.
     pub payer: Slot,
-    /// The principal that may meter.
+    /// The principal that may charge.
     pub payee: Slot,
-    /// The only card that it is for; zero for any.
+    /// The only rate card that charges may use, or the zero ID for any.
     pub card: Id16,
-    /// Of all charges together.
+    /// Maximum total of all charges.
     pub cap: u128,
-    /// Of each charge.
+    /// Maximum amount of a single charge.
     pub cap_each: u128,
     pub used: u128,
     pub expires_at_ns: u64,
     pub created_at_ns: u64,
-    /// 0 unless one of its parties ended it.
+    /// When the mandate was ended early, or 0 if it was not.
     pub ended_at_ns: u64,
 }
 
 keyed!(Mandate, id: Id16);
 
 impl Mandate {
-    /// From when on it permits nothing.
+    /// Returns when the mandate was ended, or otherwise when it expires.
     pub fn over_at_ns(&self) -> u64 {
         match self.ended_at_ns {
             0 => self.expires_at_ns,

@@ -1,8 +1,8 @@
-//! What the state's tables hold (format.md section 10), and the tables themselves.
+//! The in-memory row types and the containers that hold them.
 //!
-//! Rows refer to each other by slot; ids appear only where bytes go out or come in (`codec`).
-//! Counters and lists that can be derived from other tables stand beside the rows they belong to
-//! and are in no row's bytes.
+//! Rows refer to each other by slot. IDs are used only when encoding and decoding (`codec`).
+//! Derived counters and lists are stored next to their rows but never serialized. See format.md
+//! section 10 for the tables.
 
 pub mod account;
 pub mod card;

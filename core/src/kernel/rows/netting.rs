@@ -1,7 +1,7 @@
-//! What a deferred unit nets: who owes whom how much, in the open and in the closed window.
+//! In-memory netting state of a deferred unit.
 //!
-//! Each of the two windows has its own pairs, so that a cut-off hands them over whole. The net
-//! positions of the closed window are kept beside its pairs: SETTLE may be tried often.
+//! The open and the closed window each have their own debt matrix, so a cut-off can move it whole.
+//! The closed window's net positions are cached, because SETTLE may be retried often.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::OnceLock;
@@ -13,50 +13,50 @@ use super::table::Slot;
 use super::waiting::{Forgotten, Waiting};
 use crate::format::{DisputeStatus, Hash32};
 
-/// Who paid and owes it, who was paid.
+/// (debtor account, creditor account).
 pub type Pair = (Slot, Slot);
 
-/// Table 27, by the slot of its account.
+/// An account that takes part in the netting of a deferred unit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Member {
-    /// Pays and is paid in the settlement unit.
+    /// The account through which net amounts are settled.
     pub settlement: Slot,
-    /// Of its last JOIN; 0 once it failed.
+    /// Maximum net debit, from the member's last JOIN. 0 once the member has failed.
     pub maximum: u128,
     pub has_failed: bool,
-    /// In the pairs of its unit; follows from no row.
+    /// The member's index in the debt matrix. Not serialized.
     pub place: Place,
 }
 
-/// The net position of an account in a window: one of the amounts is 0, the other is not.
+/// A member's net position in a window. At most one of `owes` and `due` is nonzero.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Position {
     pub account: Slot,
-    /// In the pairs.
+    /// The member's index in the debt matrix.
     pub place: Place,
     pub owes: u128,
     pub due: u128,
 }
 
-/// The open window as it was before a cut-off.
+/// The saved state of an open window, used to undo a cut-off.
 pub struct OpenWindow {
     pub opened_at: u64,
     pub pairs: Pairs,
     pub forgotten: Forgotten,
 }
 
-/// The window that waits for settlement; its number is the one before the open window's.
+/// A netting window that has been cut off and awaits settlement.
 #[derive(Debug, Clone)]
 pub struct ClosedWindow {
     pub closed_at_ns: u64,
     pub pairs: Pairs,
-    /// Ascending by the id of the account.
+    /// The members' net positions, sorted by account ID.
     pub positions: Vec<Position>,
-    /// What a SETTLE has to name, once one was tried.
+    /// Cached hash of the positions, which a SETTLE record must match.
     pub positions_hash: OnceLock<Hash32>,
 }
 
-/// Table 28 of a settled window.
+/// The totals of a settled netting window.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SettledWindow {
     pub number: u64,
@@ -66,25 +66,25 @@ pub struct SettledWindow {
     pub moved: u128,
 }
 
-/// Table 26, with the rows of tables 27 to 29 of its unit.
+/// The members, windows and debts of one deferred unit.
 #[derive(Debug, Clone)]
 pub struct Netting {
-    /// Slot of the settlement unit.
+    /// The unit in which net amounts are paid.
     pub settlement: Slot,
     pub open_window: u64,
-    /// Sequence number of the record that opened it.
+    /// Sequence number at which the open window began.
     pub opened_at: u64,
     pub open: Pairs,
     pub closed: Option<ClosedWindow>,
-    /// The last ones, ascending.
+    /// Recently settled windows, oldest first.
     pub settled: VecDeque<SettledWindow>,
     pub members: BTreeMap<Slot, Member>,
-    /// Accounts by their places; `Slot::MAX` where there is none.
+    /// The account at each debt matrix index, or `Slot::MAX` if the index is free.
     accounts: Vec<Slot>,
     pub waiting: Waiting,
 }
 
-/// Which of the two windows that have pairs.
+/// Selects the open or the closed netting window.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Side {
     Open,
@@ -114,7 +114,7 @@ impl Netting {
         }
     }
 
-    /// The place of a member. Pairs are among members alone.
+    /// Returns a member's index in the debt matrix. Panics for a non-member.
     #[inline]
     pub fn place_of(&self, account: Slot) -> Place {
         match self.members.get(&account) {
@@ -123,7 +123,7 @@ impl Netting {
         }
     }
 
-    /// A place for a new member: the rules let fewer in than there are places.
+    /// Returns the lowest unused index in the debt matrix.
     pub fn free_place(&self) -> Place {
         let is_free = |&place: &Place| {
             let account = self.accounts.get(usize::from(place));
@@ -134,7 +134,7 @@ impl Netting {
             .unwrap_or_else(|| broken("more members than a unit may have"))
     }
 
-    /// Writes or removes a member, and returns what it was.
+    /// Inserts, replaces or removes a member and returns the previous value.
     pub fn set_member(&mut self, account: Slot, member: Option<Member>) -> Option<Member> {
         let before = match member {
             Some(member) => self.members.insert(account, member),
@@ -153,7 +153,7 @@ impl Netting {
         before
     }
 
-    /// The pairs of a window of this unit by their accounts.
+    /// Iterates over the debts in `pairs`, keyed by account instead of matrix index.
     pub fn by_account<'a>(&'a self, pairs: &'a Pairs) -> impl Iterator<Item = (Pair, u128)> + 'a {
         pairs.iter().map(|(debtor, creditor, amount)| {
             let pair = (self.account_at(debtor), self.account_at(creditor));
@@ -161,14 +161,14 @@ impl Netting {
         })
     }
 
-    /// The pairs of both windows.
+    /// Iterates over the debts of the open window, then of the closed window.
     pub fn all_pairs(&self) -> impl Iterator<Item = (Pair, u128)> + '_ {
         let closed = self.closed.iter();
         let closed = closed.flat_map(|closed| self.by_account(&closed.pairs));
         self.by_account(&self.open).chain(closed)
     }
 
-    /// Whether an unsettled window has a pair of this member.
+    /// Returns whether a member owes or is owed anything in an unsettled window.
     pub fn has_pair_of(&self, account: Slot) -> bool {
         let place = self.place_of(account);
         let closed = self.closed.iter().map(|closed| &closed.pairs);
@@ -177,26 +177,27 @@ impl Netting {
             .any(|pairs| pairs.sides_of(place) != (0, 0))
     }
 
-    /// The account of a member.
+    /// Returns the account at a debt matrix index.
     pub fn account_at(&self, place: Place) -> Slot {
         self.accounts[usize::from(place)]
     }
 
-    /// Whether the next cut-off has to look at a dispute: it was rolled over, or may hold back what
-    /// was paid in the open window. All others hold nothing back unless they are opened again.
-    /// `since`: the window in which it began to wait; 0 if it did not.
+    /// Returns whether the next cut-off must consider a dispute.
+    ///
+    /// This is the case if it was rolled over, or may hold back a payment made in the open window.
+    /// `since` is the window in which it started waiting, or 0.
     pub fn waits_for(&self, dispute: &Dispute, since: u64) -> bool {
         let is_open = dispute.status == DisputeStatus::Open && !dispute.is_repeated;
         let is_new = dispute.cited.sequence > self.opened_at && is_open;
         self.has_rolled(since) || is_new
     }
 
-    /// Whether the last cut-off rolled over a dispute that waits since this window.
+    /// Returns whether a dispute waiting since window `since` has been rolled over.
     pub fn has_rolled(&self, since: u64) -> bool {
         since > 0 && since < self.open_window
     }
 
-    /// Whether a dispute is about a debt in the open window.
+    /// Returns whether the open window has a debt that the dispute can hold back.
     pub fn can_wait_for(&self, dispute: &Dispute) -> bool {
         let sides = [dispute.cited.payer, dispute.cited.payee];
         let [Some(debtor), Some(creditor)] = sides.map(|side| self.members.get(&side)) else {
@@ -207,7 +208,7 @@ impl Netting {
         has_room && self.open.get(debtor, creditor) > 0
     }
 
-    /// Since which window a dispute waits, and the places of its payer and its payee, if it does.
+    /// Returns the window since which a dispute waits and its parties' matrix indexes.
     pub fn wait(&self, dispute: &Dispute, since: u64) -> Option<(u64, [Place; 2])> {
         let is_rolled = self.has_rolled(since);
         let since = if is_rolled { since } else { self.open_window };
@@ -217,7 +218,7 @@ impl Netting {
     }
 }
 
-/// What the pairs of a window come to, and what moves once they are netted; at most 2^128 - 1.
+/// Returns a window's gross debt and the net amount to settle, both saturating.
 pub fn figures_of(pairs: &Pairs, positions: &[Position]) -> [u128; 2] {
     let dues = positions.iter().map(|position| position.due);
     [pairs.gross(), dues.fold(0, u128::saturating_add)]

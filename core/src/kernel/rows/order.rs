@@ -1,14 +1,16 @@
-//! Orders that wait for more operators.
+//! The in-memory row for operator proposals.
 
 use super::table::Slot;
 use crate::format::Hash32;
 
-/// Table 34: a record that some operators have signed. Its key is the first sequence number.
+/// An operator proposal that is waiting for a quorum of signatures.
+///
+/// Keyed by the sequence number of its first signature.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Order {
     pub timestamp_ns: u64,
-    /// Hash of the record's head.
+    /// Hash of the proposed record.
     pub digest: Hash32,
-    /// Principals, in the order in which they signed.
+    /// The operators that have signed so far, in signing order.
     pub signers: Vec<Slot>,
 }

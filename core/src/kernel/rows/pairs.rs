@@ -1,69 +1,69 @@
-//! Who owes whom how much in one window of a deferred unit.
+//! A sparse, copy-on-write matrix of the debts between netting members.
 //!
-//! A row for each debtor holds its debts in the order of its creditors, and a bit for each creditor
-//! that has one: the bits below a creditor's say where its amount stands. Each creditor has such a
-//! row, too. Members are known by a small number, their place in the unit. So what a member owes
-//! lies side by side, and 65,000 pairs take two MiB. Rows are shared by clones until one of them
-//! changes, and have their sums: most of netting needs no look at the pairs.
+//! Each member has a small index (its [`Place`]) and two rows: what it owes and what it is owed. A
+//! row stores its nonzero amounts contiguously, with a bit set of counterparties whose rank gives
+//! each amount's position. 65,000 pairs take 2 MiB. Clones share rows until they change, and rows
+//! cache their totals, so most netting operations never visit individual pairs.
 
 use std::sync::Arc;
 
 use super::exact::{difference, sum};
 
-/// Of a member in its unit.
+/// A member's index in the debt matrix.
 pub type Place = u8;
 
-/// A set of places.
+/// A bit set of member indexes with constant-time rank queries.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Places {
     words: [u64; 4],
-    /// How many there are in the words before each word.
+    /// Number of bits set in the words before each word.
     before: [u8; 4],
 }
 
-/// What one member owes, or what it is owed. No amount is 0.
+/// One member's nonzero amounts with each counterparty, in index order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Row {
     others: Places,
     amounts: Vec<u128>,
-    /// Of the amounts: no more than the account has ever paid.
+    /// Sum of `amounts`.
     total: u128,
 }
 
-/// All debts of a window, twice: FAIL looks at what a member owes, and at what it is owed.
+/// The debts between members in one netting window, indexed in both directions.
+///
+/// FAIL needs both what a member owes and what it is owed.
 #[derive(Debug, Clone, Default)]
 pub struct Pairs {
-    /// What each member owes, by its place; those behind the last one owe nothing.
+    /// Rows by debtor.
     debts: Vec<Arc<Row>>,
-    /// What each member is owed, likewise.
+    /// Rows by creditor: the transpose of `debts`.
     dues: Vec<Arc<Row>>,
 }
 
-/// What is left of a window after some members have left it.
+/// The members excluded from a settlement, and the totals of those that remain.
 pub struct Rest {
     pub gone: Places,
-    /// By place, all that a member owes, and all that is due to it.
+    /// (total owed, total due) by member index.
     sides: Vec<(u128, u128)>,
 }
 
-/// A window that was cut off.
+/// A window's debts, split at a cut-off into held-back and closed parts.
 pub struct Cut {
-    /// What stays open of each pair: at most what was to be held back.
+    /// The disputed debts that stay in the open window.
     pub held: Pairs,
     pub closed: Pairs,
-    /// Debtor, other and held amount of the pairs that had less than that.
+    /// (debtor, creditor, debt) of each pair whose debt is below the disputed amount.
     pub short: Vec<(Place, Place, u128)>,
 }
 
-/// What the last cut-off came to, row by row: one that is undone and tried again looks only at the
-/// rows that have changed.
+/// A per-row cache of the last cut-off, so that a retry skips unchanged rows.
 #[derive(Debug, Clone, Default)]
 pub struct KnownCuts {
     debts: Vec<KnownCut>,
     dues: Vec<KnownCut>,
 }
 
-/// A row, what was to be held back of it, and what was closed.
+/// The debt row, the held-back row and the resulting closed row.
 type KnownCut = [Arc<Row>; 3];
 
 impl Places {
@@ -92,7 +92,7 @@ impl Places {
         }
     }
 
-    /// How many there are below a place.
+    /// Returns the number of set members with an index below `place`.
     #[inline]
     fn below(&self, place: Place) -> usize {
         let word = usize::from(place / 64);
@@ -114,7 +114,7 @@ impl Places {
 fn places_in(words: [u64; 4]) -> impl Iterator<Item = Place> {
     (0_u8..).zip(words).flat_map(|(word, mut bits)| {
         std::iter::from_fn(move || {
-            // Below 64, unless no bit is left.
+            // Below 64 unless no bits remain.
             let place = bits.trailing_zeros() as u8;
             bits &= bits.checked_sub(1)?;
             Some(word * 64 + place)
@@ -161,7 +161,7 @@ impl Row {
         self.others.iter().zip(self.amounts.iter().copied())
     }
 
-    /// As `iter`, and several times as fast.
+    /// Calls `see` for each entry. Faster than [`Self::iter`].
     fn each(&self, mut see: impl FnMut(Place, u128)) {
         let mut amounts = self.amounts.iter();
         for (word, mut bits) in (0_u8..).zip(self.others.words) {
@@ -177,14 +177,14 @@ impl Row {
         }
     }
 
-    /// Adds a pair with a member behind all others.
+    /// Appends an entry whose index is above all existing ones.
     fn push(&mut self, other: Place, amount: u128) {
         self.others.insert(other);
         self.amounts.push(amount);
         self.total = sum(self.total, amount, "what is owed leaves u128");
     }
 
-    /// The pairs with these members, and those with all others.
+    /// Splits the row into the entries for members in `gone` and all others.
     fn split(&self, gone: &Places) -> [Self; 2] {
         let mut leaving = Self::default();
         for other in self.others.in_both(gone) {
@@ -194,8 +194,7 @@ impl Row {
         [leaving, staying]
     }
 
-    /// The same pairs, but for those of members that stand in a second row, too: these become what
-    /// `change` makes of the member, the own amount and that of the second row.
+    /// Returns a copy with `change(index, own, other)` applied for each entry of `row`.
     fn with(&self, row: &Self, mut change: impl FnMut(Place, u128, u128) -> u128) -> Self {
         let most = (self.amounts.len() + row.amounts.len()).min(1 << Place::BITS);
         let mut all = Self {
@@ -229,7 +228,7 @@ impl Row {
 }
 
 impl Rest {
-    /// All that a member owes, and all that is due to it.
+    /// Returns a member's (total owed, total due) among the remaining members.
     pub fn sides_of(&self, place: Place) -> (u128, u128) {
         self.sides[usize::from(place)]
     }
@@ -247,7 +246,7 @@ fn set(rows: &mut Vec<Arc<Row>>, place: Place, other: Place, amount: u128) {
     Arc::make_mut(&mut rows[at]).set(other, amount);
 }
 
-/// Takes the pairs of these members out of the rows of one side.
+/// Removes and returns all entries that involve a member in `gone`.
 fn take(rows: &mut [Arc<Row>], gone: &Places) -> Vec<Arc<Row>> {
     let rows = (0..=Place::MAX).zip(rows);
     let taken = rows.map(|(place, row)| {
@@ -277,7 +276,7 @@ fn add(rows: &mut Vec<Arc<Row>>, more: Vec<Arc<Row>>) {
     }
 }
 
-/// Leaves what is above `most` of each pair. Calls `short` with the pairs that have less.
+/// Subtracts `most` from `rows`, calling `short` for each entry that is too small.
 fn cut(
     rows: &mut [Arc<Row>],
     most: &[Arc<Row>],
@@ -310,7 +309,7 @@ fn cut(
 }
 
 impl Pairs {
-    /// What a member owes another one.
+    /// Returns how much `debtor` owes `creditor`.
     #[inline]
     pub fn get(&self, debtor: Place, creditor: Place) -> u128 {
         row_of(&self.debts, debtor).map_or(0, |row| row.get(creditor))
@@ -321,7 +320,7 @@ impl Pairs {
         set(&mut self.dues, creditor, debtor, amount);
     }
 
-    /// Debtor, creditor and amount, above 0.
+    /// Iterates over the nonzero debts as (debtor, creditor, amount).
     pub fn iter(&self) -> impl Iterator<Item = (Place, Place, u128)> + '_ {
         (0..=Place::MAX).zip(&self.debts).flat_map(|(debtor, row)| {
             row.iter()
@@ -333,19 +332,19 @@ impl Pairs {
         self.debts.iter().map(|row| row.amounts.len()).sum()
     }
 
-    /// All that a member owes, and all that is due to it.
+    /// Returns a member's (total owed, total due).
     pub fn sides_of(&self, place: Place) -> (u128, u128) {
         let total = |rows| row_of(rows, place).map_or(0, |row| row.total);
         (total(&self.debts), total(&self.dues))
     }
 
-    /// Whether one more debt keeps all sums within u128.
+    /// Returns whether `amount` can be added without overflowing either party's total.
     pub fn has_room(&self, debtor: Place, creditor: Place, amount: u128) -> bool {
         let sums = [self.sides_of(debtor).0, self.sides_of(creditor).1];
         sums.iter().all(|sum| sum.checked_add(amount).is_some())
     }
 
-    /// Whether all that is owed is due to somebody.
+    /// Returns whether `dues` is exactly the transpose of `debts`.
     pub fn is_even(&self) -> bool {
         let dues = (0..=Place::MAX).zip(&self.dues);
         let dues = dues.flat_map(|(creditor, row)| {
@@ -357,15 +356,16 @@ impl Pairs {
         self.iter().eq(dues)
     }
 
-    /// All amounts together, at most 2^128 - 1.
+    /// Returns the sum of all debts, saturating on overflow.
     pub fn gross(&self) -> u128 {
         let totals = self.debts.iter().map(|row| row.total);
         totals.fold(0, u128::saturating_add)
     }
 
-    /// What is left without the pairs of one member. Those who then owe more than they may, beyond
-    /// what is due to them, leave as well, and so on: each pair is looked at once, however many
-    /// leave. `members`: how much each may owe.
+    /// Excludes `first`, then repeatedly any member whose net debit exceeds its maximum.
+    ///
+    /// `members` gives each member's maximum. Each pair is visited once, however many members are
+    /// excluded.
     pub fn without(&self, first: Place, members: &[(Place, u128)]) -> Rest {
         let mut sides: Vec<(u128, u128)> =
             (0..=Place::MAX).map(|place| self.sides_of(place)).collect();
@@ -399,7 +399,7 @@ impl Pairs {
         Rest { gone, sides }
     }
 
-    /// Takes out all debts of and to these members.
+    /// Removes and returns all debts that involve a member in `gone`.
     pub fn take(&mut self, gone: &Places) -> Self {
         Self {
             debts: take(&mut self.debts, gone),
@@ -407,13 +407,13 @@ impl Pairs {
         }
     }
 
-    /// Adds all debts of another window.
+    /// Adds all debts of `other`.
     pub fn add(&mut self, other: Self) {
         add(&mut self.debts, other.debts);
         add(&mut self.dues, other.dues);
     }
 
-    /// Holds back at most so much of each pair.
+    /// Splits the debts at a cut-off, holding back up to `most` of each.
     pub fn cut(&self, most: &Self, known: &mut KnownCuts) -> Cut {
         let mut closed = self.clone();
         let mut short = Vec::new();
@@ -442,7 +442,7 @@ mod tests {
 
     const PLACES: std::ops::RangeInclusive<Place> = 0..=Place::MAX;
 
-    /// Some of all pairs that there can be, of each size up to a limit.
+    /// Returns pseudo-random debts between about `share` eighths of all pairs.
     fn some(seed: u128, share: u128) -> Plain {
         let pairs = PLACES.flat_map(|debtor| PLACES.map(move |creditor| (debtor, creditor)));
         let amounts = pairs.map(|(debtor, creditor)| {
@@ -481,7 +481,7 @@ mod tests {
             wanted.retain(|pair, _| open.contains_key(pair));
             let (all, most, mut known) = (pairs_of(&open), pairs_of(&wanted), KnownCuts::default());
             all.cut(&most, &mut known);
-            // Once more, as after it was undone.
+            // Repeat, as if the first cut-off had been rolled back.
             let cut = all.cut(&most, &mut known);
             let [mut held, mut closed, mut short] = [(); 3].map(|()| Plain::new());
             for (&pair, &amount) in &open {
@@ -516,7 +516,7 @@ mod tests {
         for count in [1, 100, 256] {
             let (mut closed, mut open) = (some(1, 8), some(2, 4));
             let mut pairs = [pairs_of(&closed), pairs_of(&open)];
-            // Only the first may stay, but for the last ones.
+            // The first `count` members may owe nothing; the others have no limit.
             let most = |place| {
                 if usize::from(place) < count {
                     0

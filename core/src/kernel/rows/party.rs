@@ -1,50 +1,50 @@
-//! Principals, their keys and their names.
+//! In-memory rows for principals, keys and names.
 
 use super::table::{keyed, Row, Slot};
 use crate::format::{Hash32, Id16, Key32, NameKind, PrincipalType, Scope};
 
-/// Table 2, with what is derived from the other tables.
+/// An owner of keys and accounts, with the counters that enforce its caps.
 #[derive(Debug, Clone, Default)]
 pub struct Principal {
     pub id: Id16,
     pub kind: PrincipalType,
     pub registered_at: u64,
-    /// Slots of its keys, whatever their status.
+    /// The principal's keys, including revoked ones.
     pub keys: Vec<Slot>,
     pub account_count: u32,
-    /// Open holds, and channels not closed, whose payer account is one of its own.
+    /// Number of open holds and channels as payer.
     pub pin_count: u32,
     pub name_count: u32,
     pub reference_count: u32,
     pub live_id_count: u32,
-    /// Drafts, published cards and superseded ones that are still remembered.
+    /// Number of retained rate cards: drafts, published and superseded.
     pub card_count: u32,
-    /// Price lines of these.
+    /// Number of price lines across all its rate cards.
     pub line_count: u32,
-    /// Corrected records whose payee account is one of its own.
+    /// Number of corrections as payee.
     pub correction_count: u32,
-    /// Disputed records whose payer account is one of its own.
+    /// Number of disputes as payer.
     pub dispute_count: u32,
-    /// Mandates against its own accounts that are remembered.
+    /// Number of mandates as payer.
     pub mandate_count: u32,
-    /// Slots of the open grants to it, in the order in which they pay.
+    /// The grants for which this principal is the grantee.
     pub grants: Vec<Slot>,
     pub list_count: u32,
-    /// Relations that it states.
+    /// Number of relations declared as registrar.
     pub relation_count: u32,
-    /// Limits of it, its accounts and its keys.
+    /// Number of spending limits.
     pub limit_count: u32,
-    /// What its open holds and channels count against limits.
+    /// Number of limit marks made by its holds and channels.
     pub mark_count: u32,
-    /// Quotes for it that were redeemed and are remembered.
+    /// Number of retained price quotes that this principal has redeemed.
     pub quote_count: u32,
-    /// Claims, open or ended, whose payer account is one of its own.
+    /// Number of claims as payer, open or ended.
     pub claim_count: u32,
-    /// Exchange quotes of its own that were taken and are not over.
+    /// Number of its own exchange quotes that have been used and have not expired.
     pub exchange_count: u32,
 }
 
-/// Table 3.
+/// A registered public key.
 #[derive(Debug, Clone, Copy)]
 pub struct Key {
     pub key: Key32,
@@ -52,17 +52,19 @@ pub struct Key {
     pub scope: Scope,
     pub revoked: bool,
     pub registered_at: u64,
-    /// 0 for none.
+    /// Expiry time, or 0 if the key never expires.
     pub until_ns: u64,
-    /// Sequence number, 0 while active.
+    /// Sequence number of the revocation, or 0 if not revoked.
     pub revoked_at: u64,
-    /// The first key of its line; `Slot::MAX` for itself (table 21, as the next).
+    /// The first key in this key's rotation chain, or `Slot::MAX` if it is the first.
     pub line: Slot,
-    /// The first key of the line above; `Slot::MAX` for none, and for keys that are not first.
+    /// The first key in the delegating key's rotation chain.
+    ///
+    /// `Slot::MAX` if this key was not delegated or is not the first in its own chain.
     pub parent: Slot,
 }
 
-/// Table 4.
+/// A registered name. Only the hash of its text is stored.
 #[derive(Debug, Clone, Copy)]
 pub struct Name {
     pub id: Id16,
@@ -72,7 +74,7 @@ pub struct Name {
     pub text_hash: Hash32,
 }
 
-/// `Principal::default()` is what its counters begin with; its own fields replace this.
+/// Needed to derive `Default` for [`Principal`].
 impl Default for PrincipalType {
     fn default() -> Self {
         Self::Organisation
@@ -84,13 +86,13 @@ keyed!(Key, key: Key32);
 keyed!(Name, id: Id16);
 
 impl Key {
-    /// Whether it can sign a record at `t`.
+    /// Returns whether the key is neither revoked nor expired at time `t`.
     #[inline]
     pub fn is_active(&self, t: u64) -> bool {
         !self.revoked && (self.until_ns == 0 || self.until_ns > t)
     }
 
-    /// Whether it is more than a line by itself with none above.
+    /// Returns whether the key was created by rotation or delegation.
     #[inline]
     pub fn is_in_line(&self) -> bool {
         self.line != Slot::MAX || self.parent != Slot::MAX

@@ -1,19 +1,19 @@
-//! How an amount is split in proportion, exactly.
+//! Exact pro-rata arithmetic for splitting an amount between grants and the payer.
 
 use super::exact::product;
 use crate::format::limits::MAX_SHARES;
 
-/// `floor(amount * part / whole)` in exact arithmetic, for a part of the whole.
+/// Returns `floor(amount * part / whole)` without overflow, for `part <= whole`.
 pub fn portion(amount: u128, part: u128, whole: u128) -> u128 {
     if let Some(product) = amount.checked_mul(part) {
-        // A division of 128 bits takes many times as long.
+        // Fast path: 128-bit division is many times slower than 64-bit.
         return match (u64::try_from(product), u64::try_from(whole)) {
             (Ok(product), Ok(whole)) => (product / whole).into(),
             _ => product / whole,
         };
     }
     let (mut high, low) = product(amount, part);
-    // As part <= whole, `high` is below the whole, and stays so: the quotient has 128 bits.
+    // Since part <= whole, `high` stays below `whole`, so the quotient fits in 128 bits.
     let mut quotient = 0;
     for bit in (0..128).rev() {
         let carry = high >> 127 == 1;
@@ -26,8 +26,9 @@ pub fn portion(amount: u128, part: u128, whole: u128) -> u128 {
     quotient
 }
 
-/// How much of an amount falls on each part of a whole; the rest is the payer's. One part after
-/// the other takes its portion of what is left, rounded down.
+/// Splits `amount` in proportion to `parts` of `whole`. The payer gets the rest.
+///
+/// Each part in turn takes its proportion of what is left, rounded down.
 pub fn split(
     mut amount: u128,
     parts: impl Iterator<Item = u128>,

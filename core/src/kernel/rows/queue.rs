@@ -1,19 +1,21 @@
-//! A queue whose copies share its rows: what is remembered for a time, oldest first.
+//! A chunked, copy-on-write FIFO queue that is cheap to clone.
 //!
-//! The rows stand in chunks. A clone counts references to these; the first change of a chunk after
-//! it copies that one.
+//! Rows are stored in reference-counted chunks. After a clone, the first write to a chunk copies
+//! it.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// A power of two.
+/// Number of rows per copy-on-write chunk. A power of two.
 const CHUNK_ROWS: usize = 1_024;
 
-/// All chunks but the last are full.
+/// A FIFO queue whose clones share chunks until they are modified.
+///
+/// All chunks except the last are full.
 #[derive(Clone)]
 pub struct Queue<R> {
     chunks: VecDeque<Arc<Vec<R>>>,
-    /// Rows of the first chunk that have left.
+    /// Number of rows already popped from the first chunk.
     gone: usize,
     len: usize,
 }
@@ -33,7 +35,7 @@ impl<R: Clone> Queue<R> {
         self.len
     }
 
-    /// Oldest first.
+    /// Iterates over the rows, oldest first.
     pub fn iter(&self) -> impl Iterator<Item = &R> {
         let rows = self.chunks.iter().flat_map(|chunk| chunk.iter());
         rows.skip(self.gone)
@@ -43,7 +45,7 @@ impl<R: Clone> Queue<R> {
         (self.len > 0).then(|| self.get(0))
     }
 
-    /// The row with so many older ones.
+    /// Returns the row at index `place`, counted from the front.
     #[inline]
     pub fn get(&self, place: usize) -> &R {
         let place = self.gone + place;
@@ -84,7 +86,7 @@ impl<R: Clone> Queue<R> {
         row
     }
 
-    /// Drops a first chunk of which all rows have left.
+    /// Frees the first chunk once all of its rows have been popped.
     fn drop_empty(&mut self) {
         let first = self.chunks.front().map_or(0, |chunk| chunk.len());
         if self.gone == first {
@@ -98,14 +100,14 @@ impl<R: Clone> Queue<R> {
 mod tests {
     use super::*;
 
-    /// Beside the standard library's, with copies that must not change any more.
+    /// Compares a queue and its clones with a `VecDeque`.
     #[test]
     fn is_a_queue_and_copies_stay_as_they_were() {
         let mut queue = Queue::default();
         let mut expected = VecDeque::new();
         let mut copies = Vec::new();
         for step in 0..40_000_u64 {
-            // Grows, shrinks to nothing, and grows again.
+            // The queue grows, shrinks to empty and grows again.
             let grows = step / 9_000 % 2 == 0;
             match step * step % 7 {
                 0 => assert_eq!(queue.pop_back(), expected.pop_back()),

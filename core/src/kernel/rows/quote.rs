@@ -1,47 +1,47 @@
-//! Quotes that were redeemed, and exchange quotes that were taken.
+//! In-memory rows for price quotes and exchange quotes that have been used.
 
 use super::card::Place;
 use super::table::{keyed, Row, Slot};
 use crate::format::{id16_at, u128_at, Id16, Key32};
 
-/// Bytes of a price of a quote.
+/// Size of one encoded quote line.
 pub const LINE_BYTES: usize = 80;
 
-/// A price of a quote.
+/// One price in a quote.
 #[derive(Debug, Clone, Copy)]
 pub struct QuoteLine {
-    /// Tier and region may be zero, for ANY.
+    /// (model, meter, tier, region). A zero tier or region matches any.
     pub place: Place,
     pub price: u128,
 }
 
-/// Table 13.
+/// Prices that a provider signed for one principal, and the amount used so far.
 #[derive(Debug, Clone)]
 pub struct Quote {
     pub id: Id16,
-    /// Whose key has signed it.
+    /// The principal that signed the quote.
     pub provider: Slot,
-    /// The only principal that may redeem it.
+    /// The principal that may use the quote.
     pub beneficiary: Slot,
     pub unit: Slot,
-    /// Table 36: the key that has signed it; zero if it was redeemed under older rules alone.
+    /// The key that signed the quote. Zero if it was only redeemed under older rules.
     pub key: Key32,
     pub cap: u128,
-    /// What was agreed under it so far.
+    /// The part of `cap` that has been used.
     pub agreed: u128,
     pub not_after_ns: u64,
-    /// Ascending by place.
+    /// Sorted by `place`.
     pub lines: Vec<QuoteLine>,
 }
 
-/// Table 32.
+/// An offer to exchange one unit for another, and the amount used so far.
 #[derive(Debug, Clone, Copy)]
 pub struct Exchange {
     pub id: Id16,
-    /// Whose key has signed it.
+    /// The principal that signed the quote.
     pub maker: Slot,
     pub cap: u128,
-    /// What was given under it so far.
+    /// The part of `cap` that has been used.
     pub given: u128,
     pub not_after_ns: u64,
 }
@@ -60,7 +60,7 @@ impl Quote {
     }
 }
 
-/// The line in 80 bytes.
+/// Decodes one quote line.
 pub fn line_of(bytes: &[u8]) -> QuoteLine {
     let name = |number: usize| id16_at(bytes, 16 * number);
     QuoteLine {

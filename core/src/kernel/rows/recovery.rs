@@ -1,4 +1,4 @@
-//! Recoveries that are pending.
+//! In-memory rows for pending key recoveries.
 
 use std::collections::BTreeMap;
 
@@ -6,32 +6,32 @@ use super::schedule::Schedule;
 use super::table::Slot;
 use crate::format::{Id16, Key32};
 
-/// Table 31: a recovery that is pending.
+/// A pending replacement of a principal's owner key, which can still be vetoed.
 #[derive(Debug, Clone, Copy)]
 pub struct Recovery {
     pub principal: Slot,
-    /// The key that is to become OWNER.
+    /// The new owner key.
     pub key: Key32,
-    /// The RECOVERY key that began it.
+    /// The recovery key that started the recovery.
     pub recovery_key: Slot,
-    /// Sequence number of its RECOVER.
+    /// Sequence number of the RECOVER record.
     pub begun_at: u64,
     pub due_ns: u64,
 }
 
-/// All that are pending, one of a principal at most.
+/// The pending key recoveries (at most one per principal) and their indexes.
 #[derive(Default)]
 pub struct Recoveries {
-    /// By the principal's id.
+    /// Recoveries by principal ID.
     pub rows: BTreeMap<Id16, Recovery>,
-    /// Principals by the key that is to become OWNER.
+    /// Principal IDs by new key.
     pub by_key: BTreeMap<Key32, Id16>,
-    /// Slots of principals in the order of (due_ns, id).
+    /// Recoveries by the time at which they take effect.
     pub due: Schedule,
 }
 
 impl Recoveries {
-    /// The same rows, without what follows from them.
+    /// Returns a copy without the indexes, for a snapshot.
     pub fn rows_only(&self) -> Self {
         Self {
             rows: self.rows.clone(),
@@ -43,7 +43,7 @@ impl Recoveries {
         self.rows.len()
     }
 
-    /// When the first of them takes effect.
+    /// Returns when the next recovery takes effect, or `NEVER`.
     #[inline]
     pub fn next_ns(&self) -> u64 {
         self.due.next_ns()

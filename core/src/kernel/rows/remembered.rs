@@ -1,4 +1,4 @@
-//! Envelope ids and references, which the state remembers for a time.
+//! In-memory rows for deduplication: recent envelope IDs and idempotency keys.
 
 use std::hash::BuildHasher;
 
@@ -8,7 +8,7 @@ use super::table::{as_integer, Slot, TableKey};
 use super::window::Remembered;
 use crate::format::{Group, Hash32, Id16};
 
-/// Table 8.
+/// A recently used envelope ID, kept to detect duplicates.
 #[derive(Debug, Clone, Copy)]
 pub struct LiveId {
     pub first_sequence: u64,
@@ -19,7 +19,7 @@ pub struct LiveId {
     pub header_digest: Hash32,
 }
 
-/// Table 9.
+/// A recently used idempotency key (a reference with the UNIQUE flag).
 #[derive(Debug, Clone, Copy)]
 pub struct Reference {
     pub sequence: u64,
@@ -29,7 +29,7 @@ pub struct Reference {
     pub group: Group,
 }
 
-/// (principal, envelope id)
+/// Key of a [`LiveId`]: principal and envelope ID.
 impl TableKey for (Slot, Id16) {
     #[inline]
     fn hash_with(&self, hasher: &DefaultHashBuilder) -> u64 {
@@ -37,7 +37,7 @@ impl TableKey for (Slot, Id16) {
     }
 }
 
-/// (principal, group, reference)
+/// Key of a [`Reference`]: principal, record group and reference.
 impl TableKey for (Slot, Group, Id16) {
     #[inline]
     fn hash_with(&self, hasher: &DefaultHashBuilder) -> u64 {

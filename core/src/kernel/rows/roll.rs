@@ -1,8 +1,9 @@
-//! Ids in groups that only grow: adding one costs next to nothing, and groups are read in order.
+//! An append-only index that lists the IDs of a group in sorted order.
 //!
-//! What was added waits in the order of its coming. Whenever that is enough, the older part of it
-//! is sorted, once for good, and a read merges all parts. So a page costs little more than its
-//! size, at any number of ids. The newest can be taken back, as many as an envelope may add.
+//! New entries are appended to an unsorted tail. When the tail is large enough, its older part is
+//! sorted into an immutable run, and reads merge all runs. Adding is therefore cheap, and a page
+//! costs little more than its size however many IDs there are. Up to one envelope's worth of recent
+//! entries can be rolled back.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -10,14 +11,14 @@ use std::collections::BinaryHeap;
 use super::table::Slot;
 use crate::format::Id16;
 
-/// Ids that are sorted together: a millisecond.
+/// Number of entries in each sorted run. Sorting one takes about a millisecond.
 const PART: usize = 1 << 14;
-/// At least as many as an envelope has records.
+/// Recent entries kept unsorted for rollback. At least the records of one envelope.
 const NEWEST: usize = 1 << 13;
 
 type Entry = (Slot, Id16);
 
-/// Which ids belong to which slots of another table.
+/// An index of IDs by group, stored as sorted runs plus an unsorted tail.
 #[derive(Debug, Default)]
 pub struct Roll {
     newest: Vec<Entry>,
@@ -35,12 +36,12 @@ impl Roll {
         }
     }
 
-    /// Takes back what was added last.
+    /// Removes the most recently added entry.
     pub fn take_back(&mut self) {
         self.newest.pop();
     }
 
-    /// The first ids of a group that are greater than `after`, ascending.
+    /// Returns up to `limit` IDs of `group` that are above `after`, ascending.
     pub fn behind(&self, group: Slot, after: Id16, limit: usize) -> Vec<Id16> {
         let start = (group, after);
         let newest = self.newest.iter().copied();
@@ -66,7 +67,7 @@ impl Roll {
         ids
     }
 
-    /// Everything, ascending.
+    /// Returns all entries, sorted.
     pub fn sorted(&self) -> Vec<Entry> {
         let parts = self.parts.iter().flatten();
         let mut all: Vec<_> = parts.chain(&self.newest).copied().collect();

@@ -1,15 +1,14 @@
-//! Rows in the order in which something is due for them.
+//! A priority queue of rows, ordered by deadline.
 
 use std::collections::BTreeMap;
 
 use super::table::Slot;
 use crate::format::Id16;
 
-/// What `next_ns` says when nothing is due ever. No record has this timestamp.
+/// The deadline of an empty schedule, later than any log time.
 pub const NEVER: u64 = u64::MAX;
 
-/// Slots by (moment, id of the row). The first moment is kept beside them, because every record
-/// asks for it.
+/// Row slots ordered by deadline, with the earliest cached as every record checks it.
 pub struct Schedule {
     rows: BTreeMap<(u64, Id16), Slot>,
     next_ns: u64,
@@ -29,24 +28,24 @@ impl Schedule {
         self.rows.len()
     }
 
-    /// When the first of them is due.
+    /// Returns the earliest deadline, or [`NEVER`] if the schedule is empty.
     #[inline]
     pub fn next_ns(&self) -> u64 {
         self.next_ns
     }
 
-    /// The row that is due first.
+    /// Returns the slot with the earliest deadline.
     pub fn first(&self) -> Option<Slot> {
         self.rows.first_key_value().map(|(_, &slot)| slot)
     }
 
-    /// The last moment of all.
+    /// Returns the latest deadline.
     pub fn last_ns(&self) -> Option<u64> {
         let last = self.rows.last_key_value();
         last.map(|((moment_ns, _), _)| *moment_ns)
     }
 
-    /// Whether it has as many rows as there are moments, and the same first and last.
+    /// Returns whether the count and the first and last deadlines match `moments`.
     pub fn is_of(&self, moments: impl Iterator<Item = u64>) -> bool {
         let moments: Vec<u64> = moments.collect();
         let first = moments.iter().copied().min().unwrap_or(NEVER);

@@ -1,18 +1,18 @@
-//! One table of the state: rows in a slab, found by their id.
+//! A hash-indexed table with stable row slots and copy-on-write storage.
 //!
-//! A row keeps its slot for its whole life, so tables refer to each other by slot (four bytes, no
-//! hashing) and only what comes from outside is looked up by id. The index holds slots alone and
-//! compares against the row, which the caller is about to touch anyway: five bytes an entry
-//! instead of thirty-three, so it stays in the cache for longer.
+//! A row keeps its slot for life, so tables refer to each other by slot (4 bytes, no hashing) and
+//! only external input is looked up by ID. The index stores only slots and compares keys in the row
+//! itself, which the caller is about to read anyway. That takes 5 bytes per entry instead of 33, so
+//! more of the index stays in cache.
 //!
-//! The index is split into shards that grow one by one: growing reads the keys of all rows, and no
-//! block pays for ten million of them.
+//! The index is sharded and each shard resizes separately. Resizing reads every key, and no single
+//! block should pay for ten million of them.
 //!
-//! Ids are partly chosen by those who send records. The hash is therefore seeded for each process;
-//! nothing that leaves the kernel depends on the order of an index.
+//! Clients partly control IDs, so the hash is seeded per process. No kernel output depends on index
+//! order.
 //!
-//! Rows stand in chunks that a clone of the table shares: it takes milliseconds for millions of
-//! rows. The first change of a chunk after it copies that one.
+//! Clones share chunks of rows, so cloning millions of rows takes milliseconds. After a clone, the
+//! first write to a chunk copies it.
 
 use std::hash::BuildHasher;
 use std::iter::repeat_n;
@@ -23,21 +23,21 @@ use hashbrown::{DefaultHashBuilder, HashTable};
 use super::exact::broken;
 use crate::format::{Id16, Key32};
 
-/// Where a row lives in its table.
+/// The index of a row in its table, stable until the row is removed.
 pub type Slot = u32;
 
-/// A power of two. More make a clone quicker, and the first changes after it slower.
+/// Rows per chunk, a power of two. More speeds up clones but slows the next writes.
 const CHUNK_ROWS: usize = 64;
 
-/// A power of two.
+/// Number of hash index shards, a power of two.
 const SHARD_COUNT: usize = 64;
 
-/// What a row is found by. Its order is that of its bytes.
+/// A key type that a table can hash. Keys must sort in the same order as their bytes.
 pub trait TableKey: Copy + Ord {
     fn hash_with(&self, hasher: &DefaultHashBuilder) -> u64;
 }
 
-/// The 16 bytes as one integer: a hash over a slice would also go over its length.
+/// Converts an ID to an integer, which is faster to hash.
 #[inline]
 pub fn as_integer(id: &Id16) -> u128 {
     u128::from_ne_bytes(*id)
@@ -59,14 +59,14 @@ impl TableKey for Key32 {
     }
 }
 
-/// A row that is found by a key of its own.
+/// A row that contains its own key.
 pub trait Row: Clone {
     type Key: TableKey;
 
     fn key(&self) -> Self::Key;
 }
 
-/// Says which field of a row is its key. Where it is used, `Row` is imported.
+/// Implements [`Row`] for a type whose key is one of its fields.
 macro_rules! keyed {
     ($row:ty, $field:ident: $key:ty) => {
         impl Row for $row {
@@ -81,12 +81,12 @@ macro_rules! keyed {
 }
 pub(super) use keyed;
 
-/// Rows with stable slots and an index by key. Freed slots are used again.
+/// Rows that can be accessed by slot or by key.
 #[derive(Clone)]
 pub struct Table<R: Row> {
-    /// What stands behind the last slot is a copy of some row.
+    /// Row storage. Unused slots in the last chunk hold a copy of an arbitrary row.
     chunks: Vec<Arc<[R]>>,
-    /// How many slots there are, free ones included.
+    /// Number of slots allocated so far, including freed ones.
     slots: usize,
     free: Vec<Slot>,
     shards: Vec<HashTable<Slot>>,
@@ -110,7 +110,6 @@ impl<R: Row> Table<R> {
         self.slots - self.free.len()
     }
 
-    /// The slot of the row with this key.
     #[inline]
     pub fn find(&self, key: R::Key) -> Option<Slot> {
         let hash = key.hash_with(&self.hasher);
@@ -123,20 +122,20 @@ impl<R: Row> Table<R> {
         self.find(key).map(|slot| self.get(slot))
     }
 
-    /// The row at `slot`, which must be one that `find` or `insert` returned.
+    /// Returns the row in `slot`, which must be in use.
     #[inline]
     pub fn get(&self, slot: Slot) -> &R {
         row_at(&self.chunks, slot)
     }
 
-    /// The row at `slot`, to change anything but its key.
+    /// Returns the row in `slot` for modification. Its key must not be changed.
     #[inline]
     pub fn get_mut(&mut self, slot: Slot) -> &mut R {
         let slot = slot as usize;
         &mut Arc::make_mut(&mut self.chunks[slot / CHUNK_ROWS])[slot % CHUNK_ROWS]
     }
 
-    /// Adds a row. The caller has made sure that its key is new.
+    /// Inserts a row whose key is not in the table yet, and returns its slot.
     pub fn insert(&mut self, row: R) -> Slot {
         let hash = row.key().hash_with(&self.hasher);
         let slot = match self.free.pop() {
@@ -164,7 +163,7 @@ impl<R: Row> Table<R> {
         slot
     }
 
-    /// Takes the row at `slot` out of the table.
+    /// Removes a row and frees its slot for reuse.
     pub fn remove(&mut self, slot: Slot) {
         let hash = self.get(slot).key().hash_with(&self.hasher);
         match self.shards[shard_of(hash)].find_entry(hash, |&s| s == slot) {
@@ -176,19 +175,19 @@ impl<R: Row> Table<R> {
         }
     }
 
-    /// All slots in use, in no order that means anything.
+    /// Iterates over the used slots in arbitrary order.
     pub fn slots(&self) -> impl Iterator<Item = Slot> + '_ {
         self.shards.iter().flatten().copied()
     }
 
-    /// All rows, in no order that means anything.
+    /// Iterates over the rows in arbitrary order.
     pub fn rows(&self) -> impl Iterator<Item = &R> {
         self.slots().map(|slot| self.get(slot))
     }
 
-    /// All rows, ascending by key.
+    /// Returns all rows, sorted by key.
     pub fn sorted(&self) -> Vec<&R> {
-        // The keys lie side by side: comparing them in their rows takes three times as long.
+        // Sort a contiguous copy of the keys: comparing them in their rows is three times slower.
         let mut keys: Vec<(R::Key, Slot)> = self
             .slots()
             .map(|slot| (self.get(slot).key(), slot))
@@ -204,7 +203,7 @@ fn row_at<R>(chunks: &[Arc<[R]>], slot: Slot) -> &R {
     &chunks[slot / CHUNK_ROWS][slot % CHUNK_ROWS]
 }
 
-/// By bits that choose neither the place in a shard nor the tag there.
+/// Selects the index shard, using hash bits that the shard's own table does not use.
 #[inline]
 fn shard_of(hash: u64) -> usize {
     (hash >> 40) as usize % SHARD_COUNT

@@ -1,9 +1,9 @@
-//! The disputes that the next cut-off of a deferred unit has to look at.
+//! An index of the disputes that the next netting cut-off must consider.
 //!
-//! What they hold back stands ready by pair, so that a cut-off takes as long whether there are ten
-//! or a million. It writes no row of theirs: whether it has rolled a dispute over follows from the
-//! window in which that began to wait, and those that hold nothing back any more are forgotten all
-//! at once.
+//! Held-back amounts are pre-summed per payer and payee, so a cut-off takes the same time for ten
+//! disputes as for a million. A cut-off writes no dispute rows: whether a dispute was rolled over
+//! is derived from the window in which it started waiting, and disputes that no longer hold
+//! anything back are dropped in bulk.
 
 use std::collections::BTreeMap;
 
@@ -13,61 +13,60 @@ use super::pairs::{Cut, KnownCuts, Pairs, Place};
 use super::table::Slot;
 use crate::format::DisputeStatus;
 
-/// Payer, payee and cited record.
+/// (payer account, payee account, cited sequence number).
 type Key = (Slot, Slot, u64);
 
-/// The disputes of a pair by their cited records: in the order in which they hold something back.
+/// One payer's disputes with one payee, by cited sequence number (oldest holds first).
 type OfPair = BTreeMap<u64, Holding>;
 
-/// A dispute that may hold something back.
+/// An open dispute that holds back part of a debt from netting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Holding {
-    /// The window that was open when it began to wait.
+    /// The window in which the dispute started waiting.
     since: u64,
-    /// Of payer and payee.
+    /// Debt matrix indexes of the payer and the payee.
     places: [Place; 2],
     disputed: u128,
     deadline: Deadline,
 }
 
-/// The time at which a dispute lapses, and a number of its own: several lapse at one time, even two
-/// about the same record.
+/// A deadline in nanoseconds, and a serial number that makes it unique.
 type Deadline = (u64, u64);
 
-/// Those that hold nothing back any more, with the windows in which they began to wait.
+/// Disputes that no longer hold anything back, with the window they started in.
 pub type Over = BTreeMap<Key, u64>;
 
 #[derive(Debug, Clone, Default)]
 pub struct Waiting {
-    /// By payer and payee. None is empty.
+    /// The disputes that hold back debt, by payer and payee. No inner map is empty.
     holding: BTreeMap<[Slot; 2], OfPair>,
-    /// How many there are.
+    /// Total number of disputes in `holding`.
     count: usize,
-    /// The deadlines of all these, and of some that have gone.
+    /// Disputes by deadline. May contain stale entries.
     deadlines: BTreeMap<Deadline, Key>,
-    /// How many there were.
+    /// The next serial number for a deadline.
     deadline_count: u64,
-    /// Up to when deadlines were taken out.
+    /// The time passed to the last call of `lapse`.
     lapsed_ns: u64,
-    /// What they dispute, by pair.
+    /// Total disputed amount for each payer and payee.
     disputed: Pairs,
     over: Over,
     known: KnownCuts,
 }
 
-/// What a cut-off changes here.
+/// The disputes that a cut-off dropped from the index, saved for rollback.
 pub struct Forgotten {
     over: Over,
-    /// Those for which nothing was left of their pair.
+    /// Open disputes that had no debt left to hold back.
     idle: Vec<Idle>,
 }
 
-/// The last disputes of a pair.
+/// The open disputes of one payer and payee that had no debt left to hold back.
 struct Idle {
     pair: [Slot; 2],
     disputes: OfPair,
     disputed: u128,
-    /// The first of their deadlines.
+    /// The earliest deadline among `disputes`.
     due_ns: u64,
 }
 
@@ -81,7 +80,7 @@ impl Waiting {
         self.count + self.over.len()
     }
 
-    /// The cited records of the disputes of a payer.
+    /// Returns the cited sequence numbers of a payer's waiting disputes.
     pub fn of_payer(&self, payer: Slot) -> impl Iterator<Item = u64> + '_ {
         let pairs = self.holding.range([payer, 0]..=[payer, Slot::MAX]);
         let over = (payer, 0, 0)..=(payer, Slot::MAX, u64::MAX);
@@ -89,14 +88,14 @@ impl Waiting {
         holding.chain(self.over.range(over).map(|(key, _)| key.2))
     }
 
-    /// The window in which a dispute began to wait, if it does.
+    /// Returns the window in which a dispute started waiting, if it is waiting.
     pub fn since(&self, dispute: &Dispute) -> Option<u64> {
         let key = key_of(dispute);
         let holding = self.holding_of(key).map(|holding| holding.since);
         holding.or_else(|| self.over.get(&key).copied())
     }
 
-    /// A dispute waits, since this window. `places`: of its payer and its payee.
+    /// Adds a dispute that has been waiting since window `since`.
     pub fn enter(&mut self, dispute: &Dispute, (since, places): (u64, [Place; 2])) {
         let key = key_of(dispute);
         if dispute.is_repeated || dispute.status != DisputeStatus::Open {
@@ -115,7 +114,7 @@ impl Waiting {
         self.hold([key.0, key.1], own, holding.disputed);
     }
 
-    /// A dispute waits no more, if it did.
+    /// Removes a dispute if it is present.
     pub fn leave(&mut self, dispute: &Dispute) {
         let key = key_of(dispute);
         if self.over.remove(&key).is_none() {
@@ -123,8 +122,9 @@ impl Waiting {
         }
     }
 
-    /// Those that lapsed by now hold nothing back. Not journalled: no later record has an earlier
-    /// time.
+    /// Releases the debt held back by disputes whose deadline is at or before `t`.
+    ///
+    /// Not journaled, because log time never goes back.
     pub fn lapse(&mut self, t: u64) {
         self.lapsed_ns = t;
         while let Some(first) = self
@@ -141,13 +141,14 @@ impl Waiting {
         }
     }
 
-    /// Whether one more debt that is disputed keeps all sums within u128.
+    /// Returns whether `amount` can be added to the disputed totals without overflow.
     pub fn has_room(&self, debtor: Place, creditor: Place, amount: u128) -> bool {
         self.disputed.has_room(debtor, creditor, amount)
     }
 
-    /// What the disputes hold back of the open window. `may_return`: this state may be there again,
-    /// because the envelope can be undone.
+    /// Splits the open window's debts into held-back and closed parts.
+    ///
+    /// `may_return` means that the envelope can be rolled back, so the cache is kept for a retry.
     pub fn cut(&mut self, open: &Pairs, may_return: bool) -> Cut {
         let cut = open.cut(&self.disputed, &mut self.known);
         if !may_return {
@@ -156,8 +157,9 @@ impl Waiting {
         cut
     }
 
-    /// Forgets those that held nothing back when the window was cut off. `short`: the accounts of
-    /// the pairs of which more was disputed than was left, with that.
+    /// Drops the disputes that held nothing back at a cut-off, and returns them.
+    ///
+    /// `short` lists the account pairs whose disputed amount exceeded their debt, with that debt.
     pub fn forget(&mut self, short: &[([Slot; 2], u128)]) -> Forgotten {
         let mut idle = Vec::new();
         for &(pair, left) in short {
@@ -167,7 +169,7 @@ impl Waiting {
             let Some([debtor, creditor]) = own.values().next().map(|first| first.places) else {
                 continue;
             };
-            // Those before the last ones take what there is.
+            // Earlier disputes hold back the available debt first.
             let all = self.disputed.get(debtor, creditor);
             let (mut rest, mut first, mut due_ns) = (all, None, u64::MAX);
             for (&cited, last) in own.iter().rev() {
@@ -200,9 +202,9 @@ impl Waiting {
         }
     }
 
-    /// Takes back what `forget` did.
+    /// Undoes [`Self::forget`].
     pub fn remember(&mut self, forgotten: Forgotten) {
-        // Some may have lapsed since.
+        // Some of them may have lapsed in the meantime.
         self.over.extend(forgotten.over);
         for idle in forgotten.idle {
             if idle.due_ns <= self.lapsed_ns {
@@ -215,7 +217,7 @@ impl Waiting {
         }
     }
 
-    /// Whether both are the same once all have lapsed that are due at a time.
+    /// Returns whether two indexes are equivalent at time `t`.
     pub fn equals(&self, other: &Self, t: u64) -> bool {
         let [(own, own_due), (other, other_due)] = [self, other].map(|waiting| {
             let mut waiting = waiting.clone();
@@ -238,13 +240,13 @@ impl Waiting {
         self.holding.get(&[payer, payee])?.get(&cited)
     }
 
-    /// Whether a deadline is that of a dispute which still holds something back.
+    /// Returns whether an entry of `deadlines` still belongs to an open dispute.
     fn is_due(&self, deadline: Deadline, key: Key) -> bool {
         let holding = self.holding_of(key);
         holding.is_some_and(|holding| holding.deadline == deadline)
     }
 
-    /// Adds disputes of a pair, which dispute so much; their deadlines are there.
+    /// Adds disputes between one payer and payee whose amounts total `disputed`.
     fn hold(&mut self, pair: [Slot; 2], mut more: OfPair, disputed: u128) {
         if let Some([debtor, creditor]) = more.values().next().map(|first| first.places) {
             let before = self.disputed.get(debtor, creditor);

@@ -1,10 +1,9 @@
-//! Rows that are remembered for a time and forgotten in the order in which they came: live ids and
-//! references.
+//! A hash-indexed FIFO queue, used as a sliding deduplication window.
 //!
-//! The rows stand in a queue, oldest first; an index maps a key to the position in it. Each index
-//! entry keeps 32 bits of the key's hash beside the position: a key that was never seen, the usual
-//! case, is answered from the index alone, and growing the index reads no row. The index is split
-//! into shards that grow one by one, so that no block pays for all ids at once.
+//! It stores recent envelope IDs and idempotency keys, which expire in insertion order. The index
+//! maps each key to its queue position and also stores 32 bits of its hash. An unseen key, the
+//! common case, is therefore rejected from the index alone, and resizing reads no rows. The index
+//! is sharded, so that no single block pays for resizing all of it.
 
 use hashbrown::{DefaultHashBuilder, HashTable};
 
@@ -12,10 +11,10 @@ use super::exact::broken;
 use super::queue::Queue;
 use super::table::TableKey;
 
-/// A power of two. Ten million ids make shards of 160,000, which grow in about a millisecond.
+/// Number of index shards, a power of two. With 10 million IDs, one resizes in 1 ms.
 const SHARD_COUNT: usize = 64;
 
-/// A row that is found by its key while it is remembered.
+/// A row that can be stored in a [`Window`].
 pub trait Remembered: Clone {
     type Key: TableKey;
 
@@ -25,14 +24,14 @@ pub trait Remembered: Clone {
 #[derive(Clone, Copy)]
 struct Entry {
     hash: u32,
-    /// The low 32 bits of the row's position since the beginning of time.
+    /// The row's insertion count, modulo 2^32.
     position: u32,
 }
 
-/// A queue of remembered rows with an index by key.
+/// Rows in insertion order that can also be looked up by key.
 pub struct Window<R: Remembered> {
     rows: Queue<R>,
-    /// How many rows have left the queue at its front.
+    /// Number of rows popped from the front so far.
     forgotten: u64,
     shards: Vec<HashTable<Entry>>,
     hasher: DefaultHashBuilder,
@@ -49,13 +48,13 @@ impl<R: Remembered> Default for Window<R> {
     }
 }
 
-/// Spreads 32 bits of hash over the 64 that the table looks at (Fibonacci hashing).
+/// Spreads a 32-bit hash over the 64 bits that the table uses (Fibonacci hashing).
 #[inline]
 fn widen(hash: u32) -> u64 {
     u64::from(hash).wrapping_mul(0x9E37_79B9_7F4A_7C15)
 }
 
-/// By the high bits: the low ones choose the place inside of the shard.
+/// Selects the index shard from the top bits of a hash.
 #[inline]
 fn shard_of(hash: u32) -> usize {
     (hash >> (u32::BITS - SHARD_COUNT.ilog2())) as usize
@@ -66,7 +65,7 @@ impl<R: Remembered> Window<R> {
         self.rows.len()
     }
 
-    /// The same rows, shared, without an index: nothing is found by its key.
+    /// Returns a copy without the hash index, for a snapshot.
     pub fn rows_only(&self) -> Self {
         Self {
             rows: self.rows.clone(),
@@ -74,7 +73,7 @@ impl<R: Remembered> Window<R> {
         }
     }
 
-    /// Oldest first.
+    /// Iterates over the rows, oldest first.
     pub fn iter(&self) -> impl Iterator<Item = &R> {
         self.rows.iter()
     }
@@ -93,7 +92,7 @@ impl<R: Remembered> Window<R> {
             .map(|entry| self.at(entry.position))
     }
 
-    /// Adds the newest row. The caller has made sure that its key is new.
+    /// Appends a row whose key is not in the window yet.
     pub fn push(&mut self, row: R) {
         let hash = row.key().hash_with(&self.hasher) as u32;
         let position = self.forgotten.wrapping_add(self.rows.len() as u64) as u32;
@@ -106,7 +105,7 @@ impl<R: Remembered> Window<R> {
         self.shards[shard_of(hash)].insert_unique(widen(hash), entry, |e| widen(e.hash));
     }
 
-    /// Forgets the oldest row.
+    /// Removes and returns the oldest row.
     pub fn pop_front(&mut self) -> Option<R> {
         let position = self.forgotten as u32;
         let row = self.rows.pop_front()?;
@@ -115,7 +114,7 @@ impl<R: Remembered> Window<R> {
         Some(row)
     }
 
-    /// Takes the newest row back.
+    /// Removes and returns the newest row, for rollback.
     pub fn pop_back(&mut self) -> Option<R> {
         let row = self.rows.pop_back()?;
         let position = self.forgotten.wrapping_add(self.rows.len() as u64) as u32;

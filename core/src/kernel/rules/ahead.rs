@@ -1,10 +1,9 @@
-//! Reading ahead: the accounts that the next records name are looked up before they are needed.
+//! Prefetches the accounts of upcoming records into the CPU cache.
 //!
-//! A transfer waits for four loads from memory when the accounts do not fit the cache, and it
-//! waits for them one after the other, because each record must see what the one before it did.
-//! Looking up some records' accounts in one go lets the processor wait for all of them together:
-//! with a million accounts a transfer costs a third. What is found here is thrown away; the rules
-//! look again, and find it in the cache.
+//! When accounts do not fit in cache, a transfer waits for four memory loads, and records cannot
+//! overlap because each depends on the previous one. Looking up several records' accounts together
+//! lets the CPU overlap the loads. With a million accounts, this cuts the cost of a transfer to a
+//! third. The lookup results are discarded.
 
 use std::hint::black_box;
 
@@ -13,12 +12,12 @@ use crate::format::records::accounts_of;
 use crate::format::{EnvelopeView, Records};
 use crate::kernel::state::State;
 
-/// Records looked at in one go: some dozens of loads, far fewer bytes than the smallest cache.
+/// Records prefetched at a time: a few dozen loads, well within the L1 cache.
 const WINDOW: usize = 32;
-/// Up to here the accounts (128 bytes each) fit a core's own cache.
+/// Up to this many accounts (128 bytes each) fit in cache and need no prefetching.
 const WORTHWHILE_ACCOUNTS: usize = 8_192;
 
-/// How far the records of an envelope have been read ahead.
+/// Tracks how far an envelope's accounts have been prefetched.
 pub struct ReadAhead<'a> {
     records: &'a [u8],
     next: usize,
@@ -33,7 +32,7 @@ impl<'a> ReadAhead<'a> {
         }
     }
 
-    /// To be called before record `index` is executed.
+    /// Prefetches the next batch if record `index` has not been prefetched yet.
     #[inline]
     pub fn reach(&mut self, state: &State, index: u32) {
         if index as usize >= self.next {
@@ -46,7 +45,7 @@ impl<'a> ReadAhead<'a> {
 fn touch(state: &State, records: &[u8]) {
     let mut seen = 0;
     for record in Records::new(records).take(WINDOW) {
-        // Both cache lines of each row, by a field in each.
+        // Read one field from each of the row's two cache lines.
         for id in accounts_of(record).into_iter().flatten() {
             if let Some(account) = state.accounts.find_row(id) {
                 seen ^= u128::from(account.flags) ^ account.credits_posted;

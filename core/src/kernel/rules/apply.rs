@@ -1,4 +1,4 @@
-//! One block (semantics.md section 1): refuse it whole, or apply it whole.
+//! Applies a block in full or rejects it in full (semantics.md section 1).
 
 use super::citation::Citations;
 use super::effect::Effects;
@@ -17,104 +17,105 @@ use crate::kernel::rows::{broken, Slot};
 use crate::tree::{self, Subtree};
 use crate::verify::InForce;
 
-/// A block that does not fit here. The state is as it was.
+/// The reason why a block was rejected. The state is unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct BlockError(pub String);
 
-/// What became of one envelope of a block.
+/// The outcome of one envelope in an applied block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EnvelopeOutcome {
     pub first_sequence: u64,
     pub timestamp_ns: u64,
     pub record_count: u32,
-    /// OK when its records were executed, else the result of all its heads.
+    /// `Ok` if the envelope was executed, else the reason why it was skipped.
     pub code: Code,
-    /// Of the envelope that consumed the id before; 0 for none.
+    /// For a duplicate or ID conflict, the original's first sequence number, else 0.
     pub original_sequence: u64,
-    /// Bytes from the start of the block.
+    /// Byte offset of the envelope in the block.
     pub offset: u32,
-    /// Of its signer's key; zero for UNKNOWN_KEY.
+    /// The signer's principal, or the zero ID if the key is unknown.
     pub principal: Id16,
     pub envelope_id: Id16,
-    /// Whether it consumed its id.
+    /// Whether the envelope used up its ID.
     pub consumed: bool,
     pub effect_count: u32,
-    /// Its leaf of the log tree.
+    /// Hash of the envelope's leaf in the log's Merkle tree.
     pub leaf_hash: Hash32,
 }
 
-/// What applying a block answers.
+/// The results of applying one block.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Applied {
     pub first_sequence: u64,
     pub timestamp_ns: u64,
     pub record_count: u32,
-    /// Index in the log tree of its first envelope's leaf.
+    /// Index of the block's first leaf in the log's Merkle tree.
     pub first_leaf: u64,
-    /// What its leaves completed of the log tree.
+    /// The Merkle subtrees that the block completed.
     pub subtrees: Vec<Subtree>,
-    /// 16 bytes a record.
+    /// The 16-byte result of each record.
     pub results: Vec<u8>,
-    /// 128 bytes each.
+    /// The block's effects, 128 bytes each.
     pub effects: Vec<u8>,
     pub envelopes: Vec<EnvelopeOutcome>,
-    /// The names that it registered, see `names_of`.
+    /// The names that the block registered, including their texts.
     pub names: Vec<u8>,
-    /// Whether all results are plain successes and nothing had an effect.
+    /// Whether every result is all zeros (plain success) and there are no effects.
     pub plain: bool,
-    /// Whether a node was changed, by an order or by a step to the next configuration, or a TLS
-    /// authority.
+    /// Whether the block changed the nodes, the membership or the TLS authorities.
     pub has_new_nodes: bool,
 }
 
-/// What a block comes with, beside its bytes.
+/// Inputs that are prepared before a block is applied.
 struct Given<'a> {
     vouchers: &'a CheckedVouchers,
     citations: &'a Citations,
 }
 
-/// What tells "the same envelope" from another one, for each envelope of a block.
+/// Returns the SHA-256 hash of each envelope header, computed as one batch.
 fn header_digests(block: BlockView<'_>) -> Vec<Hash32> {
     let headers = block.envelopes().map(|each| *each.view.header().bytes());
     tree::plain_hashes(headers.collect::<Vec<_>>().as_flattened(), HEADER_BYTES)
 }
 
 impl Kernel {
-    /// Applies a block whose bytes were checked before it was appended.
+    /// Applies a validated block that cites no earlier records.
     ///
     /// # Errors
-    /// [`BlockError`] when header, shape, sequence number or timestamp do not fit; the state is
-    /// then unchanged.
+    /// [`BlockError`] if the header, structure, sequence number or timestamp is invalid. The state
+    /// is then unchanged.
     ///
     /// # Panics
-    /// When an invariant of semantics.md section 4 is broken, or the block cites earlier records:
-    /// the state is then of no more use.
+    /// If an invariant of semantics.md section 4 is violated, or the block cites earlier records.
+    /// The state is then unusable.
     pub fn apply(&mut self, block: &[u8]) -> Result<Applied, BlockError> {
         self.apply_citing(block, &[])
     }
 
-    /// As `apply`, for a block that may cite earlier records: `citations` has what these moved
-    /// (`citation.rs`).
+    /// Verifies a block's vouchers, then applies it with the given citations.
+    ///
+    /// `citations` describes the earlier payments that the block cites (see `citation.rs`).
     ///
     /// # Errors
-    /// As `apply`.
+    /// As for `apply`.
     ///
     /// # Panics
-    /// When an invariant is broken, or the citations are not those of the block.
+    /// If an invariant is violated, or the citations do not match the block.
     pub fn apply_citing(&mut self, block: &[u8], citations: &[u8]) -> Result<Applied, BlockError> {
         let vouchers = self.collect_vouchers(block).verify(1);
         self.apply_checked(block, &vouchers, citations)
     }
 
-    /// As `apply_citing`, with the vouchers of the block that were verified already; it verifies
-    /// others itself, so what it does is the same whichever these are.
+    /// Applies a block whose vouchers have already been verified.
+    ///
+    /// Vouchers missing from `vouchers` are verified here, so the result does not depend on it.
     ///
     /// # Errors
-    /// As `apply`.
+    /// As for `apply`.
     ///
     /// # Panics
-    /// As `apply_citing`.
+    /// As for `apply_citing`.
     pub fn apply_checked(
         &mut self,
         block: &[u8],
@@ -162,7 +163,7 @@ impl Kernel {
         }
         let first_leaf = self.frontier.size();
         let subtrees = self.grow_tree(&leaves, &mut envelopes);
-        // Checked with the header: neither leaves 64 bits.
+        // Header validation has ruled out overflow.
         self.state.next_sequence = first_sequence + u64::from(header.record_count());
         self.state.min_next_timestamp_ns = timestamp_ns + u64::from(header.record_count());
         let has_names = self.state.names.len() != names_before;
@@ -182,8 +183,10 @@ impl Kernel {
         })
     }
 
-    /// Makes the rules apply that a block names, from its first record on. Since version 3 only if
-    /// enough operators in office agree to them; until then the older ones go on.
+    /// Switches to the rules version in the block's header, from its first record.
+    ///
+    /// From version 3, this also needs a quorum of the current operators. Until they approve, the
+    /// old rules stay in force.
     fn change_over(&mut self, block: BlockView<'_>) {
         let header = block.header();
         let (version, first_sequence) = (header.rules_version(), header.first_sequence());
@@ -206,8 +209,7 @@ impl Kernel {
         }
     }
 
-    /// Where an envelope of a block begins with an UPGRADE to the version that the block names, to
-    /// which enough operators in office agree.
+    /// Returns the sequence number of an UPGRADE that the current operators approve.
     fn agreed_at(&self, block: BlockView<'_>) -> Option<u64> {
         let header = block.header();
         let message = approval_bytes(&self.genesis.ledger_id, header.rules_version());
@@ -313,7 +315,7 @@ impl Kernel {
         (outcome, leaf_bytes(view, &fields))
     }
 
-    /// Adds the leaves of a block to the log tree, and their hashes to its envelopes.
+    /// Appends the leaves to the log's Merkle tree and returns the completed subtrees.
     fn grow_tree(&mut self, leaves: &[u8], envelopes: &mut [EnvelopeOutcome]) -> Vec<Subtree> {
         let hashes = tree::leaf_hashes(leaves, LEAF_BYTES);
         for (envelope, hash) in envelopes.iter_mut().zip(&hashes) {
@@ -342,17 +344,17 @@ impl Kernel {
             principal: verdict.principal.map_or(ZERO_ID, id_of),
             envelope_id: placed.view.header().envelope_id(),
             consumed: verdict.consumed,
-            // At most the records and sweeps of a block.
+            // The cast is safe: the count is bounded by the block's records and sweeps.
             effect_count: effect_count as u32,
-            // Known when the whole block is executed.
+            // Filled in after the whole block has been executed.
             leaf_hash: [0; 32],
         }
     }
 
-    /// The names that a block registered, which was just applied: 0 id (16), 16 owner (16), 32 u16
-    /// kind, 34 u16 bytes of text, then the text.
+    /// Encodes the names that the block registered successfully.
     ///
-    /// The state keeps only the hash of a name's text, so this is the one chance to get the text.
+    /// Layout by offset: 0 ID (16), 16 owner (16), 32 u16 kind, 34 u16 text length, 36 text. The
+    /// state stores only a hash of the text, so this is the only chance to capture it.
     fn names_of(
         &self,
         view: BlockView<'_>,

@@ -1,7 +1,7 @@
-//! When a day or a month ends, in UTC or by a zone's table (semantics.md, "When a window ends").
+//! Calendar arithmetic for daily and monthly limit windows.
 //!
-//! The calendar is the Gregorian one; days are counted from 1970-01-01, and may be negative by a
-//! zone west of Greenwich.
+//! See "When a window ends" in semantics.md. Days are counted from 1970-01-01 in the Gregorian
+//! calendar, and can be negative in time zones west of Greenwich.
 
 use crate::format::LimitWindow;
 use crate::kernel::rows::{Zone, OFFSET_BIAS_S};
@@ -9,18 +9,18 @@ use crate::kernel::rows::{Zone, OFFSET_BIAS_S};
 const SECOND_NS: i128 = 1_000_000_000;
 const DAY_NS: i128 = 86_400 * SECOND_NS;
 
-/// Days from 0000-03-01 to 1970-01-01, and in 400, 100 and 4 years and in one. Years that begin in
-/// March have their leap day last.
+/// Days from 0000-03-01 to 1970-01-01. Years start in March to put leap days last.
 const EPOCH_DAYS: i64 = 719_468;
 const ERA_DAYS: i64 = 146_097;
 const CENTURY_DAYS: i64 = 36_524;
 const LEAP_CYCLE_DAYS: i64 = 1_461;
 const YEAR_DAYS: i64 = 365;
-/// Months after March.
+/// February's zero-based month number in a year that starts in March.
 const FEBRUARY: i64 = 11;
 
-/// The first instant after `t` whose local date is in a later day or month, at most 2^64 - 1; None
-/// if the table does not reach so far.
+/// Returns when the day or month that contains `t` ends, in `zone` or in UTC.
+///
+/// Saturates at `u64::MAX`. Returns `None` if the zone's table does not cover that time.
 pub fn window_end_ns(window: LimitWindow, t: u64, zone: Option<&Zone>) -> Option<u64> {
     let Some(zone) = zone else {
         let end = i128::from(next_date(window, day_of(i128::from(t)))) * DAY_NS;
@@ -38,7 +38,7 @@ pub fn window_end_ns(window: LimitWindow, t: u64, zone: Option<&Zone>) -> Option
             date = Some(next_date(window, day_of(i128::from(t) + offset_ns)));
         }
         if let Some(date) = date {
-            // Clocks that are put forward at midnight enter the new day at the transition.
+            // If clocks jump forward over midnight, the new day starts at the transition.
             let begins = (i128::from(date) * DAY_NS - offset_ns).max(i128::from(start));
             if begins < i128::from(end) {
                 return u64::try_from(begins).ok();
@@ -49,13 +49,13 @@ pub fn window_end_ns(window: LimitWindow, t: u64, zone: Option<&Zone>) -> Option
     }
 }
 
-/// The day that holds an instant.
+/// Returns the number of whole days since the Unix epoch.
 fn day_of(instant_ns: i128) -> i64 {
-    // An instant has 64 bits, so its day has fewer.
+    // The cast is safe: a timestamp has 64 bits, so its day number has fewer.
     instant_ns.div_euclid(DAY_NS) as i64
 }
 
-/// The day after this day, or after its month.
+/// Returns the first day of the next daily or monthly window.
 fn next_date(which: LimitWindow, day: i64) -> i64 {
     if which == LimitWindow::Day {
         day + 1
@@ -74,7 +74,7 @@ fn first_of_next_month(day: i64) -> i64 {
     if month < FEBRUARY {
         return day - of_year + (153 * (month + 1) + 2) / 5;
     }
-    // February, whose length is that of the year that ends with it.
+    // February ends the year, so the next month starts with the next year.
     let next = year + 1;
     day - of_era + YEAR_DAYS * next + next / 4 - next / 100 + next / 400
 }
@@ -121,7 +121,7 @@ mod tests {
     fn days_have_23_and_25_hours() {
         const HOUR: u64 = 3_600_000_000_000;
         let plus = |hours: u32| OFFSET_BIAS_S + hours * 3_600;
-        // One hour east; clocks go forward at 01:00 UTC of day 10, back at 01:00 UTC of day 20.
+        // UTC+1. Clocks go forward at 01:00 UTC on day 10 and back at 01:00 UTC on day 20.
         let table = zone(vec![(241 * HOUR, plus(2)), (481 * HOUR, plus(1))], plus(1));
         let end = |t| window_end_ns(LimitWindow::Day, t, Some(&table));
         assert_eq!(end(239 * HOUR), Some(262 * HOUR));

@@ -1,4 +1,4 @@
-//! Group 6: CARD, PRICE and CARD_PUBLISH.
+//! Rules for the rate card records: CARD, PRICE and CARD_PUBLISH.
 
 use super::input::{require, Input, Outcome};
 use crate::format::limits::{
@@ -16,7 +16,7 @@ use crate::tree::LeafStack;
 
 const _: () = assert!(MAX_PERMITTED <= MAX_LENGTH_METERS);
 
-/// Drafts a card.
+/// Executes CARD, which creates a draft rate card.
 pub fn card(state: &mut State, input: &Input<'_>) -> Outcome {
     let records::Card {
         meter_count,
@@ -83,7 +83,7 @@ pub fn card(state: &mut State, input: &Input<'_>) -> Outcome {
     Ok(())
 }
 
-/// A PRICE record taken apart; its shape is right.
+/// Parses and validates a PRICE record. The line's ID, card and index are unset.
 fn parse_price(input: &Input<'_>) -> Result<PriceLine, Code> {
     let record = input.record;
     let asked = Price::of(record);
@@ -130,7 +130,7 @@ fn check_line(line: &PriceLine) -> Outcome {
     require(is_priceless || line.price > 0, Code::ZeroAmount)
 }
 
-/// The line's leaf in the card's tree: over all that it says, and no nonce.
+/// Returns a price line's Merkle leaf hash, which covers all fields but the nonce.
 fn leaf_of(head: &[u8], content: &[u8]) -> Hash32 {
     let mut leaf = Vec::with_capacity(1 + head.len() + content.len());
     leaf.push(0);
@@ -139,7 +139,7 @@ fn leaf_of(head: &[u8], content: &[u8]) -> Hash32 {
     sha256(&leaf)
 }
 
-/// Adds a line to a draft.
+/// Executes PRICE, which adds a price line to a draft rate card.
 pub fn price(state: &mut State, input: &Input<'_>) -> Outcome {
     let parsed = parse_price(input)?;
     input.check_signer(state, &signed_by::PRICE)?;
@@ -179,7 +179,7 @@ pub fn price(state: &mut State, input: &Input<'_>) -> Outcome {
     Ok(())
 }
 
-/// Publishes a draft with all its lines.
+/// Executes CARD_PUBLISH, which publishes a complete draft rate card.
 pub fn card_publish(state: &mut State, input: &Input<'_>) -> Outcome {
     let CardPublish { card: id } = input.read()?;
     input.check_signer(state, &signed_by::CARD_PUBLISH)?;
@@ -222,7 +222,7 @@ fn own_card(state: &State, input: &Input<'_>, id: Id16) -> Result<Slot, Code> {
     Ok(slot)
 }
 
-/// The signer's published card with this id; none if the id is zero.
+/// Looks up the signer's published card to supersede. The zero ID gives `None`.
 fn to_supersede(state: &State, input: &Input<'_>, id: Id16) -> Result<Option<Slot>, Code> {
     if id == ZERO_ID {
         return Ok(None);

@@ -1,4 +1,4 @@
-//! Group 5: CHANNEL, TOP_UP, VOUCHER and CHANNEL_CLOSE.
+//! Rules for payment channels: CHANNEL, TOP_UP, VOUCHER and CHANNEL_CLOSE.
 
 use super::effect::{Cause, Effects};
 use super::input::{
@@ -14,7 +14,7 @@ use crate::verify::KeyedVoucher;
 
 const GROUP: Group = Group::Streaming;
 
-/// Pins a deposit of the payer for the vouchers that one of its CHANNEL keys signs.
+/// Executes CHANNEL, which opens a payment channel and reserves its deposit.
 pub fn channel(state: &mut State, input: &Input<'_>) -> Outcome {
     let records::Channel {
         payer_account: payer_id,
@@ -69,7 +69,7 @@ pub fn channel(state: &mut State, input: &Input<'_>) -> Outcome {
     Ok(())
 }
 
-/// A key of the signer's principal that may sign vouchers, whatever its status.
+/// Looks up a key that must be one of the signer's CHANNEL keys.
 fn own_channel_key(state: &State, input: &Input<'_>, key: Key32) -> Result<Slot, Code> {
     let slot = state.keys.find(key).ok_or(Code::KeyNotFound)?;
     let row = state.keys.get(slot);
@@ -78,7 +78,7 @@ fn own_channel_key(state: &State, input: &Input<'_>, key: Key32) -> Result<Slot,
     Ok(slot)
 }
 
-/// What the signer's principal is to a channel.
+/// A channel and the signer's role in it.
 struct Party {
     slot: Slot,
     channel: Channel,
@@ -86,7 +86,7 @@ struct Party {
     is_payee: bool,
 }
 
-/// Existence of a channel for its two sides: strangers see none.
+/// Looks up a channel. It is reported as not found unless the signer is a party.
 fn party(state: &State, input: &Input<'_>, id: Id16) -> Result<Party, Code> {
     let slot = state.channels.find(id).ok_or(Code::ChannelNotFound)?;
     let channel = *state.channels.get(slot);
@@ -101,7 +101,7 @@ fn party(state: &State, input: &Input<'_>, id: Id16) -> Result<Party, Code> {
     })
 }
 
-/// Adds to the deposit of an open channel.
+/// Executes TOP_UP, which increases a channel's deposit.
 pub fn top_up(state: &mut State, input: &Input<'_>) -> Outcome {
     let records::TopUp {
         channel: id,
@@ -139,7 +139,7 @@ pub fn top_up(state: &mut State, input: &Input<'_>) -> Outcome {
     Ok(())
 }
 
-/// Pays the payee up to what a voucher says, or up to the deposit.
+/// Executes VOUCHER, which pays the payee up to the voucher's cumulative amount.
 pub fn voucher(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> Outcome {
     let voucher = Voucher::of(input.record).ok_or(Code::UnknownKind)?;
     let cumulative = voucher.cumulative();
@@ -185,8 +185,10 @@ pub fn voucher(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> O
     Ok(())
 }
 
-/// Closes a channel: the payee's at once, the payer's after the challenge period. Whoever is both
-/// is the payee.
+/// Executes CHANNEL_CLOSE, which closes a channel or starts its challenge period.
+///
+/// The payee closes it immediately, and the payer after the challenge period. A principal that is
+/// both counts as the payee.
 pub fn channel_close(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> Outcome {
     let asked: records::ChannelClose = input.read()?;
     input.check_signer(state, &signed_by::CHANNEL_CLOSE)?;
@@ -211,7 +213,7 @@ pub fn channel_close(state: &mut State, effects: &mut Effects, input: &Input<'_>
     }
     let closing = Channel {
         status: ChannelStatus::Closing,
-        // No timestamp reaches the last moment: such a channel closes never.
+        // On overflow the channel never closes, because no timestamp reaches u64::MAX.
         closes_at_ns: input.t.saturating_add(channel.challenge_ns),
         ..channel
     };

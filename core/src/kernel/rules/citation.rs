@@ -1,8 +1,8 @@
-//! What earlier records moved, as far as a block cites them.
+//! Citations: the details of earlier payments that a block's corrections refer to.
 //!
-//! Corrections cite a record by its sequence number, and the state does not keep what every record
-//! moved. `cited_sequences` says from a block's bytes alone which records have to be looked
-//! up; the shell reads them in the log, and hands in a citation of 208 bytes for each:
+//! Corrections cite a record by sequence number, but the state does not store past payments.
+//! `cited_sequences` lists the records that a block cites. The node looks them up in the log and
+//! passes in a 208-byte citation for each:
 //!
 //! | offset | size | field |
 //! |---|---|---|
@@ -11,12 +11,12 @@
 //! | 16 | 16 | debit account |
 //! | 32 | 16 | credit account |
 //! | 48 | 16 | amount |
-//! | 64 | 32 × 4 | legs: grant (16), amount (16), unused ones zero: what grants paid of it |
-//! | 192 | 16 | card or quote that priced it, zero for none |
+//! | 64 | 32 × 4 | grant-funded legs: grant (16), amount (16); unused ones are zero |
+//! | 192 | 16 | the rate card or quote that priced it, or zero |
 //!
-//! All but the sequence number is zero for a record that moved nothing. Citations that are not
-//! those of the block, or that contradict the state, are a broken invariant: whoever went on from
-//! them would have another ledger than the others.
+//! If the record moved no money, all fields but the sequence number are zero. Citations that do not
+//! match the block or contradict the state cause a panic, because continuing would make this
+//! replica diverge.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,36 +28,37 @@ use crate::kernel::rows::{broken, Citation};
 use crate::kernel::state::State;
 
 const LEG_BYTES: usize = 32;
-/// Where a citation has the card.
+/// Offset of the rate card ID in an encoded citation.
 const CARD_AT: usize = 192;
 
-/// The part of what a record moved that a grant paid.
+/// The part of a cited payment that one grant funded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Leg {
     pub grant: Id16,
     pub amount: u128,
 }
 
-/// What a record moved, what priced it, and who paid it beside its payer.
+/// A cited payment, with its rate card and grant funding.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cited {
     pub moved: Citation,
-    /// Zero for none.
+    /// The rate card that priced the payment, or the zero ID.
     pub card: Id16,
-    /// In the order in which the grants pay.
+    /// The parts that grants funded, in the order in which the grants paid.
     pub legs: Vec<Leg>,
 }
 
-/// Those of a block.
+/// The citations that were looked up for one block.
 #[derive(Debug, Default)]
 pub struct Citations {
     first_sequence: u64,
-    /// None for a record that moved nothing.
+    /// Citations by sequence number. `None` if the record moved no money.
     cited: BTreeMap<u64, Option<Cited>>,
 }
 
-/// The first 256 different earlier records that a block names in its corrections, ascending.
-/// Nothing for bytes that are no block.
+/// Returns the sequence numbers of the earlier records that a block cites, sorted.
+///
+/// At most the first 256 distinct records are returned, and none for a malformed block.
 pub fn cited_sequences(block: &[u8]) -> Vec<u64> {
     let Ok(view) = BlockView::parse(block) else {
         return Vec::new();
@@ -79,8 +80,9 @@ fn sequences_of(view: BlockView<'_>) -> BTreeSet<u64> {
     sequences
 }
 
-/// What the records of an envelope take beyond what their bytes say, in corrections: each of these
-/// cites another record, which is looked up, and what nets looks at a whole unit.
+/// Returns an envelope's cost beyond its size, in units of one correction record.
+///
+/// A correction needs a log lookup, and a netting record visits a whole unit.
 pub fn extra_work(envelope: EnvelopeView<'_>) -> usize {
     let of_record = |record: RecordView<'_>| match record.kind() {
         kind::WINDOW_CLOSE | kind::SETTLE | kind::FAIL => NETTING_WORK,
@@ -89,8 +91,7 @@ pub fn extra_work(envelope: EnvelopeView<'_>) -> usize {
     envelope.records().map(of_record).sum()
 }
 
-/// Whether applying a block takes no longer than its size says: no record has extra work, and none
-/// a signature of its own. Nodes ask from Python.
+/// Returns whether a block has no citations, netting records or vouchers.
 #[cfg(feature = "python")]
 pub fn is_light(block: &[u8]) -> bool {
     BlockView::parse(block).is_ok_and(|view| {
@@ -109,11 +110,12 @@ fn is_citing(record: &RecordView<'_>) -> bool {
 }
 
 impl Citations {
-    /// Reads what the shell found. Without any the block is not looked at: should it cite something
-    /// all the same, `find` notices.
+    /// Decodes the citations that the node looked up for a block.
+    ///
+    /// If `bytes` is empty, the block is not scanned, and `find` detects any missing citation.
     ///
     /// # Panics
-    /// When they are not those of the block.
+    /// If the citations do not match the block.
     pub fn of(state: &State, view: BlockView<'_>, bytes: &[u8]) -> Self {
         let mut cited = BTreeMap::new();
         if !bytes.is_empty() {
@@ -134,10 +136,10 @@ impl Citations {
         }
     }
 
-    /// What a record moved.
+    /// Returns the payment made by the cited record.
     ///
     /// # Panics
-    /// When it should have been looked up and was not.
+    /// If the record should have been looked up but was not.
     pub fn find(&self, sequence: u64) -> Result<&Cited, Code> {
         if sequence >= self.first_sequence {
             return Err(Code::CitedNotFound);
@@ -149,7 +151,7 @@ impl Citations {
         }
     }
 
-    /// As `find`, for whoever only wants to know whose it was.
+    /// Returns the cited payment if it was looked up. Never panics.
     pub fn peek(&self, sequence: u64) -> Option<Citation> {
         let found = self.cited.get(&sequence)?.as_ref()?;
         Some(found.moved)

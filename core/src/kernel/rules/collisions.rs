@@ -1,4 +1,6 @@
-//! Tests of what no client can bring about: derived ids that are taken already.
+//! Tests that a derived ID that is already in use is rejected with `ID_CONFLICT`.
+//!
+//! Clients cannot cause such a hash collision, so the tests insert the rows directly.
 
 use std::cell::Cell;
 
@@ -17,7 +19,7 @@ const ID: [u8; 16] = [5; 16];
 const KEY: [u8; 32] = [6; 32];
 const CHANNEL_KEY: [u8; 32] = [10; 32];
 
-/// The smallest genesis that a kernel runs with; no bytes make it.
+/// Returns a minimal genesis for tests.
 pub fn genesis() -> Genesis {
     Genesis {
         ledger_id: [1; 32],
@@ -39,7 +41,7 @@ pub fn genesis() -> Genesis {
     }
 }
 
-/// A state with one principal, its key of scope `scope`, a unit and an account that can pay.
+/// Returns a test state, its principal with a key of `scope`, and a funded account.
 fn state(scope: Scope) -> (State, Slot, Slot) {
     let mut state = State::from_genesis(&genesis());
     let principal = state.insert_principal(ID, PrincipalType::Organisation, 1);
@@ -72,7 +74,7 @@ fn state(scope: Scope) -> (State, Slot, Slot) {
     (state, principal, account)
 }
 
-/// Executes a record twice: as it is, and once `plant` has put a row where its id would be.
+/// Executes a record twice: normally, and after `plant` has taken its derived ID.
 fn run(
     scope: Scope,
     record: [u8; 128],

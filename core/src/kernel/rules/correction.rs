@@ -1,4 +1,4 @@
-//! Group 9: REFUND, DISPUTE, DISPUTE_ANSWER and REPRICE.
+//! Rules for correcting payments: REFUND, DISPUTE, DISPUTE_ANSWER and REPRICE.
 
 use super::citation::Cited;
 use super::effect::{Cause, Effects, Source};
@@ -17,12 +17,12 @@ use crate::kernel::rows::{
 use crate::kernel::state::State;
 
 const GROUP: Group = Group::Correction;
-/// Bytes of the content of a REPRICE before the usage.
+/// Size of the card and model IDs that precede the usage in a REPRICE.
 const REPRICE_TERMS_BYTES: usize = 32;
-/// CONTs of a REPRICE, at most.
+/// Maximum number of CONT records in a REPRICE.
 const MAX_REPRICE_CONTS: u16 = 9;
 
-/// Moves a part of what a record paid from its payee back to its payer.
+/// Executes REFUND, in which the payee returns part or all of a payment.
 pub fn refund(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> Outcome {
     let Refund {
         reason,
@@ -64,7 +64,7 @@ pub fn refund(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> Ou
     Ok(())
 }
 
-/// Asks for a part of what a record paid.
+/// Executes DISPUTE, in which the payer contests part or all of a payment.
 pub fn dispute(state: &mut State, input: &Input<'_>) -> Outcome {
     let records::Dispute {
         reason,
@@ -88,7 +88,7 @@ pub fn dispute(state: &mut State, input: &Input<'_>) -> Outcome {
     let is_answerable = u128::from(deadline_ns) >= u128::from(input.t) + u128::from(MIN_DISPUTE_NS)
         && u128::from(deadline_ns) <= end_of_window(&cited);
     require(is_answerable, Code::ExpiryInvalid)?;
-    // A lapsed one is rejected, too.
+    // A lapsed dispute counts as rejected.
     let was_rejected =
         |before: Dispute| before.is_repeated || before.status != DisputeStatus::Accepted;
     let is_repeated = state.rules.disputes_hold_once && before.is_some_and(was_rejected)
@@ -111,7 +111,7 @@ pub fn dispute(state: &mut State, input: &Input<'_>) -> Outcome {
     Ok(())
 }
 
-/// Whether netting waits for no more disputes of a payer than for those about other records.
+/// Returns whether the payer has the maximum number of disputes delaying netting.
 fn has_enough_disputes(state: &State, cited: &Citation) -> bool {
     let unit = state.accounts.get(cited.payer).unit;
     state.netting.get(&unit).is_some_and(|netting| {
@@ -121,7 +121,7 @@ fn has_enough_disputes(state: &State, cited: &Citation) -> bool {
     })
 }
 
-/// Gives back what was disputed, a part of it, or nothing.
+/// Executes DISPUTE_ANSWER, in which the payee accepts or rejects a dispute.
 pub fn dispute_answer(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> Outcome {
     let DisputeAnswer {
         cited: sequence,
@@ -177,14 +177,14 @@ pub fn dispute_answer(state: &mut State, effects: &mut Effects, input: &Input<'_
     Ok(())
 }
 
-/// What the CONTs of a REPRICE say.
+/// The rate card, model and usage in a REPRICE's CONT records.
 struct Repriced {
     card: Id16,
     model: Id16,
     usage: Usage,
 }
 
-/// Prices again what a card had priced, and gives back what it cost above that.
+/// Executes REPRICE, which reprices a payment and refunds the difference.
 pub fn reprice(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> Outcome {
     let repriced = parse_reprice(input)?;
     let Reprice {
@@ -225,7 +225,7 @@ pub fn reprice(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> O
     Ok(())
 }
 
-/// Stage shape up to the usage.
+/// Validates a REPRICE's format and parses its CONT records.
 fn parse_reprice(input: &Input<'_>) -> Result<Repriced, Code> {
     let record = input.record;
     input.check_flags::<Reprice>()?;
@@ -240,7 +240,7 @@ fn parse_reprice(input: &Input<'_>) -> Result<Repriced, Code> {
     })
 }
 
-/// What a record cost, less what was given back before, above its new price: at least 1.
+/// Returns the refund needed to lower a payment to the `repriced` amount.
 fn what_goes_back(row: &Correction, repriced: u128) -> Result<u128, Code> {
     let left = difference(
         row.cited.amount,
@@ -252,7 +252,7 @@ fn what_goes_back(row: &Correction, repriced: u128) -> Result<u128, Code> {
     Ok(back)
 }
 
-/// Existence of the cited record for its two sides: strangers see none.
+/// Looks up a cited payment. It is reported as not found unless the signer is a party.
 fn cited_of_party<'a>(state: &State, input: &Input<'a>, sequence: u64) -> Result<&'a Cited, Code> {
     let found = input.citations.find(sequence)?;
     let cited = &found.moved;
@@ -262,7 +262,7 @@ fn cited_of_party<'a>(state: &State, input: &Input<'a>, sequence: u64) -> Result
     Ok(found)
 }
 
-/// The last moment at which the record can be corrected.
+/// Returns the last time at which a payment can be corrected.
 fn end_of_window(cited: &Citation) -> u128 {
     u128::from(cited.timestamp_ns) + u128::from(CORRECTION_WINDOW_NS)
 }
@@ -272,13 +272,15 @@ fn check_window(input: &Input<'_>, cited: &Citation) -> Outcome {
     require(is_in_time, Code::CorrectionTooLate)
 }
 
-/// A frozen payer gets its money back: freezing an account stops what leaves it.
+/// Checks that the payee's account is usable and the payer's is not closed.
+///
+/// A frozen payer can still be refunded, because freezing only blocks outgoing funds.
 fn check_can_give_back(payer: &Account, payee: &Account) -> Outcome {
     check_open_account(payee)?;
     require(!payer.is(account_flag::CLOSED), Code::AccountClosed)
 }
 
-/// The row of the cited record, or what it would be before its first correction.
+/// Returns a payment's correction row, or a zero row if it has no corrections.
 fn corrected_so_far(state: &State, cited: &Citation) -> Correction {
     match state.corrections.get(&cited.sequence) {
         Some(row) if row.cited == *cited => *row,
@@ -298,7 +300,7 @@ fn disputed_before(state: &State, cited: &Citation) -> Option<Dispute> {
     before
 }
 
-/// All corrections of a record share one ceiling: what it moved.
+/// Checks that total corrections would not exceed the original payment.
 fn check_ceiling(row: &Correction, amount: u128) -> Outcome {
     let is_below = row
         .corrected
@@ -313,14 +315,14 @@ fn check_correction_cap(state: &State, input: &Input<'_>, row: &Correction) -> O
     require(has_room, Code::CapExceeded)
 }
 
-/// What goes back to one source: its account, and whose money it is unless the payer's.
+/// The part of a refund that goes to one account.
 struct Part {
     account: Slot,
     grant: Option<Id16>,
     amount: u128,
 }
 
-/// Splits what is given back into what each source had paid of it.
+/// Splits a refund pro rata between the payer and the grants that funded the payment.
 fn parts(state: &State, found: &Cited, row: &Correction, amount: u128) -> Vec<Part> {
     let payers = |amount| Part {
         account: row.cited.payer,
@@ -350,7 +352,7 @@ fn parts(state: &State, found: &Cited, row: &Correction, amount: u128) -> Vec<Pa
     all.filter(|part| part.amount > 0).collect()
 }
 
-/// Where money of a grant goes back to: the grant, or its pool once it is over.
+/// Returns the account for a grant's refund: its own if open, else its pool.
 fn source(state: &State, grant: Id16) -> Slot {
     match state.grants.find_row(grant) {
         Some(grant) if grant.is_open() => grant.account,
@@ -359,17 +361,19 @@ fn source(state: &State, grant: Id16) -> Slot {
     }
 }
 
-/// Two parts may go back to one account: a pool.
+/// Checks that crediting the parts overflows no account.
+///
+/// Parts that go to the same pool account are summed first.
 fn check_rooms(state: &State, parts: &[Part]) -> Outcome {
     parts.iter().try_for_each(|part| {
         let same = parts.iter().filter(|other| other.account == part.account);
-        // Parts of one amount.
+        // Cannot overflow: these are parts of one amount.
         let total = same.map(|other| other.amount).sum();
         check_credit_room(state.accounts.get(part.account), total)
     })
 }
 
-/// Moves posted money from the payee to the sources, and remembers how much.
+/// Posts the parts of a refund, records their effects and updates the correction row.
 fn give_back(
     state: &mut State,
     effects: &mut Effects,
@@ -380,7 +384,7 @@ fn give_back(
     let mut corrected = row.corrected;
     for part in parts {
         state.post(row.cited.payee, part.account, part.amount);
-        // Its debit account is that of whoever had been paid.
+        // In a refund, the original payee is debited.
         let pin = Pin {
             id: ZERO_ID,
             payer: row.cited.payee,

@@ -1,4 +1,4 @@
-//! What a hold may charge beyond its maximum, and the claims that this leaves; PAY_CLAIM.
+//! Rules for charges above a hold's maximum, and for the claims that they create.
 
 use super::effect::{Cause, Effects};
 use super::input::{
@@ -13,25 +13,27 @@ use crate::format::{
 use crate::kernel::rows::{difference, sum, Claim, Hold, Pin, Slot};
 use crate::kernel::state::State;
 
-/// Where the amount of one CAPTURE comes from.
+/// How a charge on a hold is funded.
 #[derive(Debug, Clone, Copy)]
 pub struct Split {
-    /// What the hold holds.
+    /// The part paid from the hold's reserved funds.
     pub pinned: u128,
-    /// What else the payer's account has available.
+    /// The part paid from the payer's available balance.
     pub available: u128,
-    /// Nowhere: it becomes a claim.
+    /// The unpaid part, which becomes a claim.
     pub claimed: u128,
 }
 
 impl Split {
-    /// What the payee is paid now.
+    /// Returns the part that is paid now.
     pub fn posted(&self) -> u128 {
         sum(self.pinned, self.available, "a capture leaves u128")
     }
 }
 
-/// Where an amount comes from: first the hold, then the account unless it is frozen or closed.
+/// Funds `amount` from the hold, then from the available balance, then as a claim.
+///
+/// The available balance of a frozen or closed account is not used.
 pub fn split(state: &State, hold: &Hold, amount: u128) -> Split {
     let rest = if hold.status == HoldStatus::Open {
         hold.rest()
@@ -61,7 +63,7 @@ pub fn split(state: &State, hold: &Hold, amount: u128) -> Split {
     }
 }
 
-/// Stage caps: there is room for one more claim against the payer, if it takes one.
+/// Checks that a new claim would not exceed the payer's cap on claims.
 pub fn check_claim_cap(state: &State, input: &Input<'_>, hold: &Hold, claimed: u128) -> Outcome {
     if claimed == 0 || state.claims.contains_key(&hold.id) {
         return Ok(());
@@ -71,7 +73,7 @@ pub fn check_claim_cap(state: &State, input: &Input<'_>, hold: &Hold, claimed: u
     require(count < input.genesis.cap_references, Code::CapExceeded)
 }
 
-/// Takes what is available, and remembers what the hold did not pay.
+/// Records a charge above the hold and posts the part paid from available funds.
 pub fn charge_beyond(state: &mut State, hold: &Hold, parts: Split) {
     let charged = sum(parts.available, parts.claimed, "a capture leaves u128");
     if charged > 0 {
@@ -84,7 +86,7 @@ pub fn charge_beyond(state: &mut State, hold: &Hold, parts: Split) {
     }
 }
 
-/// Opens the claim of a hold, or lets it grow; one that was paid is open again.
+/// Adds `amount` to the hold's claim, creating or reopening the claim if needed.
 pub fn add_claim(
     state: &mut State,
     effects: &mut Effects,
@@ -116,7 +118,7 @@ pub fn add_claim(
     effects.push_claim(state, Cause::Claim, input.index, hold.into(), amount);
 }
 
-/// Pays a claim, or waives what is left of it.
+/// Executes PAY_CLAIM, in which the payer pays a claim or the payee waives it.
 pub fn pay_claim(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> Outcome {
     let asked: PayClaim = input.read()?;
     match asked.operation.ok_or(Code::BadField)? {
@@ -193,7 +195,7 @@ fn waive(state: &mut State, input: &Input<'_>, asked: &PayClaim) -> Outcome {
     Ok(())
 }
 
-/// Existence of a claim for its two sides: strangers see none.
+/// Looks up a claim. It is reported as not found unless the signer is a party.
 fn claim_of_party(state: &State, input: &Input<'_>, id: Id16) -> Result<Claim, Code> {
     let claim = state.claims.get(&id);
     let claim = *claim.ok_or(Code::ClaimNotFound)?;

@@ -1,4 +1,4 @@
-//! Group 8: DELEGATE and KILL.
+//! Rules for delegating and revoking SPEND keys: DELEGATE and KILL.
 
 use super::input::{require, Input, Outcome};
 use crate::format::limits::MAX_ANCESTORS;
@@ -9,7 +9,7 @@ use crate::kernel::state::State;
 
 const NO_KEY: Key32 = [0; 32];
 
-/// Puts the line of a key under that of another, or takes it out from under one.
+/// Executes DELEGATE, which sets or clears a SPEND key's parent.
 pub fn delegate(state: &mut State, input: &Input<'_>) -> Outcome {
     let Delegate { key, parent } = input.read()?;
     require(key != parent, Code::BadField)?;
@@ -29,7 +29,7 @@ pub fn delegate(state: &mut State, input: &Input<'_>) -> Outcome {
         require(is_under && above.contains(&current), Code::ScopeDenied)?;
     }
     require(!above.contains(&line), Code::DelegationInvalid)?;
-    // What stands under a line fits as long as nothing comes above it.
+    // Without a parent, the subtree cannot exceed the depth limit.
     let is_low =
         above.is_empty() || above.len() + height(state, input.principal, line) <= MAX_ANCESTORS;
     require(is_low, Code::DelegationInvalid)?;
@@ -38,7 +38,7 @@ pub fn delegate(state: &mut State, input: &Input<'_>) -> Outcome {
     Ok(())
 }
 
-/// How many lines stand under a line, one under the other.
+/// Returns the depth of the delegation tree below `line`.
 fn height(state: &State, principal: Slot, line: Slot) -> usize {
     let places = state.spend_keys(principal).filter_map(|key| {
         let mut chain = state.chain_of(key);
@@ -47,7 +47,7 @@ fn height(state: &State, principal: Slot, line: Slot) -> usize {
     places.max().unwrap_or(0)
 }
 
-/// Revokes all keys of a line and of the lines under it.
+/// Executes KILL, which revokes a SPEND key and all keys delegated from it.
 pub fn kill(state: &mut State, input: &Input<'_>) -> Outcome {
     let Kill { key } = input.read()?;
     input.check_signer(state, &signed_by::KILL)?;

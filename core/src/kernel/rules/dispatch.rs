@@ -1,11 +1,11 @@
-//! Which rule a record is executed by: one line for each kind.
+//! Dispatches a record to the rule for its kind.
 
 use super::effect::Effects;
 use super::input::{Input, Outcome};
 use crate::format::{kind, Code};
 use crate::kernel::state::State;
 
-/// Runs the rule of the record's kind.
+/// Executes one head record.
 #[inline]
 pub fn execute(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> Outcome {
     match input.record.kind() {

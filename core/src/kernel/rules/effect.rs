@@ -1,11 +1,11 @@
-//! Postings that the kernel computed itself (format.md section 7).
+//! Effects: postings that the kernel computes itself (format.md section 7).
 
 use crate::format::limits::EFFECT_BYTES;
 use crate::format::Id16;
 use crate::kernel::rows::Pin;
 use crate::kernel::state::State;
 
-/// Why an effect happened; the numbers are those of its bytes.
+/// The reason for an effect. The discriminants are the wire values.
 #[derive(Debug, Clone, Copy)]
 #[repr(u16)]
 pub enum Cause {
@@ -21,27 +21,27 @@ pub enum Cause {
     ClawBack = 11,
     Grant = 12,
     Pin = 13,
-    /// Paid in the settlement unit.
+    /// A net amount paid in the settlement unit.
     Netting = 14,
-    /// The debt in the deferred unit that this paid.
+    /// A net position cleared in the deferred unit.
     Netted = 15,
-    /// What a settlement would pay, pinned until then.
+    /// The amount that a settlement would pay, reserved until then.
     Position = 16,
     Claim = 17,
     PayClaim = 18,
-    /// What the maker of an exchange quote pays.
+    /// The maker's side of a currency exchange.
     Exchange = 19,
     Reprice = 20,
 }
 
-/// What an effect says of its amount beside it; nothing for most.
+/// The optional fields of an effect.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Source {
-    /// That has priced it.
+    /// The rate card or quote that priced the amount.
     pub card: Option<Id16>,
-    /// Whose money it is, if not the payer's own.
+    /// The grant that funded the amount.
     pub grant: Option<Id16>,
-    /// What of it was not on hold.
+    /// The part of the amount that exceeded the hold.
     pub beyond: u128,
 }
 
@@ -61,20 +61,20 @@ impl Source {
     }
 }
 
-/// The effects of a block, in order, 128 bytes each.
+/// The encoded effects of one block.
 #[derive(Default)]
 pub struct Effects {
     bytes: Vec<u8>,
 }
 
 impl Effects {
-    /// Appends a posting of a hold or channel that belongs to record `index` of its envelope.
+    /// Appends an effect for record `index` of the current envelope.
     #[inline]
     pub fn push(&mut self, state: &State, cause: Cause, index: u32, pin: Pin, amount: u128) {
         self.push_from(state, cause, index, pin, amount, Source::default());
     }
 
-    /// As `push`, of an amount that a card or quote has priced or a grant pays.
+    /// Appends an effect with its optional fields.
     pub fn push_from(
         &mut self,
         state: &State,
@@ -101,7 +101,7 @@ impl Effects {
         self.bytes.extend_from_slice(&row);
     }
 
-    /// As `push`, of a claim, which has the id of the hold that it comes from.
+    /// Appends an effect that refers to the claim `pin.id`.
     pub fn push_claim(&mut self, state: &State, cause: Cause, index: u32, pin: Pin, amount: u128) {
         self.push(state, cause, index, pin, amount);
         let at = self.bytes.len() - EFFECT_BYTES;
@@ -112,12 +112,12 @@ impl Effects {
         self.bytes.len() / EFFECT_BYTES
     }
 
-    /// Drops all effects but the first `count`.
+    /// Keeps only the first `count` effects, for rollback.
     pub fn truncate(&mut self, count: usize) {
         self.bytes.truncate(count * EFFECT_BYTES);
     }
 
-    /// The bytes of the effects from number `first` on.
+    /// Returns the encoded effects from index `first` onwards.
     pub fn since(&self, first: usize) -> &[u8] {
         &self.bytes[first * EFFECT_BYTES..]
     }

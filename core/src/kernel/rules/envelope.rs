@@ -1,5 +1,7 @@
-//! One envelope (semantics.md section 2): which of the five cases it is, then its records, each on
-//! its own or all or none.
+//! Executes one envelope (semantics.md section 2).
+//!
+//! Checks the signer, duplicates and expiry, then executes the records either independently or
+//! atomically.
 
 use std::cell::Cell;
 
@@ -17,46 +19,46 @@ use crate::history::tag;
 use crate::kernel::rows::{LiveId, Slot};
 use crate::kernel::state::State;
 
-/// An envelope with its place in the ledger.
+/// An envelope and its position in the log.
 pub struct Placed<'a> {
     pub view: EnvelopeView<'a>,
-    /// `H(header)`.
+    /// SHA-256 of the header, used to tell duplicates from ID conflicts.
     pub header_digest: Hash32,
-    /// Sequence number of its first record.
+    /// Sequence number of the envelope's first record.
     pub first_sequence: u64,
-    /// Timestamp of its first record.
+    /// Log time of the envelope's first record.
     pub timestamp_ns: u64,
-    /// Timestamp of its block.
+    /// Timestamp of the block that contains the envelope.
     pub block_timestamp_ns: u64,
 }
 
-/// Where the results of one envelope go. They are zero to begin with.
+/// The result buffer for one envelope's records, initially all zeros (success).
 pub struct Results<'a> {
     bytes: &'a mut [u8],
-    /// Whether all of them are plain successes so far.
+    /// Whether every result is still all zeros.
     is_plain: bool,
 }
 
-/// What became of an envelope, beside its results and effects.
+/// The envelope-level outcome of execution.
 pub struct Verdict {
-    /// OK when its records were executed, else the result of all its heads.
+    /// `Ok` if the records were executed, else the reason why they were skipped.
     pub code: Code,
-    /// Whether it consumed its id.
+    /// Whether the envelope used up its ID.
     pub consumed: bool,
-    /// Of its signer's key; None for UNKNOWN_KEY.
+    /// The signer's principal, or `None` if the key is unknown.
     pub principal: Option<Slot>,
-    /// First sequence number of the envelope that consumed the id before; 0 for none.
+    /// For a duplicate or ID conflict, the original's first sequence number, else 0.
     pub original_sequence: u64,
 }
 
-/// What the envelopes of a block share.
+/// The context for executing the envelopes of one block.
 pub struct Run<'a> {
     pub genesis: &'a Genesis,
     pub state: &'a mut State,
     pub effects: &'a mut Effects,
     pub vouchers: &'a CheckedVouchers,
     pub citations: &'a Citations,
-    /// Holds, channels and recoveries that may still be swept in this block.
+    /// Number of due holds, channels and recoveries that this block may still process.
     pub sweep_budget: u32,
 }
 
@@ -245,7 +247,7 @@ impl Run<'_> {
     }
 }
 
-/// The heads of an envelope with what the rules need to know.
+/// Returns the rule input for each head record of an envelope.
 #[inline]
 fn inputs<'a>(
     genesis: &'a Genesis,
@@ -255,7 +257,7 @@ fn inputs<'a>(
 ) -> impl Iterator<Item = Input<'a>> {
     let header = placed.view.header();
     let (sequence, t) = (placed.first_sequence, placed.timestamp_ns);
-    // Neither sum overflows: the block's last sequence number and timestamp fit.
+    // Cannot overflow: the block's last sequence number and timestamp were validated.
     Heads::new(placed.view).map(move |(index, record, conts)| Input {
         genesis,
         record,

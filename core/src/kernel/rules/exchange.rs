@@ -1,8 +1,8 @@
-//! Group 3: a TRANSFER that takes an exchange quote. The taker pays the maker in one unit, the
-//! maker pays the taker in another: both or none.
+//! The rule for a TRANSFER that exchanges two units under a signed exchange quote.
 //!
-//! The maker has signed the quote off the ledger. Each TRANSFER brings it along, whole; its row
-//! holds how much was given under it, and says that its signature was verified.
+//! The taker pays the maker in one unit and the maker pays the taker in another, atomically. The
+//! maker signs the quote off-ledger, and each TRANSFER carries the whole quote. Its row tracks the
+//! amount used and shows that the signature has been verified.
 
 use std::cell::Cell;
 
@@ -23,35 +23,35 @@ use crate::verify::{verify_strict, Item};
 
 const GROUP: Group = Group::Money;
 
-/// CONTs of an exchange.
+/// Number of CONT records in an exchange.
 const CONTS: u16 = 3;
-/// Bytes before what is signed: receiving account and output.
+/// Size of the taker's fields, which precede the signed quote in the CONT content.
 const HEAD_BYTES: usize = 32;
 const BODY_END: usize = 184;
 const END: usize = BODY_END + SIGNATURE_BYTES;
 const SIGNATURE_BYTES: usize = 64;
 
-/// What the CONTs say; its shape is right.
+/// The exchange quote and the taker's fields, parsed from the CONT records.
 struct Taken {
-    /// The taker's account that is paid.
+    /// The taker's account that receives `output`.
     receiving: Id16,
     output: u128,
     id: Id16,
     key: Key32,
     give_account: Id16,
     take_account: Id16,
-    /// Zero for anyone.
+    /// The only principal that may use the quote, or the zero ID for anyone.
     taker: Id16,
     give: u128,
     take: u128,
     cap: u128,
     not_after_ns: u64,
-    /// What is signed: the ledger's id, and the quote.
+    /// The signed bytes after the domain separator: ledger ID and quote body.
     message: Vec<u8>,
     signature: [u8; SIGNATURE_BYTES],
 }
 
-/// The four accounts: the taker's that pays, the maker's that is paid, and the other way round.
+/// The four accounts of an exchange.
 struct Sides {
     debit: Slot,
     credit: Slot,
@@ -59,8 +59,9 @@ struct Sides {
     receiving: Slot,
 }
 
-/// Moves one amount to the maker of a quote, and another from it. Of the shape, the flags are
-/// checked.
+/// Executes a TRANSFER that pays the maker in one unit and receives another.
+///
+/// The caller has already checked the flags.
 #[inline(never)]
 pub fn exchange(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> Outcome {
     let asked = Transfer::of(input.record);
@@ -133,7 +134,7 @@ pub fn exchange(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> 
     Ok(())
 }
 
-/// Stage shape up to the fields of the head.
+/// Parses and validates the CONT records of an exchange.
 fn parse(input: &Input<'_>) -> Result<Taken, Code> {
     require(input.record.cont_count() == CONTS, Code::ContNotAllowed)?;
     input.check_reserved::<Transfer>()?;
@@ -172,7 +173,7 @@ fn parse(input: &Input<'_>) -> Result<Taken, Code> {
     })
 }
 
-/// The key that has signed the quote: one of its owner's that may spend now.
+/// Looks up the quote's signing key, which must be an active OWNER or SPEND key.
 fn good_key(state: &State, input: &Input<'_>, taken: &Taken) -> Result<Slot, Code> {
     let slot = state.keys.find(taken.key).ok_or(Code::BadQuote)?;
     let key = state.keys.get(slot);
@@ -185,7 +186,7 @@ fn good_key(state: &State, input: &Input<'_>, taken: &Taken) -> Result<Slot, Cod
     Ok(slot)
 }
 
-/// The row of the quote, or what it will be if it is taken for the first time.
+/// Returns the quote's row. On first use, verifies the signature and builds a new row.
 fn existing(state: &State, taken: &Taken, key: Slot) -> Result<Exchange, Code> {
     if let Some(row) = state.exchanges.find_row(taken.id) {
         return Ok(*row);
@@ -206,7 +207,7 @@ fn existing(state: &State, taken: &Taken, key: Slot) -> Result<Exchange, Code> {
     })
 }
 
-/// The account that the maker pays from; the one that it is paid to has to be its own, too.
+/// Returns the maker's paying account, checking that the maker owns both accounts.
 fn giving_account(state: &State, taken: &Taken, maker: Slot, credit: Slot) -> Result<Slot, Code> {
     let giving = state.accounts.find(taken.give_account);
     let giving = giving.ok_or(Code::BadQuote)?;
@@ -216,7 +217,7 @@ fn giving_account(state: &State, taken: &Taken, maker: Slot, credit: Slot) -> Re
     Ok(giving)
 }
 
-/// Stage state of the accounts: money may move through all four, of one unit on either half.
+/// Checks that the four accounts are usable and in two different, non-deferred units.
 fn check_sides(state: &State, sides: &Sides) -> Outcome {
     let slots = [sides.debit, sides.credit, sides.giving, sides.receiving];
     let accounts = slots.map(|slot| state.accounts.get(slot));
@@ -229,15 +230,17 @@ fn check_sides(state: &State, sides: &Sides) -> Outcome {
     require(!is_deferred, Code::UnitDeferred)
 }
 
-/// Stage caps: a quote that is taken for the first time can be remembered.
+/// Checks that a new quote would not exceed the maker's cap on exchange quotes.
 fn check_cap(state: &State, row: &Exchange) -> Outcome {
     let is_known = state.exchanges.find(row.id).is_some();
     let count = state.principals.get(row.maker).exchange_count;
     require(is_known || count < MAX_EXCHANGES, Code::CapExceeded)
 }
 
-/// Stage limits of what the maker pays, as if its key had signed the record. Which of them has no
-/// room is not for the taker to know.
+/// Checks the maker's spending limits, reporting any failure as `MakerCannotPay`.
+///
+/// The limits apply as if the quote's key had signed the record. The taker does not learn which
+/// limit was exceeded.
 fn check_limits_of_maker(
     state: &State,
     input: &Input<'_>,
@@ -255,7 +258,7 @@ fn check_limits_of_maker(
     counting.map_err(|_| Code::MakerCannotPay)
 }
 
-/// Whether `quotient = floor(a * b / divisor)`, in 256 bits; the divisor is not zero.
+/// Returns whether `quotient == floor(a * b / divisor)`, for a nonzero `divisor`.
 fn is_quotient(quotient: u128, (a, b): (u128, u128), divisor: u128) -> bool {
     let (dividend, below) = (product(a, b), product(quotient, divisor));
     let (low, borrowed) = dividend.1.overflowing_sub(below.1);

@@ -1,4 +1,4 @@
-//! Room for new keys: the caps on keys, and how those that have ended make room for others.
+//! Enforces the cap on a principal's keys, pruning ended keys to make room.
 
 use super::input::{require, Input, Outcome};
 use crate::format::limits::{
@@ -13,10 +13,11 @@ pub fn check_cap(state: &State, input: &Input<'_>, principal: Slot) -> Outcome {
     require(keys < input.genesis.cap_keys as usize, Code::CapExceeded)
 }
 
-/// Stage caps of a new key. The key to forget for it: one, so that no record costs much.
+/// Checks that a principal may add a key. Returns an old key to prune, if needed.
 ///
-/// Since version 2 keys that have ended take no room from the OWNER, so that no other key fills it.
-/// Since version 3 one line has only a part of it, so that no other key fills that of the rest.
+/// At most one key is pruned, which bounds the cost of a record. From rules version 2, ended keys
+/// do not count against an OWNER's additions, so other keys cannot lock the owner out. From version
+/// 3, each rotation chain gets only a share of the cap, so one key cannot starve the others.
 pub fn room_for_key(
     state: &mut State,
     input: &Input<'_>,
@@ -48,7 +49,7 @@ pub fn room_for_key(
         return Ok(None);
     }
     require(rules.keys_are_forgotten, Code::CapExceeded)?;
-    // Counted even if the envelope is undone.
+    // Counted even if the envelope is rolled back.
     let searches = state.key_searches.entry(principal).or_default();
     require(*searches < MAX_KEY_SEARCHES, Code::CapExceeded)?;
     *searches += 1;

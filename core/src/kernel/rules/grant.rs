@@ -1,4 +1,4 @@
-//! LIST, and group 7: GRANT, CLAW_BACK and RELATION.
+//! Rules for subsidies: LIST, GRANT, CLAW_BACK and RELATION.
 
 use super::effect::{Cause, Effects, Source};
 use super::input::{check_funds, check_usable, require, Input, Outcome};
@@ -18,7 +18,7 @@ use crate::kernel::state::State;
 
 const GROUP: Group = Group::Subsidy;
 
-/// Registers a set of ids.
+/// Executes LIST, which registers a set of IDs that can restrict grants.
 pub fn list(state: &mut State, input: &Input<'_>) -> Outcome {
     let record = input.record;
     let count = usize::from(records::List::of(record).count);
@@ -48,7 +48,7 @@ pub fn list(state: &mut State, input: &Input<'_>) -> Outcome {
     Ok(())
 }
 
-/// Sets money of a pool aside for a principal.
+/// Executes GRANT, which moves funds from a sponsor's pool into a new grant account.
 pub fn grant(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> Outcome {
     let record = input.record;
     let asked = records::Grant::of(record);
@@ -119,7 +119,7 @@ pub fn grant(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> Out
     Ok(())
 }
 
-/// The effect of what was set aside.
+/// Records the effect of funding a grant.
 fn tell(state: &State, effects: &mut Effects, index: u32, [payer, payee]: [Slot; 2], amount: u128) {
     let id = ZERO_ID;
     let pin = Pin { id, payer, payee };
@@ -134,7 +134,7 @@ fn check_expiry(input: &Input<'_>, expires_at_ns: u64) -> Outcome {
     require(fits, Code::ExpiryInvalid)
 }
 
-/// No other live grant to the grantee has this key.
+/// Checks that no live grant of the grantee has the same exclusivity key.
 fn check_exclusivity(state: &State, input: &Input<'_>, grantee: Slot, key: Id16) -> Outcome {
     let grants = state.principals.get(grantee).grants.iter();
     let mut live = grants
@@ -157,7 +157,9 @@ fn check_caps(state: &State, input: &Input<'_>, grantee: Slot) -> Outcome {
     input.check_reference_cap(state)
 }
 
-/// Ends a grant; what holds pin stays pinned, and goes back when they end.
+/// Executes CLAW_BACK, which ends a grant early and returns its unused funds.
+///
+/// Funds reserved by holds are returned when those holds end.
 pub fn claw_back(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> Outcome {
     let ClawBack { grant: id } = input.read()?;
     input.check_signer(state, &signed_by::CLAW_BACK)?;
@@ -176,7 +178,7 @@ pub fn claw_back(state: &mut State, effects: &mut Effects, input: &Input<'_>) ->
     Ok(())
 }
 
-/// Ends a grant and gives back what no hold pins.
+/// Ends a grant and returns its unreserved balance to the pool.
 pub fn end(
     state: &mut State,
     effects: &mut Effects,
@@ -195,7 +197,7 @@ pub fn end(
     share::settle(state, account, t);
 }
 
-/// States that two principals are related, or takes it back.
+/// Executes RELATION, which declares or ends a relation between two principals.
 pub fn relation(state: &mut State, input: &Input<'_>) -> Outcome {
     let records::Relation {
         operation,

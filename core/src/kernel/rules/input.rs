@@ -1,8 +1,8 @@
-//! A record on its way through the stages that all kinds share (semantics.md section 3).
+//! The input that every rule receives, and the checks that rules share.
 //!
-//! A rule reads: shape, key and scope, reference, existence and ownership, state and price, caps,
-//! limits, funds, overflow; then the change. Each check is a `?`; the first that fails is the
-//! result.
+//! A rule runs its checks in the order of semantics.md section 3: format, key and scope, reference,
+//! existence and ownership, state and price, caps, limits, funds, overflow. The first failure is
+//! the result. Only then does the rule change the state.
 
 use std::cell::Cell;
 
@@ -16,35 +16,35 @@ use crate::format::{
 use crate::kernel::rows::{is_destination, sum, Account, Reference, Slot};
 use crate::kernel::state::State;
 
-/// What a rule answers: done, or the code of the check that failed.
+/// The result of a rule: success, or the code of the first check that failed.
 pub type Outcome = Result<(), Code>;
 
-/// A head with its place in the ledger and its signer.
+/// A head record and the context in which it is executed.
 pub struct Input<'a> {
     pub genesis: &'a Genesis,
     pub record: RecordView<'a>,
-    /// Its CONT records, 128 bytes each.
+    /// The bytes of the record's CONT records.
     pub conts: &'a [u8],
-    /// Index in its envelope.
+    /// The record's index in its envelope.
     pub index: u32,
     pub sequence: u64,
-    /// Timestamp of the record.
+    /// The record's log time in nanoseconds.
     pub t: u64,
     pub signer: &'a Key32,
     /// Slot of the signing key.
     pub key: Slot,
-    /// Slot of the principal of the signing key.
+    /// Slot of the signing key's principal.
     pub principal: Slot,
     pub envelope_id: Id16,
-    /// Those of its block.
+    /// The block's pre-verified voucher signatures.
     pub vouchers: &'a CheckedVouchers,
-    /// Those of its block.
+    /// The earlier payments that the block cites.
     pub citations: &'a Citations,
-    /// What a rule says beside the code of its refusal; 0 for most.
+    /// The `detail` field of the record's result, which a rule may set.
     pub detail: Cell<u32>,
 }
 
-/// `Err(code)` unless `holds`.
+/// Returns `Err(code)` unless `holds` is true.
 #[inline]
 pub fn require(holds: bool, code: Code) -> Outcome {
     if holds {
@@ -55,7 +55,7 @@ pub fn require(holds: bool, code: Code) -> Outcome {
 }
 
 impl Input<'_> {
-    /// Stage shape of a kind without CONTs, up to its fields.
+    /// Validates the format of a record that takes no CONTs and decodes its fields.
     #[inline]
     pub fn read<H: Head>(&self) -> Result<H, Code> {
         self.check_flags::<H>()?;
@@ -64,19 +64,19 @@ impl Input<'_> {
         Ok(H::of(self.record))
     }
 
-    /// Stage shape: flags within the kind's.
+    /// Checks that the record has only the flags that its kind allows.
     #[inline]
     pub fn check_flags<H: Head>(&self) -> Outcome {
         require(self.record.flags() & !H::FLAGS == 0, Code::UnknownFlags)
     }
 
-    /// Stage shape: bytes of no field are zero.
+    /// Checks that the record's reserved bytes are zero.
     #[inline]
     pub fn check_reserved<H: Head>(&self) -> Outcome {
         require(H::is_reserved_zero(self.record), Code::ReservedNonzero)
     }
 
-    /// Stage shape of kinds with a reference: one that is to be unique is not zero.
+    /// Checks that a record with the UNIQUE flag has a nonzero reference.
     #[inline]
     pub fn check_reference_shape(&self) -> Outcome {
         require(
@@ -85,8 +85,7 @@ impl Input<'_> {
         )
     }
 
-    /// Stage shape: whether the payee signs, under a mandate of the payer. Before version 3 no
-    /// record has this flag.
+    /// Returns whether the payee signs under a mandate. Rejected before rules version 3.
     #[inline]
     pub fn is_mandated(&self, state: &State) -> Result<bool, Code> {
         let is_mandated = self.record.flags() & flag::MANDATED != 0;
@@ -97,13 +96,15 @@ impl Input<'_> {
         Ok(is_mandated)
     }
 
-    /// Stage shape: bytes for a destination, `delivered` or a reason are reserved before version 3.
+    /// Rejects cross-ledger fields before rules version 3, where their bytes are reserved.
     #[inline]
     pub fn check_crossing(state: &State, is_used: bool) -> Outcome {
         require(!is_used || state.rules.holds_cross, Code::ReservedNonzero)
     }
 
-    /// Stage shape: the destination in a head, if any. With CONTs, their hash has its place.
+    /// Validates and returns the record's cross-ledger destination, if it has one.
+    ///
+    /// A record with CONTs has none, because the CONT hash uses the same bytes.
     #[inline]
     pub fn destination(&self, state: &State, bytes: [u8; 32]) -> Result<Option<[u8; 32]>, Code> {
         if self.record.cont_count() > 0 || bytes == [0; 32] {
@@ -119,7 +120,7 @@ impl Input<'_> {
         self.record.flags() & flag::UNIQUE != 0
     }
 
-    /// Stage key and scope.
+    /// Checks that the signing key and its delegators are active and its scope is allowed.
     #[inline]
     pub fn check_signer(&self, state: &State, scopes: &Scopes) -> Outcome {
         let key = state.keys.get(self.key);
@@ -131,7 +132,7 @@ impl Input<'_> {
         require(scopes.has(key.scope), Code::ScopeDenied)
     }
 
-    /// Stage reference. `group` is that of the record's kind.
+    /// Checks that the record's idempotency key, if any, has not been used.
     #[inline]
     pub fn check_reference(&self, state: &State, group: Group) -> Outcome {
         if !self.is_unique() {
@@ -141,8 +142,9 @@ impl Input<'_> {
         require(state.references.find(key).is_none(), Code::ReferenceUsed)
     }
 
-    /// Stage caps: a principal may pay for one more hold or channel. Its payees, by mandates, leave
-    /// a part of the cap to itself.
+    /// Checks that the payer is below its cap on open holds and channels.
+    ///
+    /// Holds that payees place under mandates may use only part of the cap.
     #[inline]
     pub fn check_pin_cap(&self, state: &State, payer: Slot, is_mandated: bool) -> Outcome {
         let divisor = if is_mandated {
@@ -157,7 +159,7 @@ impl Input<'_> {
         )
     }
 
-    /// Stage caps: there is room for one more remembered reference.
+    /// Checks that the signer's principal has room for the record's idempotency key.
     #[inline]
     pub fn check_reference_cap(&self, state: &State) -> Outcome {
         if !self.is_unique() {
@@ -168,7 +170,7 @@ impl Input<'_> {
         require(count < cap, Code::CapExceeded)
     }
 
-    /// On success: remember the reference.
+    /// Stores the record's idempotency key, if it has one.
     #[inline]
     pub fn remember_reference(&self, state: &mut State, group: Group) {
         if self.is_unique() {
@@ -182,7 +184,7 @@ impl Input<'_> {
         }
     }
 
-    /// An account that exists and belongs to the signer's principal.
+    /// Looks up an account of the signer's principal, failing with `missing` otherwise.
     #[inline]
     pub fn own_account(&self, state: &State, id: Id16, missing: Code) -> Result<Slot, Code> {
         match state.accounts.find(id) {
@@ -191,7 +193,7 @@ impl Input<'_> {
         }
     }
 
-    /// The id of the object that this record makes.
+    /// Returns the ID of the object that this record creates.
     pub fn derived_id(&self, state: &State) -> Id16 {
         let principal = state.principals.get(self.principal).id;
         object_id(
@@ -202,23 +204,23 @@ impl Input<'_> {
         )
     }
 
-    /// The payloads of the CONT records, joined.
+    /// Returns the payloads of the record's CONT records, concatenated.
     pub fn cont_content(&self) -> Vec<u8> {
         let payloads = crate::format::Records::new(self.conts);
         payloads.flat_map(|cont| *cont.cont_payload()).collect()
     }
 
-    /// Whether a SPEND key signs.
+    /// Returns whether the signing key has the SPEND scope.
     pub fn is_spend(&self, state: &State) -> bool {
         state.keys.get(self.key).scope == Scope::Spend
     }
 
-    /// A SPEND key of the signer's principal, whatever its status.
+    /// Looks up a SPEND key of the signer's principal, whether active or not.
     pub fn own_spend_key(&self, state: &State, key: Key32) -> Result<Slot, Code> {
         self.own_key(state, key, &[Scope::Spend])
     }
 
-    /// A key of the signer's principal with one of these scopes, whatever its status.
+    /// Looks up a key of the signer's principal with one of `scopes`, active or not.
     pub fn own_key(&self, state: &State, key: Key32, scopes: &[Scope]) -> Result<Slot, Code> {
         let slot = state.keys.find(key).ok_or(Code::KeyNotFound)?;
         let row = state.keys.get(slot);
@@ -227,7 +229,7 @@ impl Input<'_> {
         Ok(slot)
     }
 
-    /// A SPEND key that signs is of this key's line or of one above it.
+    /// Checks that a SPEND signer acts only on itself or on keys delegated from it.
     pub fn check_is_above_or_owner(&self, state: &State, key: Slot) -> Outcome {
         let own = state.line_of(self.key);
         let may = !self.is_spend(state) || state.is_within(key, own);
@@ -235,7 +237,7 @@ impl Input<'_> {
     }
 }
 
-/// Stage state: an account that money may move through.
+/// Checks that an account is open, not frozen, and not an issuance or grant account.
 #[inline]
 pub fn check_usable(account: &Account) -> Outcome {
     if account.flags == 0 {
@@ -245,21 +247,21 @@ pub fn check_usable(account: &Account) -> Outcome {
     check_ordinary(account)
 }
 
-/// Stage state: an account that is neither a unit's nor a grant's.
+/// Checks that an account is not an issuance or grant account.
 #[inline]
 pub fn check_ordinary(account: &Account) -> Outcome {
     require(!account.is(account_flag::ISSUANCE), Code::IssuanceAccount)?;
     require(!account.is(account_flag::GRANT), Code::GrantAccount)
 }
 
-/// Stage state: an account that is neither closed nor frozen.
+/// Checks that an account is neither closed nor frozen.
 #[inline]
 pub fn check_open_account(account: &Account) -> Outcome {
     require(!account.is(account_flag::CLOSED), Code::AccountClosed)?;
     require(!account.is_frozen(), Code::AccountFrozen)
 }
 
-/// Stage state: what was promised does not get a suspended account's money out to its owner.
+/// Blocks payments from a suspended account to another account of the same owner.
 #[inline]
 pub fn check_not_kept(state: &State, payer: &Account, payee: &Account) -> Outcome {
     let is_suspended = payer.is(account_flag::SUSPENDED) && payer.owner == payee.owner;
@@ -267,7 +269,7 @@ pub fn check_not_kept(state: &State, payer: &Account, payee: &Account) -> Outcom
     require(!is_kept, Code::AccountFrozen)
 }
 
-/// Stage state: money may go from one account to the other. In a deferred unit both are members.
+/// Checks that two accounts share a unit and, if it is deferred, are both members.
 #[inline]
 pub fn check_between(state: &State, debit: &Account, credit: &Account) -> Outcome {
     require(debit.unit == credit.unit, Code::UnitMismatch)?;
@@ -284,14 +286,14 @@ fn check_members(state: &State, accounts: [Id16; 2]) -> Outcome {
     require(are_members, Code::NotAMember)
 }
 
-/// Stage funds of `amount` on an account that is no issuance account.
+/// Checks that `amount` is available. Fails with `FundsHeld` if only holds prevent it.
 #[inline]
 pub fn check_funds(account: &Account, amount: u128) -> Outcome {
     let available = account.available();
     if amount <= available {
         return Ok(());
     }
-    // Neither sum leaves u128: available + debits_pending is credits + limit - debits_posted.
+    // Cannot overflow: available + debits_pending equals credits + limit - debits_posted.
     let with_held = sum(available, account.debits_pending, "funds leave u128");
     Err(if amount <= with_held {
         Code::FundsHeld
@@ -300,13 +302,13 @@ pub fn check_funds(account: &Account, amount: u128) -> Outcome {
     })
 }
 
-/// Stage overflow: the column takes `amount` more.
+/// Checks that adding `amount` to a balance field would not overflow.
 #[inline]
 pub fn check_room(column: u128, amount: u128) -> Outcome {
     require(column.checked_add(amount).is_some(), Code::AmountOverflow)
 }
 
-/// Stage overflow: `credits_posted` takes `amount` more, together with the credit limit.
+/// Checks that posted credits plus credit limit plus `amount` would not overflow.
 #[inline]
 pub fn check_credit_room(account: &Account, amount: u128) -> Outcome {
     let taken = sum(

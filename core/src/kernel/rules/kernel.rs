@@ -1,11 +1,11 @@
-//! The kernel itself, which the rules change block by block.
+//! The `Kernel` type.
 
 use super::leaf::ResultRoots;
 use crate::format::Genesis;
 use crate::kernel::state::State;
 use crate::tree::Frontier;
 
-/// A ledger's state, and the right edge of its log tree.
+/// A ledger's state machine: its genesis, state and log Merkle frontier.
 pub struct Kernel {
     pub(in crate::kernel) genesis: Genesis,
     pub(in crate::kernel) state: State,
@@ -14,7 +14,7 @@ pub struct Kernel {
 }
 
 impl Kernel {
-    /// The state before the first block.
+    /// Creates a kernel in the initial state that `genesis` defines.
     pub fn new(genesis: Genesis) -> Self {
         Self {
             state: State::from_genesis(&genesis),

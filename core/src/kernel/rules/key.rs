@@ -1,4 +1,4 @@
-//! Group 1: KEY adds, revokes and rotates the keys of the signer's own principal.
+//! The rule for KEY, which adds, revokes or rotates a key.
 
 use super::forgetting::room_for_key;
 use super::input::{require, Input, Outcome};
@@ -7,7 +7,7 @@ use crate::format::{records, signed_by, Code, Id16, Key32, KeyOperation, Scope};
 use crate::kernel::rows::{Key, Slot};
 use crate::kernel::state::State;
 
-/// Runs the record's operation.
+/// Executes KEY, which adds, revokes or rotates a key.
 pub fn key(state: &mut State, input: &Input<'_>) -> Outcome {
     let asked: records::Key = input.read()?;
     match asked.operation.ok_or(Code::BadField)? {
@@ -22,12 +22,12 @@ pub fn check_principal(state: &State, input: &Input<'_>, principal: Id16) -> Out
     require(principal == own, Code::PrincipalMismatch)
 }
 
-/// Keys of operators' principals, which operators add and revoke together.
+/// Returns whether keys of this scope are managed through operator proposals.
 fn is_of_operators(scope: Scope) -> bool {
     matches!(scope, Scope::Audit | Scope::Register | Scope::Operate)
 }
 
-/// The principal whose keys a record is about: the signer's own, or any operator's if one signs.
+/// Returns the principal whose keys change: the signer's, or another operator's.
 fn decided_for(state: &State, input: &Input<'_>, principal: Id16) -> Result<Slot, Code> {
     let signs_orders = state.keys.get(input.key).scope == Scope::Operate;
     if !(signs_orders && state.rules.operators_agree) {
@@ -100,7 +100,7 @@ fn revoke(state: &mut State, input: &Input<'_>, asked: &records::Key) -> Outcome
     let slot = state.keys.find(key).ok_or(Code::KeyNotFound)?;
     let row = *state.keys.get(slot);
     require(row.principal == principal, Code::KeyNotFound)?;
-    // Cannot fail: an operator's principal has no other keys.
+    // Always true: an operator's principal has no keys of other scopes.
     let is_operator = state.keys.get(input.key).scope == Scope::Operate;
     let may_revoke = !is_operator || is_of_operators(row.scope);
     require(may_revoke, Code::ScopeDenied)?;
@@ -129,8 +129,10 @@ fn revoke(state: &mut State, input: &Input<'_>, asked: &records::Key) -> Outcome
     Ok(())
 }
 
-/// What a REVOKE of a key revokes: since version 2 also those that grew from it. A key that revokes
-/// an older one of its line stays.
+/// Returns the unrevoked keys to revoke: `revoked` and its successors by rotation.
+///
+/// Successors are included from rules version 2. A key that revokes one of its own predecessors is
+/// not revoked.
 fn goes_with(state: &State, input: &Input<'_>, revoked: Slot) -> Vec<Slot> {
     let mut keys = vec![revoked];
     if state.rules.keys_end_for_good {
@@ -161,7 +163,7 @@ fn rotate(state: &mut State, input: &Input<'_>, asked: &records::Key) -> Outcome
     input.check_signer(state, signers)?;
     check_principal(state, input, asked.principal)?;
     require(!state.knows_key(asked.key), Code::KeyExists)?;
-    // Unlike ADD: an overlap may end with this very record.
+    // Unlike in ADD, the deadline may equal this record's time.
     require(until_ns == 0 || until_ns >= input.t, Code::ExpiryInvalid)?;
     let Key {
         scope,

@@ -1,4 +1,4 @@
-//! What an applied envelope adds to the log tree (format.md section 9).
+//! Builds an envelope's leaf in the log's Merkle tree (format.md section 9).
 
 use crate::format::limits::{
     EFFECT_BYTES, FORMAT_VERSION, HEADER_BYTES, LEAF_BYTES, MAX_RECORDS, RESULT_BYTES,
@@ -6,12 +6,12 @@ use crate::format::limits::{
 use crate::format::{Code, EnvelopeView, Hash32};
 use crate::tree;
 
-/// The result of a head that succeeded, and of every CONT.
+/// The all-zero result of a successful head record and of every CONT.
 const PLAIN: [u8; RESULT_BYTES] = [0; RESULT_BYTES];
 
-/// Roots over results. Plain successes, the usual case, are hashed once for each count.
+/// Computes Merkle roots of results and effects, caching the common cases.
 pub struct ResultRoots {
-    /// By count; bounded by the records of an envelope.
+    /// Cached roots of all-success results, indexed by record count.
     plain: Vec<Option<Hash32>>,
     empty: Hash32,
 }
@@ -26,12 +26,12 @@ impl Default for ResultRoots {
 }
 
 impl ResultRoots {
-    /// Root over `count` plain successes, at most 8,190.
+    /// Returns the Merkle root of `count` plain successes.
     pub fn of_plain(&mut self, count: usize) -> Hash32 {
         *self.plain[count].get_or_insert_with(|| uniform_root(&PLAIN, count))
     }
 
-    /// Root over any results.
+    /// Returns the Merkle root of `results`, with a fast path if all are equal.
     pub fn of(&self, results: &[u8]) -> Hash32 {
         let (first, rest) = results.split_at(RESULT_BYTES.min(results.len()));
         if rest
@@ -51,12 +51,12 @@ impl ResultRoots {
     }
 }
 
-/// Root over `count` equal leaves, in O(log count) hashes: all full subtrees of a size are equal.
+/// Returns the Merkle root of `count` identical leaves in O(log n) hashes.
 fn uniform_root(leaf: &[u8], count: usize) -> Hash32 {
     if count == 0 {
         return tree::empty_root();
     }
-    // The subtree for the lowest bits so far, and the full subtree of the next bit.
+    // `right` covers the lower bits of `count`; `full` is the complete subtree for the next bit.
     let (mut right, mut full) = (None, tree::leaf_hash(leaf));
     for bit in 0.. {
         if count >> bit & 1 == 1 {
@@ -73,7 +73,7 @@ fn uniform_root(leaf: &[u8], count: usize) -> Hash32 {
     right.unwrap_or(full)
 }
 
-/// What of a leaf is not in the envelope's own bytes.
+/// The fields of a log leaf that come from execution rather than the envelope.
 pub struct LeafFields {
     pub rules_version: u16,
     pub first_sequence: u64,
@@ -82,7 +82,7 @@ pub struct LeafFields {
     pub effects_root: Hash32,
 }
 
-/// The leaf of an envelope.
+/// Encodes an envelope's log leaf.
 pub fn leaf_bytes(envelope: EnvelopeView<'_>, fields: &LeafFields) -> [u8; LEAF_BYTES] {
     let mut leaf = [0; LEAF_BYTES];
     leaf[0..2].copy_from_slice(&FORMAT_VERSION.to_le_bytes());
@@ -97,7 +97,7 @@ pub fn leaf_bytes(envelope: EnvelopeView<'_>, fields: &LeafFields) -> [u8; LEAF_
     leaf
 }
 
-/// The 16 bytes of a result.
+/// Encodes a record's 16-byte result.
 pub fn result_bytes(outcome: Result<(), Code>, detail: u32) -> [u8; RESULT_BYTES] {
     let mut bytes = PLAIN;
     if let Err(code) = outcome {

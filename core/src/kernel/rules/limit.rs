@@ -1,4 +1,4 @@
-//! Group 8: LIMIT and ZONE.
+//! Rules for spending limits and their time zones: LIMIT and ZONE.
 
 use super::input::{require, Input, Outcome};
 use super::order::agree;
@@ -11,7 +11,7 @@ use crate::kernel::rows::limit::{transitions_of, zone_id, TRANSITION_BYTES};
 use crate::kernel::rows::{Limit, LimitKey, Zone};
 use crate::kernel::state::State;
 
-/// A LIMIT whose shape is right.
+/// The validated fields of a LIMIT record.
 struct Asked {
     target: LimitTarget,
     window: LimitWindow,
@@ -22,7 +22,7 @@ struct Asked {
     is_end: bool,
 }
 
-/// Sets a limit, changes its amount or its zone, or ends it.
+/// Executes LIMIT, which sets or removes a spending limit.
 pub fn limit(state: &mut State, input: &Input<'_>) -> Outcome {
     let asked = parse(input)?;
     let signers = match asked.target {
@@ -84,7 +84,7 @@ pub fn limit(state: &mut State, input: &Input<'_>) -> Outcome {
     Ok(())
 }
 
-/// Stage shape.
+/// Parses and validates a LIMIT record.
 fn parse(input: &Input<'_>) -> Result<Asked, Code> {
     let record: records::Limit = input.read()?;
     let asked = Asked {
@@ -109,7 +109,9 @@ fn parse(input: &Input<'_>) -> Result<Asked, Code> {
     Ok(asked)
 }
 
-/// What the limit's row names: a key stands for its line, by the first key of it.
+/// Checks that the signer may limit the subject and returns its canonical form.
+///
+/// A key is replaced by the first key of its rotation chain.
 fn subject_of(state: &State, input: &Input<'_>, asked: &Asked) -> Result<Key32, Code> {
     let (first, second) = (id16_at(&asked.subject, 0), id16_at(&asked.subject, 16));
     match asked.target {
@@ -137,7 +139,7 @@ fn subject_of(state: &State, input: &Input<'_>, asked: &Asked) -> Result<Key32, 
     Ok(asked.subject)
 }
 
-/// Publishes the table of a zone, or replaces it.
+/// Executes ZONE, an operator proposal that adds or updates a time zone.
 pub fn zone(state: &mut State, input: &Input<'_>) -> Outcome {
     let asked = records::Zone::of(input.record);
     let count = usize::from(asked.transition_count);

@@ -1,5 +1,4 @@
-//! MANDATE and MANDATE_END: a payer lets a payee charge an account, up to caps. METER and RESERVE
-//! use it.
+//! Rules for MANDATE and MANDATE_END, and checks for charges under a mandate.
 
 use super::input::{check_usable, require, Input, Outcome};
 use super::priced;
@@ -9,7 +8,7 @@ use crate::format::{id16_at, signed_by, Code, Head, Id16, ZERO_ID};
 use crate::kernel::rows::{Mandate, Slot};
 use crate::kernel::state::State;
 
-/// Permits a principal to charge an account of the signer.
+/// Executes MANDATE, which allows a payee to charge an account up to a cap.
 pub fn mandate(state: &mut State, input: &Input<'_>) -> Outcome {
     let records::Mandate {
         payer_account: payer_id,
@@ -62,7 +61,7 @@ pub fn mandate(state: &mut State, input: &Input<'_>) -> Outcome {
     Ok(())
 }
 
-/// Stage shape of MANDATE up to its amounts: the only card that it is for, or zero.
+/// Validates a MANDATE's format and returns its rate card ID, or the zero ID for any.
 fn parse_card(input: &Input<'_>) -> Result<Id16, Code> {
     let record = input.record;
     input.check_flags::<records::Mandate>()?;
@@ -79,7 +78,7 @@ fn parse_card(input: &Input<'_>) -> Result<Id16, Code> {
     Ok(card)
 }
 
-/// Takes a mandate back, or gives it up.
+/// Executes MANDATE_END, with which either party ends a mandate.
 pub fn mandate_end(state: &mut State, input: &Input<'_>) -> Outcome {
     let MandateEnd { mandate: id } = input.read()?;
     input.check_signer(state, &signed_by::MANDATE_END)?;
@@ -97,7 +96,7 @@ pub fn mandate_end(state: &mut State, input: &Input<'_>) -> Outcome {
     Ok(())
 }
 
-/// Existence of a mandate for its two sides: strangers see none.
+/// Looks up a mandate. It is reported as not found unless the signer is a party.
 fn partys_mandate(state: &State, input: &Input<'_>, id: Id16) -> Result<Slot, Code> {
     let slot = state.mandates.find(id).ok_or(Code::MandateNotFound)?;
     let mandate = state.mandates.get(slot);
@@ -107,7 +106,7 @@ fn partys_mandate(state: &State, input: &Input<'_>, id: Id16) -> Result<Slot, Co
     Ok(slot)
 }
 
-/// Existence of a mandate for its payee.
+/// Looks up a mandate whose payee must be the signer's principal.
 fn payees_mandate(state: &State, input: &Input<'_>, id: Id16) -> Result<Slot, Code> {
     let slot = partys_mandate(state, input, id)?;
     let is_payee = state.mandates.get(slot).payee == input.principal;
@@ -115,14 +114,14 @@ fn payees_mandate(state: &State, input: &Input<'_>, id: Id16) -> Result<Slot, Co
     Ok(slot)
 }
 
-/// Whose money moves, and by which mandate if not the payer's own word.
+/// The accounts of a charge, and the mandate that authorizes it, if any.
 pub struct Parties {
     pub payer: Slot,
     pub payee: Slot,
     pub mandate: Option<Slot>,
 }
 
-/// Existence and ownership of what METER and RESERVE name, but of the card.
+/// Resolves a charge's accounts. The signer is the payer, or a mandate's payee.
 pub fn parties(
     state: &State,
     input: &Input<'_>,
@@ -149,21 +148,21 @@ pub fn parties(
     })
 }
 
-/// Stage state: the mandate is in force, and permits this card.
+/// Checks that a mandate is active at time `t` and allows the rate card.
 pub fn check_permits(mandate: &Mandate, card: Id16, t: u64) -> Outcome {
     require(!mandate.is_over(t), Code::MandateEnded)?;
     let is_agreed = [ZERO_ID, card].contains(&mandate.card);
     require(is_agreed, Code::PriceNotAgreed)
 }
 
-/// Stage state: a hold ends with its mandate, and soon after the payee last signed for it.
+/// Checks that a hold outlasts neither its mandate nor `MAX_MANDATED_HOLD_NS` from `t`.
 pub fn check_lifetime(mandate: &Mandate, expires_at_ns: u64, t: u64) -> Outcome {
     let latest_ns = t.saturating_add(MAX_MANDATED_HOLD_NS);
     let ends = expires_at_ns <= latest_ns.min(mandate.expires_at_ns);
     require(ends, Code::ExpiryInvalid)
 }
 
-/// Stage state: the mandate covers one more charge, or more of a hold that holds so much.
+/// Checks `amount` against a mandate's total cap and, with `held`, its per-charge cap.
 pub fn check_covers(mandate: &Mandate, amount: u128, held: u128) -> Outcome {
     let fits = |before: u128, cap| {
         let total = before.checked_add(amount);

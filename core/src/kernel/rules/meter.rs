@@ -1,5 +1,6 @@
-//! METER: prices a usage by a published card and pays for it, in one step. The payer signs it, or
-//! the payee under a mandate.
+//! The rule for METER, which prices usage and pays for it without a hold.
+//!
+//! Either the payer signs it, or the payee does under a mandate.
 
 use super::effect::{Cause, Effects, Source};
 use super::input::{
@@ -15,21 +16,21 @@ use crate::kernel::rows::{difference, Account, Pin, Quote, Shares};
 use crate::kernel::state::State;
 
 const GROUP: Group = Group::Metering;
-/// Bytes of the content before the usage.
+/// Size of the fixed fields that precede the usage in a METER's CONT content.
 const TERMS_BYTES: usize = 64;
-/// CONTs of a METER, at most, without a quote.
+/// Maximum number of CONT records in a METER, excluding an attached quote.
 const MAX_CONTS: u16 = 9;
-/// High byte of the source: what prices the usage.
+/// The value of `by_quote` when a quote sets the prices.
 const BY_QUOTE: u8 = 1;
 
-/// What the CONTs of a METER say.
+/// The pricing terms and usage in a METER's CONT records.
 struct Metered {
-    /// The card that prices it, or the quote.
+    /// ID of the rate card, or of the quote if `is_quote` is set.
     card: Id16,
     is_quote: bool,
     offer: Option<Box<Offer>>,
     model: Id16,
-    /// Zero if the payer signs.
+    /// The mandate under which the payee charges, or the zero ID if the payer signs.
     mandate: Id16,
     usage: Usage,
 }
@@ -43,7 +44,7 @@ impl Metered {
     }
 }
 
-/// Pays what a usage costs to the owner of the card.
+/// Executes METER, which prices usage and pays for it immediately.
 pub fn meter(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> Outcome {
     let asked = records::Meter::of(input.record);
     let (payer_id, payee_id, amount) = (asked.payer_account, asked.payee_account, asked.amount);
@@ -113,7 +114,7 @@ pub fn meter(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> Out
     Ok(())
 }
 
-/// Moves the payer's part and the shares of grants, with an effect of each.
+/// Posts the payer's part and each grant's share, and records their effects.
 fn pay_all(
     state: &mut State,
     effects: &mut Effects,
@@ -143,7 +144,7 @@ fn pay_all(
     }
 }
 
-/// Stage shape up to the source.
+/// Validates a METER's format and parses its CONT records.
 fn parse(input: &Input<'_>, by_quote: u8) -> Result<Metered, Code> {
     let record = input.record;
     input.check_flags::<records::Meter>()?;
@@ -170,7 +171,7 @@ fn parse(input: &Input<'_>, by_quote: u8) -> Result<Metered, Code> {
     })
 }
 
-/// Stage state: the card or quote that prices the usage now.
+/// Returns the prices of the quote or rate card, which must be in effect at `t`.
 fn in_force<'a>(
     state: &'a State,
     quote: Option<&'a Quote>,

@@ -1,4 +1,4 @@
-//! What becomes of a hold: EXTEND, CAPTURE and RELEASE; `reserving` opens one.
+//! Rules for existing holds: EXTEND, CAPTURE and RELEASE. See `reserving` for RESERVE.
 
 use super::effect::{Cause, Effects, Source};
 use super::input::{
@@ -15,7 +15,7 @@ use crate::format::{flag, signed_by, Code, Head, HoldStatus, Id16, ZERO_ID};
 use crate::kernel::rows::{difference, grace_ns, sum, Hold, Slot};
 use crate::kernel::state::State;
 
-/// Existence of a hold for its payee: strangers see none, the payer may not.
+/// Looks up a hold whose payee must be the signer's principal.
 fn payees_hold(state: &State, input: &Input<'_>, id: Id16) -> Result<Slot, Code> {
     let slot = state.holds.find(id).ok_or(Code::HoldNotFound)?;
     let hold = state.holds.get(slot);
@@ -23,7 +23,7 @@ fn payees_hold(state: &State, input: &Input<'_>, id: Id16) -> Result<Slot, Code>
     Ok(slot)
 }
 
-/// Existence of a hold for its payer: strangers see none, the payee may not.
+/// Looks up a hold whose payer must be the signer's principal.
 fn payers_hold(state: &State, input: &Input<'_>, id: Id16) -> Result<Slot, Code> {
     let slot = state.holds.find(id).ok_or(Code::HoldNotFound)?;
     let hold = state.holds.get(slot);
@@ -31,7 +31,7 @@ fn payers_hold(state: &State, input: &Input<'_>, id: Id16) -> Result<Slot, Code>
     Ok(slot)
 }
 
-/// Existence of a hold for who may extend it, with the mandate if that is its payee.
+/// Looks up a hold that the signer placed, and its mandate if there is one.
 fn hold_to_extend(
     state: &State,
     input: &Input<'_>,
@@ -50,7 +50,7 @@ fn hold_to_extend(
     Ok((slot, Some(mandate)))
 }
 
-/// The signer's principal owns the first account; `wrong_side` if it owns the second alone.
+/// Checks that the signer owns the `right` account. Third parties get `HoldNotFound`.
 fn check_side(
     state: &State,
     input: &Input<'_>,
@@ -68,7 +68,7 @@ fn check_side(
     })
 }
 
-/// Raises a hold's maximum, puts its expiry off, or both.
+/// Executes EXTEND, which raises a hold's maximum or postpones its expiry.
 pub fn extend(state: &mut State, input: &Input<'_>) -> Outcome {
     let is_mandated = input.is_mandated(state)?;
     let Extend {
@@ -119,7 +119,7 @@ pub fn extend(state: &mut State, input: &Input<'_>) -> Outcome {
 
     state.add_pending((&hold).into(), additional);
     let maximum = sum(hold.maximum, additional, "a hold's maximum leaves u128");
-    // No sooner than before, or 0 for unchanged.
+    // The requested expiry is either 0 (unchanged) or not before the current one.
     let expires_at_ns = expires_at_ns.max(hold.expires_at_ns);
     state.extend_hold(slot, maximum, expires_at_ns);
     let payer = state.accounts.get(hold.payer).owner;
@@ -134,7 +134,7 @@ pub fn extend(state: &mut State, input: &Input<'_>) -> Outcome {
     Ok(())
 }
 
-/// The quote that has to agree to more of a hold, if one prices it.
+/// Returns the quote that an increase of the hold counts against, if any.
 fn quoted(state: &State, hold: &Hold, additional: u128) -> Option<Slot> {
     if additional == 0 || hold.terms == Slot::MAX {
         return None;
@@ -142,7 +142,9 @@ fn quoted(state: &State, hold: &Hold, additional: u128) -> Option<Slot> {
     quote::of_terms(state, state.terms.get(hold.terms))
 }
 
-/// Posts what was used so far, cumulatively; FINAL frees the rest.
+/// Executes CAPTURE, which bills a hold up to a cumulative amount.
+///
+/// With the FINAL flag, it also ends the hold and frees the remainder.
 pub fn capture(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> Outcome {
     let asked = Capture::of(input.record);
     let (hold_id, cumulative) = (asked.hold, asked.amount);
@@ -159,7 +161,7 @@ pub fn capture(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> O
     let hold = *state.holds.get(slot);
     let terms = (hold.terms != Slot::MAX).then(|| state.terms.get(hold.terms));
     require(terms.is_some() == usage.is_some(), Code::HoldMode)?;
-    // A payee that knows nothing of destinations can capture any FLAT hold.
+    // A payee that does not support destinations can still capture any FLAT hold.
     let crossing = state.destination_of(&hold).filter(|row| {
         destination == Some(row.destination) && (row.delivered != 0 || hold.captured == 0)
     });
@@ -196,7 +198,7 @@ pub fn capture(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> O
     require(is_below, Code::CaptureExceedsHold)?;
     let step = difference(cumulative, charged, "capture below what was charged");
     let parts = debt::split(state, &hold, step);
-    // Nobody owes by a mandate.
+    // A hold placed under a mandate never creates a claim.
     let may_owe = state.mandate_of(&hold) == ZERO_ID;
     require(parts.claimed == 0 || may_owe, Code::InsufficientFunds)?;
     debt::check_claim_cap(state, input, &hold, parts.claimed)?;
@@ -213,7 +215,7 @@ pub fn capture(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> O
     Ok(())
 }
 
-/// Posts the parts of a capture, and enters what nobody has paid as a claim.
+/// Posts a capture from the hold, grants and available funds, and adds any claim.
 #[inline]
 fn pay(
     state: &mut State,
@@ -249,7 +251,7 @@ fn pay(
     debt::add_claim(state, effects, input, &hold, parts.claimed);
 }
 
-/// Stage shape of CAPTURE up to its source, and the usage of a priced one.
+/// Validates a CAPTURE's format and parses its usage, if it has any.
 #[inline]
 fn parse_capture_conts(
     state: &State,
@@ -268,7 +270,7 @@ fn parse_capture_conts(
     Ok(None)
 }
 
-/// Gives the whole rest back to the payer.
+/// Executes RELEASE, in which the payee ends a hold and frees the remainder.
 pub fn release(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> Outcome {
     let Release { hold, reason } = input.read()?;
     Input::check_crossing(state, reason != 0)?;
@@ -280,7 +282,7 @@ pub fn release(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> O
     Ok(())
 }
 
-/// Stage state: the hold neither ended nor is past its expiry (swept or not).
+/// Checks that a hold is open and unexpired at `t`, even if it has not been swept yet.
 fn check_open(hold: &Hold, t: u64) -> Outcome {
     match hold.status {
         HoldStatus::Captured | HoldStatus::Released => Err(Code::HoldEnded),
@@ -289,7 +291,7 @@ fn check_open(hold: &Hold, t: u64) -> Outcome {
     }
 }
 
-/// Frees what is left, and ends the hold.
+/// Ends a hold and frees its uncaptured remainder.
 fn end(
     state: &mut State,
     effects: &mut Effects,

@@ -1,4 +1,4 @@
-//! The rules of `semantics.md`: a block, its envelopes, and a function for each kind.
+//! The rules of `semantics.md`, which execute blocks, envelopes and records.
 
 pub mod ahead;
 pub mod apply;

@@ -1,4 +1,4 @@
-//! Group 3: TRANSFER. With CONTs it is an exchange (`exchange.rs`).
+//! The rule for TRANSFER. A TRANSFER with CONTs is an exchange (`exchange.rs`).
 
 use super::effect::Effects;
 use super::exchange::exchange;
@@ -12,7 +12,7 @@ use crate::kernel::state::State;
 
 const GROUP: Group = Group::Money;
 
-/// Moves an amount from an account of the signer to any other of the same unit.
+/// Executes TRANSFER, which moves funds between two accounts.
 pub fn transfer(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> Outcome {
     let record = input.record;
     let asked = Transfer::of(record);

@@ -1,4 +1,4 @@
-//! Group 11: JOIN, WINDOW_CLOSE, SETTLE and FAIL.
+//! Rules for netting a deferred unit: JOIN, WINDOW_CLOSE, SETTLE and FAIL.
 
 use sha2::{Digest, Sha256};
 
@@ -17,7 +17,7 @@ use crate::kernel::rows::{
 };
 use crate::kernel::state::State;
 
-/// Makes an account a member, or changes how far it may owe and where it settles.
+/// Executes JOIN, which makes an account a netting member or updates its terms.
 pub fn join(state: &mut State, input: &Input<'_>) -> Outcome {
     let Join {
         account: account_id,
@@ -69,7 +69,7 @@ pub fn join(state: &mut State, input: &Input<'_>) -> Outcome {
     Ok(())
 }
 
-/// Cuts the open window off and pins its net positions; the next one is open from now on.
+/// Executes WINDOW_CLOSE, which cuts off the open window and reserves net positions.
 pub fn window_close(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> Outcome {
     let WindowClose { unit, window } = input.read()?;
     require(window != 0, Code::BadField)?;
@@ -91,7 +91,7 @@ pub fn window_close(state: &mut State, effects: &mut Effects, input: &Input<'_>)
     Ok(())
 }
 
-/// Pays all net positions of the closed window at once.
+/// Executes SETTLE, which pays the closed window's net positions.
 pub fn settle(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> Outcome {
     let Settle {
         unit,
@@ -110,7 +110,7 @@ pub fn settle(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> Ou
     let closed = closed_window(netting, window)?;
     for (place, position) in (0_u32..).zip(&closed.positions) {
         let outcome = check_can_settle(state, netting, position);
-        // Of the member that stands in the way.
+        // The detail is the index of the member that cannot settle.
         outcome.inspect_err(|_| input.detail.set(place))?;
     }
 
@@ -129,8 +129,10 @@ pub fn settle(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> Ou
     Ok(())
 }
 
-/// Takes a member that cannot settle out of the closed window; its pairs roll over. Members that
-/// would owe more than they signed for without these pairs leave the window as well.
+/// Executes FAIL, which moves a defaulting member's debts to the open window.
+///
+/// Members that would then owe more than their signed maximum are excluded from the closed window
+/// too.
 pub fn fail(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> Outcome {
     let Fail {
         unit,
@@ -174,8 +176,7 @@ pub fn fail(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> Outc
     Ok(())
 }
 
-/// What is left of a window without a failed member, and without those who would owe more than they
-/// signed for because of that.
+/// Excludes the failed member, and any member whose debit then exceeds its maximum.
 fn without(state: &State, netting: &Netting, closed: &ClosedWindow, failed: Place) -> Rest {
     let members = netting.members.values().map(|member| {
         let (debts, dues) = closed.pairs.sides_of(member.place);
@@ -189,7 +190,7 @@ fn without(state: &State, netting: &Netting, closed: &ClosedWindow, failed: Plac
     closed.pairs.without(failed, &members.collect::<Vec<_>>())
 }
 
-/// Stages of the operator's records between the shape and the window.
+/// Checks the signer and looks up a unit that its principal issues.
 fn own_unit(state: &State, input: &Input<'_>, id: Id16, signers: &Scopes) -> Result<Slot, Code> {
     input.check_signer(state, signers)?;
     own_issued_unit(state, input, id)
@@ -206,8 +207,10 @@ fn own_deferred_unit(
     Ok(unit)
 }
 
-/// Counts what a record looks at, which it does even if its envelope is undone; refuses it if those
-/// of the same issuer before it in the block have looked at too much.
+/// Charges a netting record's work to the issuer's budget for this block.
+///
+/// Fails if earlier records have used up the budget. The charge stands even if the envelope is
+/// rolled back.
 fn use_up(state: &mut State, unit: Slot, dispute_count: usize) -> Outcome {
     let count = state.netting_of(unit).members.len() + dispute_count;
     let used = state.netted.entry(state.units.get(unit).issuer);
@@ -224,7 +227,7 @@ fn closed_window(netting: &Netting, number: u64) -> Result<&ClosedWindow, Code> 
     Ok(closed)
 }
 
-/// What positions owe and are due, by the places of their members.
+/// Returns (owes, due) for each debt matrix index.
 fn by_place(positions: &[Position]) -> Vec<(u128, u128)> {
     let mut sides = vec![(0, 0); usize::from(Place::MAX) + 1];
     for position in positions {
@@ -233,7 +236,7 @@ fn by_place(positions: &[Position]) -> Vec<(u128, u128)> {
     sides
 }
 
-/// Stage overflow of pins in place of others. No honest ledger comes near that.
+/// Checks that reserving `positions` in place of `instead_of` would not overflow.
 fn check_can_pin(state: &State, positions: &[Position], instead_of: &[Position]) -> Outcome {
     let before = by_place(instead_of);
     for position in positions {
@@ -247,10 +250,10 @@ fn check_can_pin(state: &State, positions: &[Position], instead_of: &[Position])
     Ok(())
 }
 
-/// Pins what is due and what is owed, in place of what was pinned before.
+/// Replaces the reservations for `instead_of` with those for `positions`.
 ///
-/// What is due may have been promised to others by holds already: the credit limit then grows to
-/// what is used, until the next SETTLE.
+/// If holds have already reserved an amount that is due, the credit limit grows to cover it until
+/// the next SETTLE.
 fn pin_instead(state: &mut State, unit: Slot, positions: &[Position], instead_of: &[Position]) {
     let (before, after) = (by_place(instead_of), by_place(positions));
     for (slot, member) in members_of(state, unit) {
@@ -273,7 +276,7 @@ fn members_of(state: &State, unit: Slot) -> Vec<(Slot, Member)> {
     members.map(|(&slot, &member)| (slot, member)).collect()
 }
 
-/// `H(prefix ‖ ledger id ‖ unit ‖ window ‖ positions)`.
+/// Returns the hash of a window's net positions, which a SETTLE must match.
 fn positions_hash(
     state: &State,
     input: &Input<'_>,
@@ -293,8 +296,9 @@ fn positions_hash(
     hash.finalize().into()
 }
 
-/// Whether nothing keeps a member from settling its position. A frozen account gets what is due to
-/// it: freezing stops what leaves it.
+/// Checks that a member can pay or receive its net position.
+///
+/// A frozen account can still receive, because freezing only blocks outgoing funds.
 fn check_can_settle(state: &State, netting: &Netting, position: &Position) -> Outcome {
     let account = state.accounts.get(position.account);
     let member = &netting.members[&position.account];
@@ -309,8 +313,7 @@ fn check_can_settle(state: &State, netting: &Netting, position: &Position) -> Ou
     }
 }
 
-/// Who pays whom how much, debtor first: debtors and creditors are gone through in the order of
-/// their accounts, and each step pays what both still can take.
+/// Matches net debtors with net creditors in order, as (debtor, creditor, amount).
 fn payments(positions: &[Position]) -> Vec<(Slot, Slot, u128)> {
     let mut made = Vec::new();
     let mut debts = positions
@@ -337,7 +340,7 @@ fn payments(positions: &[Position]) -> Vec<(Slot, Slot, u128)> {
     made
 }
 
-/// Effects of what positions pin, in pairs: the debit side is the creditor's, who will have less.
+/// Records the effects of reserving or releasing net positions.
 fn note_pins(
     state: &State,
     effects: &mut Effects,
@@ -346,13 +349,13 @@ fn note_pins(
     positions: &[Position],
 ) {
     let id = state.units.get(unit).id;
-    // The creditor is the payer of its own pin.
+    // The creditor is the debit side, because settlement reduces its deferred balance.
     for (payee, payer, amount) in payments(positions) {
         effects.push(state, cause, index, Pin { id, payer, payee }, amount);
     }
 }
 
-/// The effects of a settlement: each payment, and the debt that it pays.
+/// Records a settlement's effects in both the settlement and the deferred unit.
 fn note_payments(
     state: &State,
     effects: &mut Effects,
@@ -378,8 +381,9 @@ fn note_payments(
     }
 }
 
-/// Moves the money and posts the pins: each account once. The credit limit of every member becomes
-/// its maximum debit again, or what it uses beyond that.
+/// Posts the net positions in both units and resets the members' credit limits.
+///
+/// Each credit limit becomes the member's maximum debit, or its current usage if higher.
 fn pay(state: &mut State, unit: Slot, positions: &[Position]) {
     let positions = by_place(positions);
     for (slot, member) in members_of(state, unit) {

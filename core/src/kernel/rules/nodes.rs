@@ -1,7 +1,7 @@
-//! NODE, MEMBERS, QUORUM and AUTHORITY: who runs the ledger, and who decides about it.
+//! Rules for cluster administration: NODE, MEMBERS, QUORUM and AUTHORITY.
 //!
-//! Operators order what the nodes are to be. The leader takes the ledger there, from one
-//! configuration to the next, each of which differs from the one before by one node.
+//! Operators approve the desired membership. The leader then reaches it through membership changes
+//! of one node at a time.
 
 use super::input::{require, Input, Outcome};
 use super::order::agree;
@@ -18,10 +18,10 @@ use crate::kernel::state::nodes::keys_of;
 use crate::kernel::state::State;
 use crate::verify::{key_is_acceptable, verify_strict, Item};
 
-/// CONTs of an INVITE or CHANGE.
+/// Number of CONT records in a NODE that invites or changes a node.
 const DETAILS_CONTS: u16 = 5;
 
-/// What these CONTs hold.
+/// A node's keys, proofs of possession and addresses from a NODE's CONT records.
 struct Details {
     keys: [u8; 96],
     ledger_possession: [u8; 64],
@@ -29,7 +29,7 @@ struct Details {
     addresses: [u8; 296],
 }
 
-/// Changes what a node is to be.
+/// Executes NODE, a proposal to invite, change, promote or remove a node.
 pub fn node(state: &mut State, input: &Input<'_>) -> Outcome {
     require(state.rules.nodes_change, Code::UnknownKind)?;
     let asked = Node::of(input.record);
@@ -64,7 +64,7 @@ fn found(state: &State, raft_id: u16) -> Result<&NodeRow, Code> {
     state.nodes.get(&raft_id.into()).ok_or(Code::NodeNotFound)
 }
 
-/// Stage shape of the CONTs.
+/// Validates a NODE's format and parses its details, if the operation has any.
 fn details_of(input: &Input<'_>, operation: NodeOperation) -> Result<Option<Details>, Code> {
     let has_details = matches!(operation, NodeOperation::Invite | NodeOperation::Change);
     let conts = if has_details { DETAILS_CONTS } else { 0 };
@@ -84,7 +84,7 @@ fn details_of(input: &Input<'_>, operation: NodeOperation) -> Result<Option<Deta
     }))
 }
 
-/// Two words or more of printable ASCII, with one space between them, and zeros behind.
+/// Returns whether the field holds two or more space-separated ASCII addresses.
 fn are_addresses(field: &[u8]) -> bool {
     let length = field.iter().rposition(|&byte| byte != 0);
     let text = &field[..length.map_or(0, |last| last + 1)];
@@ -165,7 +165,7 @@ fn remove(state: &State, old: &NodeRow) -> Result<NodeRow, Code> {
     })
 }
 
-/// Stage existence: nobody else has or had the keys.
+/// Checks that the node's new keys are not and never were used by anyone else.
 fn check_new(state: &State, raft_id: u16, details: &Details) -> Outcome {
     let keys = keys_of(&details.keys);
     let mut others = state.nodes.values();
@@ -177,7 +177,7 @@ fn check_new(state: &State, raft_id: u16, details: &Details) -> Outcome {
     require(is_own || !state.knows_key(keys[1]), Code::KeyExists)
 }
 
-/// Stage state: who has the keys wants them to be this node's.
+/// Verifies the proofs of possession for the node's ledger and cosigner keys.
 fn check_proofs(input: &Input<'_>, raft_id: u16, details: &Details) -> Outcome {
     let keys = keys_of(&details.keys);
     let is_proved = |key: &Key32, proof: &[u8; 64]| {
@@ -208,13 +208,13 @@ fn wished_voters(state: &State) -> usize {
     count(state, |row| row.wish == NodeRole::Voter)
 }
 
-/// Stage caps: there is room for one more voter, if it is to be one.
+/// Checks that adding a voter would not exceed the maximum number of voters.
 fn check_voters(state: &State, wish: NodeRole) -> Outcome {
     let has_room = wish != NodeRole::Voter || wished_voters(state) < MAX_NODES;
     require(has_room, Code::CapExceeded)
 }
 
-/// Makes the next configuration, if it follows from the present one and the operators' wishes.
+/// Executes MEMBERS, which makes one approved Raft membership change take effect.
 pub fn members(state: &mut State, input: &Input<'_>) -> Outcome {
     require(state.rules.nodes_change, Code::UnknownKind)?;
     let asked: Members = input.read()?;
@@ -224,11 +224,11 @@ pub fn members(state: &mut State, input: &Input<'_>) -> Outcome {
     let old = found(state, asked.raft_id)?;
     let signer = state.principals.get(input.principal).id;
     let may_sign = state.nodes.values().any(|row| {
-        // Rows have the ids of records, which are 16 bits.
+        // The cast is safe: Raft IDs come from 16-bit record fields.
         row.role == NodeRole::Voter && input.genesis.node_principal(row.raft_id as u16) == signer
     });
     require(may_sign && state.block_record_count == 1, Code::NodeState)?;
-    // A newcomer learns first, and each has its new keys as soon as the leader says so.
+    // An invited node becomes a learner first. New keys take effect with this record.
     let next_role = match old.role {
         NodeRole::Invited => NodeRole::Learner,
         _ => old.wish,
@@ -254,7 +254,7 @@ pub fn members(state: &mut State, input: &Input<'_>) -> Outcome {
     Ok(())
 }
 
-/// Writes a node's row; its principal has those ledger keys that the row names.
+/// Stores a node's row and updates its principal and ledger keys to match.
 fn put(state: &mut State, input: &Input<'_>, row: NodeRow) {
     let id = input.genesis.node_principal(row.raft_id as u16);
     let found = state.principals.find(id);
@@ -285,7 +285,7 @@ fn put(state: &mut State, input: &Input<'_>, row: NodeRow) {
     state.put_node(row);
 }
 
-/// Changes how many operators decide, from the next record on.
+/// Executes QUORUM, a proposal to change the number of approvals required.
 pub fn quorum(state: &mut State, input: &Input<'_>) -> Outcome {
     require(state.rules.nodes_change, Code::UnknownKind)?;
     let asked: Quorum = input.read()?;
@@ -303,7 +303,7 @@ pub fn quorum(state: &mut State, input: &Input<'_>) -> Outcome {
     Ok(())
 }
 
-/// Adds a TLS authority, or ends one.
+/// Executes AUTHORITY, a proposal to add or remove a TLS certificate authority.
 pub fn authority(state: &mut State, input: &Input<'_>) -> Outcome {
     require(state.rules.nodes_change, Code::UnknownKind)?;
     let asked: Authority = input.read()?;

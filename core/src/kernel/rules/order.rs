@@ -1,5 +1,4 @@
-//! Group 12: UPGRADE, SUSPEND and REFERENCE_WINDOW, and how many operators have to sign what
-//! concerns the ledger.
+//! Operator proposals: quorum counting, UPGRADE, SUSPEND and REFERENCE_WINDOW.
 
 use super::input::{check_ordinary, require, Input, Outcome};
 use crate::format::limits::{MAX_ORDERS, REFERENCE_WINDOW_RANGE_NS};
@@ -11,7 +10,9 @@ use crate::kernel::state::State;
 
 const ORDER_PREFIX: &[u8] = b"tallystick/order/v1\0";
 
-/// Says that the ledger has changed over, which its block did.
+/// Executes UPGRADE, which succeeds only if it is the record that switched the rules.
+///
+/// The switch itself happens at the start of the block.
 pub fn upgrade(state: &State, input: &Input<'_>) -> Outcome {
     require(state.rules.operators_agree, Code::UnknownKind)?;
     read_upgrade(input.record, input.conts)?;
@@ -25,7 +26,9 @@ pub fn upgrade(state: &State, input: &Input<'_>) -> Outcome {
     )
 }
 
-/// Stops an account, or lets it go on, whoever owns it; its owner can do neither.
+/// Executes SUSPEND, an operator proposal to suspend an account or lift a suspension.
+///
+/// The account's owner can do neither.
 pub fn suspend(state: &mut State, input: &Input<'_>) -> Outcome {
     require(state.rules.operators_agree, Code::UnknownKind)?;
     let asked: Suspend = input.read()?;
@@ -54,7 +57,9 @@ pub fn suspend(state: &mut State, input: &Input<'_>) -> Outcome {
     Ok(())
 }
 
-/// Changes for how long references are remembered; none that was promised longer goes sooner.
+/// Executes REFERENCE_WINDOW, a proposal to change how long idempotency keys are kept.
+///
+/// Existing keys are kept at least as long as originally promised.
 pub fn reference_window(state: &mut State, input: &Input<'_>) -> Outcome {
     require(state.rules.references_change, Code::UnknownKind)?;
     let asked: ReferenceWindow = input.read()?;
@@ -74,8 +79,10 @@ pub fn reference_window(state: &mut State, input: &Input<'_>) -> Outcome {
     Ok(())
 }
 
-/// Signs an order, after all its checks. Whether that completes the quorum; if not, the record's
-/// result says how many signatures are missing.
+/// Adds the signer's approval to a proposal and returns whether it has a quorum.
+///
+/// Call this after all other checks. Without a quorum, the record's result detail is the number of
+/// approvals still missing.
 pub fn agree(state: &mut State, input: &Input<'_>) -> Result<bool, Code> {
     if !state.rules.operators_agree {
         return Ok(true);

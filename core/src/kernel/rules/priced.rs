@@ -1,4 +1,4 @@
-//! What a card prices: the terms of a RESERVE, and what a usage costs.
+//! Parses pricing terms and usage, and prices usage by rate card or quote.
 
 use super::input::{require, Input, Outcome};
 use crate::format::limits::{CONT_PAYLOAD_BYTES, MAX_USAGE_LINES, PRICE_UNITS};
@@ -9,18 +9,18 @@ use crate::kernel::rows::{
 };
 use crate::kernel::state::State;
 
-/// CONTs of a RESERVE of mode CARD.
+/// Number of CONT records that hold a RESERVE's pricing terms.
 pub const TERMS_CONTS: u16 = 3;
-/// Where the terms of mode QUOTE name their quote.
+/// Offset of the quote ID in the encoded terms.
 const QUOTE_AT: usize = 200;
-/// Where terms that the payee signs name the mandate.
+/// Offset of the mandate ID in the encoded terms.
 const MANDATE_AT: usize = 216;
 const USAGE_HEAD_BYTES: usize = 40;
 const USAGE_LINE_BYTES: usize = 24;
-/// CONTs of the CAPTURE of a priced hold, at most.
+/// Maximum number of CONT records for the usage in a CAPTURE.
 pub const MAX_USAGE_CONTS: u16 = 8;
 
-/// Stage shape: the terms in the CONTs of a RESERVE.
+/// Parses and validates a RESERVE's pricing terms. The hold ID is left unset.
 pub fn parse_terms(content: &[u8], is_quote: bool, is_mandated: bool) -> Result<Terms, Code> {
     let unused = if is_quote {
         0..16
@@ -36,7 +36,7 @@ pub fn parse_terms(content: &[u8], is_quote: bool, is_mandated: bool) -> Result<
     let is_debt = overrun == Overrun::Debt;
     require(is_debt == (debt_limit > 0), Code::BadField)?;
     let mandate = id16_at(content, MANDATE_AT);
-    // Only a payer agrees to a debt.
+    // Only the payer can agree to debt.
     let fits = !is_mandated || mandate != ZERO_ID && !is_debt;
     require(fits, Code::BadField)?;
     Ok(Terms {
@@ -60,15 +60,16 @@ fn permitted(content: &[u8], at: usize) -> Result<Permitted, Code> {
     Ok(list)
 }
 
-/// What a CAPTURE or METER says was served; its shape is right.
+/// The tier, region and per-meter quantities of one request.
 pub struct Usage {
     tier: Id16,
     pub region: Id16,
     lines: Vec<(Id16, u64)>,
 }
 
-/// Stage shape: the usage that begins `at` some byte of the content of a record's CONTs, which it
-/// has to fill.
+/// Parses and validates the usage that starts at offset `at` of the CONT content.
+///
+/// The usage must extend into the last CONT record.
 pub fn parse_usage(content: &[u8], at: usize) -> Result<Usage, Code> {
     let end = usage_end(content, at)?;
     let conts = end.div_ceil(CONT_PAYLOAD_BYTES);
@@ -93,7 +94,7 @@ pub fn parse_usage(content: &[u8], at: usize) -> Result<Usage, Code> {
     })
 }
 
-/// Stage shape: where the CONTs end that the usage which begins `at` some byte needs.
+/// Returns the offset just past the last CONT record that the usage occupies.
 pub fn usage_conts_end(content: &[u8], at: usize) -> Result<usize, Code> {
     let conts = usage_end(content, at)?.div_ceil(CONT_PAYLOAD_BYTES);
     let end = conts * CONT_PAYLOAD_BYTES;
@@ -107,28 +108,28 @@ fn usage_end(content: &[u8], at: usize) -> Result<usize, Code> {
     Ok(at + USAGE_HEAD_BYTES + USAGE_LINE_BYTES * count)
 }
 
-/// Existence of a published card; a draft looks as if it were not there.
+/// Looks up a published rate card. A draft is reported as not found.
 pub fn published_card(state: &State, id: Id16) -> Result<&Card, Code> {
     let card = state.cards.find_row(id).ok_or(Code::CardNotFound)?;
     require(card.life.is_published, Code::CardNotFound)?;
     Ok(card)
 }
 
-/// Stages state and price: the card prices what is now agreed with the payee's owner.
+/// Checks that the terms' rate card is in effect for the payee and has the model.
 pub fn check_card(state: &State, input: &Input<'_>, terms: &Terms, payee: &Account) -> Outcome {
     let card = published_card(state, terms.card)?;
     check_in_force(card, payee, input.t)?;
     require(card.models.contains_key(&terms.model), Code::Unpriced)
 }
 
-/// Stage state: the card prices, now, what the payee's owner sells for the unit of its account.
+/// Checks that a card is the payee's, is in its unit, and is in effect at time `t`.
 pub fn check_in_force(card: &Card, payee: &Account, t: u64) -> Outcome {
     require(payee.owner == card.owner, Code::NotProvider)?;
     require(payee.unit == card.unit, Code::UnitMismatch)?;
     require(card.is_effective(t), Code::CardNotEffective)
 }
 
-/// Stage price: what was served was agreed, and costs what is expected.
+/// Checks that a usage is allowed by the hold's terms and costs `expected`.
 pub fn check_price(
     state: &State,
     hold: &Hold,
@@ -155,21 +156,21 @@ fn prices_of<'a>(state: &'a State, terms: &Terms) -> Prices<'a> {
     prices.unwrap_or_else(|| broken("the prices of an open hold were forgotten"))
 }
 
-/// Whose prices apply.
+/// The source of prices: a rate card or a quote.
 pub enum Prices<'a> {
     Card(&'a Card),
     Quote(&'a Quote),
 }
 
-/// What a usage is priced by.
+/// The prices, model and time that a usage is priced with.
 pub struct Agreed<'a> {
     pub prices: Prices<'a>,
     pub model: Id16,
-    /// The instant that decides about windows.
+    /// The time that selects among time-of-week prices.
     pub at_ns: u64,
 }
 
-/// Stage price: the usage has a price, and costs what is expected.
+/// Checks that the usage costs exactly `expected`, rounding the total half up.
 pub fn check_amount(state: &State, agreed: &Agreed<'_>, usage: &Usage, expected: u128) -> Outcome {
     let card = match agreed.prices {
         Prices::Card(card) => card,
@@ -193,7 +194,9 @@ pub fn check_amount(state: &State, agreed: &Agreed<'_>, usage: &Usage, expected:
     require(total.rounded() == Some(expected), Code::PriceMismatch)
 }
 
-/// As `check_amount`, by a quote, which knows neither bands nor windows.
+/// Checks that the usage costs exactly `expected` at a quote's prices.
+///
+/// Quotes have no length thresholds or time windows.
 fn check_quoted(quote: &Quote, model: Id16, usage: &Usage, expected: u128) -> Outcome {
     let places = places(usage.tier, usage.region);
     let mut total = Wide::default();
@@ -205,7 +208,7 @@ fn check_quoted(quote: &Quote, model: Id16, usage: &Usage, expected: u128) -> Ou
     require(total.rounded() == Some(expected), Code::PriceMismatch)
 }
 
-/// Where a price is looked up, from what is more specific to ANY.
+/// Returns the (tier, region) pairs to look up, most specific first. Zero means any.
 fn places(tier: Id16, region: Id16) -> [(Id16, Id16); 4] {
     [
         (tier, region),
@@ -215,7 +218,7 @@ fn places(tier: Id16, region: Id16) -> [(Id16, Id16); 4] {
     ]
 }
 
-/// Under which circumstances a meter is looked up.
+/// The parameters for looking up one usage's prices in a rate card.
 struct Query<'a> {
     state: &'a State,
     card: &'a Card,
@@ -227,7 +230,7 @@ struct Query<'a> {
 }
 
 impl Query<'_> {
-    /// The price of a meter, its own or where its SAME_AS leads in one step.
+    /// Returns a meter's price, following at most one SAME_AS reference.
     fn price_of(&self, meter: Id16) -> Result<u128, Code> {
         let line = self.line_of(meter).ok_or(Code::Unpriced)?;
         if line.flags & flag::SAME_AS == 0 {
@@ -238,7 +241,7 @@ impl Query<'_> {
         Ok(target.price)
     }
 
-    /// The line that covers a meter: of the first place that has one that applies.
+    /// Returns the most specific applicable line for a meter, with the highest threshold.
     fn line_of(&self, meter: Id16) -> Option<&PriceLine> {
         let places = places(self.tier, self.region);
         let at = |&(tier, region): &(Id16, Id16)| (self.model, meter, tier, region);
@@ -256,7 +259,7 @@ impl Query<'_> {
     }
 }
 
-/// A sum of products in 256 bits.
+/// A 256-bit accumulator for sums of quantity times price.
 #[derive(Default)]
 struct Wide {
     high: u128,
@@ -264,7 +267,7 @@ struct Wide {
 }
 
 impl Wide {
-    /// Adds `quantity * price`, below 2^192; there are 32 of them at most.
+    /// Adds `quantity * price`, which is below 2^192. At most 32 products are added.
     fn add_product(&mut self, quantity: u64, price: u128) {
         let (high, low) = product(quantity.into(), price);
         self.add(high, low);
@@ -273,11 +276,11 @@ impl Wide {
     fn add(&mut self, high: u128, low: u128) {
         let (sum, carried) = self.low.overflowing_add(low);
         self.low = sum;
-        // 32 products of 192 bits stay below 2^197.
+        // Cannot overflow: 32 products of 192 bits sum to less than 2^197.
         self.high += high + u128::from(carried);
     }
 
-    /// Divided by a million, half up; None if that is no u128.
+    /// Divides by `PRICE_UNITS`, rounding half up. Returns `None` on `u128` overflow.
     fn rounded(mut self) -> Option<u128> {
         self.add(0, u128::from(PRICE_UNITS / 2));
         let divisor = u128::from(PRICE_UNITS);

@@ -1,8 +1,8 @@
-//! Quotes: prices that a provider signs off the ledger for one principal, redeemed by RESERVE and
-//! METER.
+//! Parsing and checks for price quotes used by RESERVE and METER.
 //!
-//! The first record that redeems a quote brings it along, whole, and its signature is checked; its
-//! row then stands for it, so that later ones name its id. The row also holds how much was agreed.
+//! A provider signs a quote off-ledger for one principal. The first record that uses it carries the
+//! whole quote, and its signature is verified. Later records refer to the stored row by ID. The row
+//! also tracks the amount used.
 
 use sha2::{Digest, Sha256};
 
@@ -17,15 +17,15 @@ use crate::kernel::rows::{Account, Key, Quote, QuoteLine, Slot, Terms};
 use crate::kernel::state::State;
 use crate::verify::{verify_strict, Item};
 
-/// Bytes before the lines: count and reserved, then what is signed.
+/// Size of an encoded quote's fixed fields, before its lines.
 const HEAD_BYTES: usize = 112;
 const SIGNATURE_BYTES: usize = 64;
-/// Of quotes that were redeemed before version 3.
+/// The key stored for quotes that were redeemed before rules version 3.
 const NO_KEY: Key32 = [0; 32];
-/// CONTs of a quote, at most.
+/// Maximum number of CONT records that a quote occupies.
 pub const MAX_QUOTE_CONTS: u16 = 14;
 
-/// A quote as a record brings it along; its shape is right.
+/// A signed quote attached to a record: parsed, but not yet verified.
 pub struct Offer {
     id: Id16,
     key: Key32,
@@ -34,12 +34,12 @@ pub struct Offer {
     cap: u128,
     not_after_ns: u64,
     lines: Vec<QuoteLine>,
-    /// What is signed: the ledger's id, and all of the above.
+    /// The signed bytes after the domain separator: ledger ID and quote body.
     message: Vec<u8>,
     signature: [u8; SIGNATURE_BYTES],
 }
 
-/// Stage shape: the quote that the last CONTs of a record hold.
+/// Parses an attached quote and validates its format.
 fn parse_offer(content: &[u8], ledger_id: &Hash32) -> Result<Offer, Code> {
     let count = usize::from(u16_at(content, 0));
     require((1..=MAX_QUOTE_LINES).contains(&count), Code::BadField)?;
@@ -84,8 +84,7 @@ fn parse_offer(content: &[u8], ledger_id: &Hash32) -> Result<Offer, Code> {
     })
 }
 
-/// As `parse_offer`, of what is left of a record's CONTs, if anything: it has to be the quote that
-/// the record names.
+/// Parses the attached quote, if there is one, and checks that its ID is `id`.
 pub fn parse_named(rest: &[u8], ledger_id: &Hash32, id: Id16) -> Result<Option<Box<Offer>>, Code> {
     if rest.is_empty() {
         return Ok(None);
@@ -95,8 +94,7 @@ pub fn parse_named(rest: &[u8], ledger_id: &Hash32, id: Id16) -> Result<Option<B
     Ok(Some(Box::new(offer)))
 }
 
-/// Existence of what prices a record, if anything does: a published card (None), or a quote for
-/// the payer's owner.
+/// Resolves a record's prices. Returns the quote, or `None` for a rate card or flat hold.
 #[inline]
 pub fn existing(
     state: &State,
@@ -127,7 +125,7 @@ pub fn existing(
     Ok(Some(quote))
 }
 
-/// The key of a quote, if it may price now.
+/// Looks up a quote's signing key, which must be an active OWNER or PRICE key.
 fn good_key<'a>(state: &'a State, key: &Key32, t: u64) -> Result<&'a Key, Code> {
     let key = state.keys.find_row(*key).ok_or(Code::BadQuote)?;
     let may_price = [Scope::Owner, Scope::Price].contains(&key.scope);
@@ -135,7 +133,7 @@ fn good_key<'a>(state: &'a State, key: &Key32, t: u64) -> Result<&'a Key, Code> 
     Ok(key)
 }
 
-/// Stage state of what is agreed to in addition: the key is still good, where it is known.
+/// Checks that a quote's signing key, if recorded, is still valid at time `t`.
 pub fn check_key(state: &State, quote: &Quote, t: u64) -> Outcome {
     if quote.key == NO_KEY {
         return Ok(());
@@ -143,7 +141,7 @@ pub fn check_key(state: &State, quote: &Quote, t: u64) -> Outcome {
     good_key(state, &quote.key, t).map(|_| ())
 }
 
-/// A quote that is redeemed for the first time: a good key of its provider has signed it.
+/// Verifies a quote on first use and builds its row.
 fn signed(
     state: &State,
     input: &Input<'_>,
@@ -175,7 +173,7 @@ fn signed(
     })
 }
 
-/// Stage state: the quote prices, now, what the payee's owner sells for the unit of its account.
+/// Checks that a quote is the payee's, is in its unit, and is valid at time `t`.
 pub fn check_in_force(quote: &Quote, payee: &Account, t: u64) -> Outcome {
     require(payee.owner == quote.provider, Code::NotProvider)?;
     require(payee.unit == quote.unit, Code::UnitMismatch)?;
@@ -187,7 +185,7 @@ pub fn check_not_expired(quote: &Quote, t: u64) -> Outcome {
     require(t <= quote.not_after_ns, Code::QuoteExpired)
 }
 
-/// Stage state: the quote covers so much more, and what may be charged beyond it on debt.
+/// Checks that `amount` plus `debt` fits within the unused part of a quote's cap.
 pub fn check_covers(quote: &Quote, amount: u128, debt: u128) -> Outcome {
     let total = quote.agreed.checked_add(amount);
     let total = total.and_then(|total| total.checked_add(debt));
@@ -195,14 +193,14 @@ pub fn check_covers(quote: &Quote, amount: u128, debt: u128) -> Outcome {
     require(is_within, Code::QuoteExceeded)
 }
 
-/// Stage caps: a quote that is redeemed for the first time can be remembered.
+/// Checks that a new quote would not exceed the beneficiary's cap on quotes.
 pub fn check_cap(state: &State, quote: &Quote) -> Outcome {
     let is_known = state.quotes.find(quote.id).is_some();
     let count = state.principals.get(quote.beneficiary).quote_count;
     require(is_known || count < MAX_QUOTES, Code::CapExceeded)
 }
 
-/// The quote that prices a hold.
+/// Returns the slot of the quote that prices a hold, if any.
 pub fn of_terms(state: &State, terms: &Terms) -> Option<Slot> {
     if terms.is_quote {
         state.quotes.find(terms.card)

@@ -1,4 +1,4 @@
-//! Group 1: RECOVER and VETO.
+//! Rules for key recovery: RECOVER and VETO.
 
 use super::forgetting::check_cap;
 use super::input::{require, Input, Outcome};
@@ -9,7 +9,7 @@ use crate::format::{signed_by, Code};
 use crate::kernel::rows::Recovery;
 use crate::kernel::state::State;
 
-/// Announces a new OWNER key in place of all there are.
+/// Executes RECOVER, which schedules a new OWNER key to replace all existing ones.
 pub fn recover(state: &mut State, input: &Input<'_>) -> Outcome {
     let Recover {
         key,
@@ -40,7 +40,7 @@ pub fn recover(state: &mut State, input: &Input<'_>) -> Outcome {
     Ok(())
 }
 
-/// Ends the pending recovery, and revokes the key that began it.
+/// Executes VETO, which cancels a pending recovery and revokes its recovery key.
 pub fn veto(state: &mut State, input: &Input<'_>) -> Outcome {
     let asked: Veto = input.read()?;
     input.check_signer(state, &signed_by::VETO)?;

@@ -1,4 +1,4 @@
-//! Group 1, what is registered once: PRINCIPAL, NAME and ACCOUNT. Keys are in `key.rs`.
+//! Rules for registering principals, names and accounts: PRINCIPAL, NAME and ACCOUNT.
 
 use super::input::{check_ordinary, require, Input, Outcome};
 use super::order::agree;
@@ -10,10 +10,12 @@ use crate::format::{
 use crate::kernel::rows::{Account, Key, Name, Slot};
 use crate::kernel::state::State;
 
-/// Bytes of a name's text in its head.
+/// Number of text bytes that fit in a NAME's head record.
 const HEAD_TEXT_BYTES: usize = 64;
 
-/// Registers a principal with its first key: OWNER, or OPERATE by an order.
+/// Executes PRINCIPAL, which registers a principal and its first key.
+///
+/// The key's scope is OWNER, or OPERATE for an operator, which needs an approved proposal.
 pub fn principal(state: &mut State, input: &Input<'_>) -> Outcome {
     let asked: records::Principal = input.read()?;
     let (kind, key) = (asked.principal_type.ok_or(Code::BadField)?, asked.key);
@@ -53,7 +55,7 @@ pub fn principal(state: &mut State, input: &Input<'_>) -> Outcome {
     Ok(())
 }
 
-/// Registers a text under an id.
+/// Executes NAME, which registers a name for the signer's principal.
 pub fn name(state: &mut State, input: &Input<'_>) -> Outcome {
     let record = input.record;
     let records::Name {
@@ -96,12 +98,12 @@ pub fn name(state: &mut State, input: &Input<'_>) -> Outcome {
     Ok(())
 }
 
-/// UTF-8 without control characters of ASCII.
+/// Returns whether the bytes are valid UTF-8 without ASCII control characters.
 fn is_text(bytes: &[u8]) -> bool {
     std::str::from_utf8(bytes).is_ok_and(|text| !text.bytes().any(|b| b < 0x20 || b == 0x7F))
 }
 
-/// Opens an account, or changes the flags of one.
+/// Executes ACCOUNT, which opens, freezes, unfreezes or closes an account.
 pub fn account(state: &mut State, input: &Input<'_>) -> Outcome {
     let asked: records::Account = input.read()?;
     let operation = asked.operation.ok_or(Code::BadField)?;
@@ -154,7 +156,7 @@ fn open_account(state: &mut State, input: &Input<'_>, unit_id: Id16) -> Outcome 
     Ok(())
 }
 
-/// Stage state of all operations but OPEN.
+/// Checks that the account's current state allows the operation.
 fn check_change(account: &Account, operation: AccountOperation) -> Outcome {
     check_ordinary(account)?;
     require(!account.is(account_flag::CLOSED), Code::AccountClosed)?;

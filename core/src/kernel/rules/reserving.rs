@@ -1,9 +1,10 @@
-//! RESERVE: pins money of a payer, and of grants to its owner, for a payee. The payer signs it, or
-//! the payee under a mandate.
+//! The rule for RESERVE, which places a hold.
 //!
-//! A hold is opened in stages, in the order in which they are checked. Each either refuses the
-//! record or hands on what it found; only the last one changes the state. They are those of
-//! `spec/reserving.py`, after the shape, which has a stage of its own here.
+//! The hold reserves funds of the payer and of its grants. Either the payer signs it, or the payee
+//! does under a mandate.
+//!
+//! Each stage either rejects the record or passes on what it found, and only the last one changes
+//! the state. The stages match `spec/reserving.py`, with format validation as an extra first stage.
 
 use super::effect::Effects;
 use super::input::{check_between, check_funds, check_room, check_usable, require, Input, Outcome};
@@ -20,27 +21,27 @@ use crate::kernel::state::State;
 
 const GROUP: Group = Group::Metering;
 
-/// What a record asks for; its shape is right.
+/// The validated fields of a RESERVE record.
 struct Asked {
     payer: Id16,
     payee: Id16,
     maximum: u128,
     expires_at_ns: u64,
-    /// What prices it; None for a FLAT hold.
+    /// The pricing terms, or `None` for a flat hold.
     terms: Option<Terms>,
-    /// The quote that comes along.
+    /// The attached quote, if any.
     offer: Option<Box<Offer>>,
-    /// Whom the payee is to pay on another ledger.
+    /// The cross-ledger destination, if any.
     destination: Option<[u8; 32]>,
 }
 
 impl Asked {
-    /// What may be charged beyond the maximum.
+    /// Returns the maximum debt allowed above the hold's maximum.
     fn debt(&self) -> u128 {
         self.terms.as_ref().map_or(0, |terms| terms.debt_limit)
     }
 
-    /// Zero if the payer signs.
+    /// Returns the ID of the mandate under which the payee signs, or the zero ID.
     fn mandate(&self) -> Id16 {
         self.terms.as_ref().map_or(ZERO_ID, |terms| terms.mandate)
     }
@@ -53,29 +54,29 @@ impl Asked {
     }
 }
 
-/// What it names, as it is in the state.
+/// The state objects that a RESERVE refers to.
 struct Deal {
-    /// The id that the new hold gets.
+    /// ID of the new hold.
     hold: Id16,
     payer: Slot,
     payee: Slot,
-    /// By which the payee signs.
+    /// The mandate under which the payee signs, if any.
     mandate: Option<Slot>,
-    /// The quote that prices it, if one does.
+    /// The quote that prices the hold, if any.
     quote: Option<Quote>,
 }
 
-/// Where the maximum comes from.
+/// How a new hold is funded and which limits it counts against.
 struct Money {
-    /// The payer's part.
+    /// The amount reserved from the payer's own account.
     own: u128,
-    /// The parts of grants.
+    /// The parts that grants fund, if any.
     shares: Option<Shares>,
-    /// The limits that count the maximum and the debt.
+    /// The usage to add to spending limits.
     limits: Counting,
 }
 
-/// Pins an amount of the payer for the payee until it expires.
+/// Executes RESERVE, which places a hold on the payer's funds.
 pub fn reserve(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> Outcome {
     let asked = read_shape(state, input)?;
     input.check_signer(state, asked.signers())?;
@@ -90,14 +91,14 @@ pub fn reserve(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> O
     Ok(())
 }
 
-/// Stage shape.
+/// Parses a RESERVE and validates its format.
 #[inline]
 fn read_shape(state: &State, input: &Input<'_>) -> Result<Asked, Code> {
     let is_mandated = input.is_mandated(state)?;
     let head = Reserve::of(input.record);
     let (terms, offer) = read_mode(input, head.mode, is_mandated)?;
     let destination = input.destination(state, head.destination)?;
-    // A mandate is for what has a price.
+    // A hold under a mandate must be priced.
     let is_priced = terms.is_some();
     require(
         head.mode.is_some() && (is_priced || !is_mandated),
@@ -117,7 +118,7 @@ fn read_shape(state: &State, input: &Input<'_>) -> Result<Asked, Code> {
     })
 }
 
-/// The accounts, the mandate, and the card or quote.
+/// Looks up the accounts, mandate and prices, and derives the hold's ID.
 #[inline]
 fn find_deal(state: &State, input: &Input<'_>, asked: &Asked) -> Result<Deal, Code> {
     let Parties {
@@ -139,7 +140,7 @@ fn find_deal(state: &State, input: &Input<'_>, asked: &Asked) -> Result<Deal, Co
     })
 }
 
-/// The payer's account may promise money to the payee's until the expiry.
+/// Checks the accounts, mandate and expiry, and that the payer has no unpaid claim.
 #[inline]
 fn check_accounts(state: &State, input: &Input<'_>, asked: &Asked, deal: &Deal) -> Outcome {
     let mandate = deal.mandate.map(|slot| state.mandates.get(slot));
@@ -158,7 +159,7 @@ fn check_accounts(state: &State, input: &Input<'_>, asked: &Asked, deal: &Deal) 
     require(!state.owes(deal.payer, deal.payee), Code::ClaimOpen)
 }
 
-/// The card or quote is in force, knows the model, and covers the amount.
+/// Checks that the prices are in effect and the mandate and quote cover the hold.
 #[inline]
 fn check_prices(state: &State, input: &Input<'_>, asked: &Asked, deal: &Deal) -> Outcome {
     let Some(terms) = &asked.terms else {
@@ -180,7 +181,7 @@ fn check_prices(state: &State, input: &Input<'_>, asked: &Asked, deal: &Deal) ->
     }
 }
 
-/// There is room for one more hold, reference and quote.
+/// Checks the caps on open holds, idempotency keys and quotes.
 #[inline]
 fn check_caps(state: &State, input: &Input<'_>, deal: &Deal) -> Outcome {
     let payer = state.accounts.get(deal.payer).owner;
@@ -192,7 +193,7 @@ fn check_caps(state: &State, input: &Input<'_>, deal: &Deal) -> Outcome {
     }
 }
 
-/// The limits permit the worst case, and the payer has its part of the maximum.
+/// Checks limits and funds, and splits the hold between the payer and grants.
 #[inline]
 fn find_money(state: &State, input: &Input<'_>, asked: &Asked, deal: &Deal) -> Result<Money, Code> {
     let payer = state.accounts.get(deal.payer);
@@ -206,7 +207,7 @@ fn find_money(state: &State, input: &Input<'_>, asked: &Asked, deal: &Deal) -> R
     let agreed = asked.terms.as_ref().map(Terms::agreed);
     let shares = match asked.destination {
         None => share::of_grants(state, input.t, [payer, payee], agreed, asked.maximum),
-        Some(_) => None, // a sponsor's money stays on its ledger
+        Some(_) => None, // Grants never fund cross-ledger payments.
     };
     let granted = shares.map_or(0, |shares| shares.totals().0);
     let own = difference(asked.maximum, granted, "grants pay more than a hold");
@@ -219,7 +220,7 @@ fn find_money(state: &State, input: &Input<'_>, asked: &Asked, deal: &Deal) -> R
     })
 }
 
-/// Pins the money, and writes the hold with all that belongs to it.
+/// Creates the hold and reserves its funds. All checks have already passed.
 #[inline]
 fn open_hold(
     state: &mut State,
@@ -273,7 +274,7 @@ fn open_hold(
     input.remember_reference(state, GROUP);
 }
 
-/// Stage shape up to the mode, the terms of modes CARD and QUOTE, and the quote that comes along.
+/// Parses the pricing terms and attached quote that the RESERVE's mode requires.
 #[inline]
 fn read_mode(
     input: &Input<'_>,
@@ -316,7 +317,7 @@ fn read_quote_mode(
     Ok((Some(terms), offer))
 }
 
-/// `t + 1 s <= expires_at <= created_at + hold_max_lifetime`, in exact arithmetic.
+/// Checks that `t + 1 s <= expires_at_ns <= created_at_ns + hold_max_lifetime_ns`.
 pub fn check_expiry(input: &Input<'_>, expires_at_ns: u64, created_at_ns: u64) -> Outcome {
     let soonest = u128::from(input.t) + u128::from(MIN_HOLD_NS);
     let latest = u128::from(created_at_ns) + u128::from(input.genesis.hold_max_lifetime_ns);

@@ -1,9 +1,9 @@
-//! Shares: what grants pay of a hold, pinned by its RESERVE.
+//! Splits holds and payments between the payer and the grants that subsidize them.
 //!
-//! A hold's maximum at its RESERVE is the *whole*; of it each share pins a part, its payer the
-//! rest. What is captured so far, and what is given back of a charge so far, is split in the
-//! proportion of these parts, always the whole cumulative amount anew: so no rounding adds up, no
-//! part ever goes down, and none ever exceeds what it is a part of.
+//! A hold's initial maximum is the *whole*. Each grant reserves a share of it and the payer the
+//! rest. Captures and refunds are split in the same proportions, always recomputed from the
+//! cumulative amount. Rounding errors therefore do not accumulate, and no part ever decreases or
+//! exceeds its share.
 
 use super::effect::{Cause, Effects, Source};
 use super::input::{self, Outcome};
@@ -16,8 +16,10 @@ use crate::kernel::rows::{
 use crate::kernel::state::grants::is_earmarked;
 use crate::kernel::state::State;
 
-/// The shares that grants pay of a new hold or a METER, if any do. `agreed`: model and regions
-/// where a card or quote prices it; zero regions do not count. One look tells who has no grants.
+/// Returns the shares of `maximum` that the payer's grants fund, or `None` if none do.
+///
+/// `agreed` is the model and regions if a card or quote prices the payment. Zero regions are
+/// ignored.
 #[inline]
 pub fn of_grants(
     state: &State,
@@ -32,9 +34,11 @@ pub fn of_grants(
     Some(choose(state, t, parties, agreed, maximum)).filter(|chosen| chosen.count > 0)
 }
 
-/// In the order in which they pay. The first that fit pay. If those leave something to the payer
-/// although there are more, the greatest pay instead: else a stranger's small grants would keep a
-/// sponsor's from paying.
+/// Selects the eligible grants in priority order and computes their shares.
+///
+/// The first eligible grants normally pay. If they do not cover the amount and there are more, the
+/// largest are used instead, so that a third party's small grants cannot crowd out a real
+/// sponsor's.
 #[inline(never)]
 fn choose(
     state: &State,
@@ -43,7 +47,7 @@ fn choose(
     agreed: Option<(Id16, &[Id16])>,
     maximum: u128,
 ) -> Shares {
-    // What each would pay if it were the first.
+    // The amount that each grant would pay if it came first.
     let mut offers = Shares::none(maximum);
     let (mut offered, mut least) = (0_u128, 0);
     for &slot in &state.principals.get(payer.owner).grants {
@@ -75,13 +79,13 @@ fn choose(
     divide(maximum, offers.parts())
 }
 
-/// A grant pays nothing new while the account that it came from is suspended.
+/// Returns whether a grant is blocked because its pool account is suspended.
 fn is_kept(state: &State, grant: &Grant) -> bool {
     let pool = state.accounts.get(grant.pool);
     pool.is(account_flag::SUSPENDED) && state.rules.suspension_keeps
 }
 
-/// As `input::check_not_kept`, of the pools of all grants that pay a hold.
+/// Blocks a capture that would pay a suspended pool's grant funds to the pool's owner.
 pub fn check_not_kept(state: &State, hold: &Hold, payee: &Account) -> Outcome {
     let shares = state.shares.get(hold.shares).parts();
     shares.iter().try_for_each(|share| {
@@ -91,7 +95,7 @@ pub fn check_not_kept(state: &State, hold: &Hold, payee: &Account) -> Outcome {
     })
 }
 
-/// What each pays: as much as it offers, or what those before it leave.
+/// Allocates `maximum` to the offered shares in order until it is used up.
 fn divide(maximum: u128, offers: &[Share]) -> Shares {
     let mut shares = Shares::none(maximum);
     let mut left = maximum;
@@ -108,7 +112,7 @@ fn divide(maximum: u128, offers: &[Share]) -> Shares {
     shares
 }
 
-/// A part of a hold as if it were one: what pins it, between which accounts.
+/// Returns the reservation from a share's grant account to the hold's payee.
 fn pin_of(hold: &Hold, share: &Share) -> Pin {
     Pin {
         payer: share.account,
@@ -116,8 +120,9 @@ fn pin_of(hold: &Hold, share: &Share) -> Pin {
     }
 }
 
-/// Pins what grants pay of a new hold, whose payer's part is pinned already, and returns where that
-/// is written down.
+/// Reserves each grant's share of a new hold and returns the slot of the shares row.
+///
+/// The payer's own part must already be reserved.
 pub fn pin(
     state: &mut State,
     effects: &mut Effects,
@@ -137,7 +142,7 @@ pub fn pin(
     state.shares.insert(shares)
 }
 
-/// Pays the payee of a hold with shares up to a cumulative amount, each source its part.
+/// Posts a capture pro rata from the payer and the hold's grants.
 pub fn pay(
     state: &mut State,
     effects: &mut Effects,
@@ -147,7 +152,7 @@ pub fn pay(
 ) {
     let mut shares = *state.shares.get(hold.shares);
     let maxima = shares.parts().iter().map(|share| share.maximum);
-    // Above the whole, EXTEND's part, is the payer's alone.
+    // The payer alone funds anything that EXTEND added above the whole.
     let due = split(cumulative.min(shares.whole), maxima, shares.whole);
     let own_before = hold.captured - shares.totals().1;
     let own = cumulative - due.iter().sum::<u128>();
@@ -173,7 +178,7 @@ pub fn pay(
     state.change_shares(hold.shares, shares);
 }
 
-/// Frees what is left of a hold with shares: each source's own, which goes on if it is over.
+/// Releases a hold's remainder to the payer and grants. Ended grants repay their pools.
 pub fn free(
     state: &mut State,
     effects: &mut Effects,
@@ -206,7 +211,7 @@ pub fn free(
     }
 }
 
-/// The grant with this id, of which something is pinned: so it is remembered.
+/// Returns the slot of a grant that must exist.
 fn grant_of(state: &State, id: Id16) -> Slot {
     state
         .grants
@@ -214,7 +219,7 @@ fn grant_of(state: &State, id: Id16) -> Slot {
         .unwrap_or_else(|| broken("a grant was forgotten while it was pinned"))
 }
 
-/// Moves money of a grant to its pool: as much as there is room for, in 128 bits.
+/// Moves `amount` from a grant back to its pool, capped to avoid `u128` overflow.
 pub fn give_back(
     state: &mut State,
     effects: &mut Effects,
@@ -243,7 +248,7 @@ pub fn give_back(
     effects.push_from(state, cause, index, pin, returned, granted);
 }
 
-/// Notes that a grant is over and no hold pins any of it any more, if that is so.
+/// Marks a grant as settled if it has ended and no hold reserves its funds.
 pub fn settle(state: &mut State, account: Slot, t: u64) {
     let row = state.accounts.get(account);
     if row.debits_pending > 0 {

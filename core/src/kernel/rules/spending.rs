@@ -1,10 +1,8 @@
-//! What limits count: checks that a spending fits all of them, and counts it (semantics.md,
-//! "What limits count").
+//! Checks payments against spending limits and records their usage.
 //!
-//! A limit keeps the count of one window, the last in which something was counted. A hold or
-//! channel has a mark for each limit that counts it.
-//!
-//! Who has no limits pays for one look at a counter.
+//! See "What limits count" in semantics.md. A limit stores its usage for only one window, the last
+//! in which anything was counted. A hold or channel has a *mark* for each limit that it counts
+//! against. For a principal without limits, the check reads a single counter.
 
 use super::calendar::window_end_ns;
 use super::input::{require, Input};
@@ -17,18 +15,17 @@ use crate::kernel::state::State;
 const WINDOWS: [LimitWindow; 3] = [LimitWindow::Day, LimitWindow::Month, LimitWindow::Total];
 const SECOND_NS: u64 = 1_000_000_000;
 
-/// The limits that count a spending, their windows begun anew where they have ended, and how much
-/// each of them counts.
+/// The limits that a payment counts against, each with the amount to add.
 #[derive(Default)]
 pub struct Counting(Vec<(LimitKey, Limit, u128)>);
 
-/// The hold or channel that pins an amount.
+/// The hold or channel that reserves the amount being checked.
 #[derive(Clone, Copy)]
 pub struct Pinning {
     pub id: Id16,
-    /// The account that it is for.
+    /// ID of the payee's account.
     pub payee: Id16,
-    /// What may be charged on debt besides: all limits but HELD count it.
+    /// The maximum debt allowed above the hold's maximum.
     pub debt: u128,
 }
 
@@ -37,7 +34,7 @@ impl Pinning {
         Some(Self { id, payee, debt: 0 })
     }
 
-    /// The worst case counts, but of HELD what is pinned.
+    /// Returns the debt that counts against a limit. `Held` limits ignore debt.
     fn debt_for(&self, key: &LimitKey) -> u128 {
         if key.window == LimitWindow::Held {
             0
@@ -47,7 +44,7 @@ impl Pinning {
     }
 }
 
-/// Stage limits.
+/// Checks a payment against all limits of the signing key, account and principal.
 #[inline]
 pub fn check_limits(
     state: &State,
@@ -68,7 +65,9 @@ pub fn check_limits(
     )
 }
 
-/// As `check_limits`, of the account's own limits: all others have counted the amount before.
+/// Checks a payment against the account's limits only.
+///
+/// For amounts that all other limits have already counted.
 pub fn check_account_limits(
     state: &State,
     input: &Input<'_>,
@@ -80,8 +79,9 @@ pub fn check_account_limits(
     check_each(state, input, &keys, amount, None)
 }
 
-/// Stage limits of what is given back: it fits into those of the METER key that signs. Version 1
-/// has none of them.
+/// Checks a refund or waiver against the limits of the METER key that signs it.
+///
+/// Rules version 1 has no such limits.
 pub fn check_returns(
     state: &State,
     input: &Input<'_>,
@@ -106,7 +106,7 @@ pub fn check_returns(
     check_each(state, input, &keys, amount, None)
 }
 
-/// `keys`: the limits that may count, and how many keys above the signer's each is.
+/// Checks `amount` against each existing limit in `keys`.
 #[inline(never)]
 fn check_each(
     state: &State,
@@ -125,7 +125,7 @@ fn check_each(
         };
         let current = state.current_window(&key, *limit, input.t)?;
         let debt = pin.map_or(0, |pin| pin.debt_for(&key));
-        // One that does not fit is above any limit.
+        // An amount that overflows exceeds every limit.
         let counted = amount.checked_add(debt);
         let total = counted.and_then(|counted| current.used.checked_add(counted));
         if total.is_none_or(|total| total > current.amount) {
@@ -151,8 +151,9 @@ fn check_each(
     Ok(counting)
 }
 
-/// The limits that may count a spending, in their order, and how many keys above the signer's each
-/// is: first the key and those above it, then the account, the principal, the payee.
+/// Returns the keys of all limits that may apply, each with its delegation depth.
+///
+/// The order is: the signing key, its delegators, the account, the principal, the payee.
 fn keys_of(
     state: &State,
     input: &Input<'_>,
@@ -196,16 +197,18 @@ fn keys_of(
     keys
 }
 
-/// Which limit refused a record (format.md section 7).
+/// Encodes the result detail for LIMIT_EXCEEDED: which limit, and when it resets.
+///
+/// See format.md section 7.
 fn detail(key: &LimitKey, limit: &Limit, above: u32, t: u64) -> u32 {
     let left_ns = limit.ends_at_ns.saturating_sub(t);
-    // A window is a month at most, which has 22 bits of seconds.
+    // A window lasts at most a month, which fits in 22 bits of seconds.
     let resets_in_s = left_ns.div_ceil(SECOND_NS) as u32;
     key.target as u32 | (key.window as u32) << 3 | above << 6 | resets_in_s << 10
 }
 
 impl State {
-    /// The limit as it is, or with a new window if its own is over.
+    /// Returns the limit as of time `t`, starting a new window if the last one has ended.
     pub fn current_window(&self, key: &LimitKey, limit: Limit, t: u64) -> Result<Limit, Code> {
         if !limit.is_over_at(t) {
             return Ok(limit);
@@ -219,7 +222,7 @@ impl State {
         })
     }
 
-    /// When the window ends that holds `t`; 0 for TOTAL and HELD.
+    /// Returns when the window that contains `t` ends, or 0 if it never ends.
     pub fn end_of_window(&self, which: LimitWindow, zone: Id16, t: u64) -> Result<u64, Code> {
         if which != LimitWindow::Day && which != LimitWindow::Month {
             return Ok(0);
@@ -231,7 +234,7 @@ impl State {
         window_end_ns(which, t, table).ok_or(Code::ZoneHorizon)
     }
 
-    /// Counts what `check_limits` let pass; `pin` is the hold or channel that pins it.
+    /// Adds a checked payment to its limits, with marks if a hold or channel reserves it.
     #[inline]
     pub fn count(&mut self, counting: Counting, principal: Slot, pin: Option<Id16>) {
         for (key, limit, amount) in counting.0 {
@@ -243,8 +246,7 @@ impl State {
         }
     }
 
-    /// Notes that a hold or channel counts so much more; what it counted in an earlier window is
-    /// of no use any more.
+    /// Adds `amount` to a mark, or replaces a mark from an earlier window.
     fn mark(&mut self, principal: Slot, key: (Id16, LimitKey), since_ns: u64, amount: u128) {
         let amount = match self.marks.get(&key) {
             Some(mark) if mark.since_ns == since_ns => {

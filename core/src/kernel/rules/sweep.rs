@@ -1,5 +1,6 @@
-//! Frees what holds, channels and grants pin once it is due (semantics.md section 1), by log time
-//! alone.
+//! The expiry sweep, which processes due holds, channels, grants and key recoveries.
+//!
+//! It depends only on log time (semantics.md section 1).
 
 use super::effect::{Cause, Effects};
 use super::{grant, share};
@@ -8,9 +9,11 @@ use crate::kernel::rows::Slot;
 use crate::kernel::state::State;
 
 impl State {
-    /// Frees the holds that have expired at `t`, then closes the channels and ends the grants that
-    /// are due, then lets recoveries take effect; at most `budget` of them together, which it
-    /// lowers. `sequence` and `index` are those of the record before which it runs.
+    /// Processes the deadlines at or before time `t`, up to `budget` of them.
+    ///
+    /// Expires holds, closes channels, ends grants and completes key recoveries, in that order,
+    /// decrementing `budget` for each. `sequence` and `index` identify the record that the sweep
+    /// precedes.
     pub fn sweep(
         &mut self,
         t: u64,

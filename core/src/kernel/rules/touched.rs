@@ -1,24 +1,22 @@
-//! Which accounts a record has to do with, beyond those whose rows it changed.
+//! Decides in which account histories a record appears, beyond those it changed.
 //!
-//! | record | is in the history of |
+//! | record | appears in the history of |
 //! |---|---|
-//! | executed | the accounts that it changed or made; if none, those of what it is about |
-//! | refused | those that it, or what it is about, names, if the signer owns them |
-//! | DUPLICATE, UNKNOWN_KEY | nobody |
+//! | executed | the accounts that it changed or created; if none, those of its subject |
+//! | rejected | the signer's own accounts among those that it or its subject refers to |
+//! | DUPLICATE, UNKNOWN_KEY | no account |
 //!
-//! A record is about its hold, channel, claim, dispute, mandate or unit, or about the record that
-//! it cites. A mandate is in the history of the account that pays, and of no other.
+//! A record's subject is its hold, channel, claim, dispute, mandate, unit or cited record. A
+//! mandate appears only in the paying account's history.
 //!
-//! A refused record thus reaches no history but its signer's: nobody can fill another's. A record
-//! that was sent again says nothing that its first copy does not say, and anybody may have sent it.
-//! A hold that expired and a channel that closed by itself are in the history of both their
-//! accounts, at the record before which they were swept.
+//! Rejected records reach only their signer's history, so nobody can flood someone else's.
+//! Duplicates are omitted because they add nothing and anyone can resend them. An expired hold or
+//! automatically closed channel appears in the history of both accounts, at the record that its
+//! sweep preceded. A correction appears in the history of both accounts of the cited payment, at
+//! its own sequence number.
 //!
-//! A correction is in the histories of the two accounts between which the cited record moved
-//! something, not at the cited record.
-//!
-//! A kind that names accounts declares their fields; one that names a hold, a channel or the like
-//! gets an arm in `pinned`.
+//! A record kind that refers to accounts declares those fields. One that refers to a hold, channel
+//! or similar needs a match arm in `pinned`.
 
 use super::citation::Citations;
 use super::input::{Input, Outcome};
@@ -28,8 +26,9 @@ use crate::history::tag;
 use crate::kernel::rows::{Pin, Slot};
 use crate::kernel::state::State;
 
-/// Notes what record `input` was refused for, or did, beside its changes. `before`: postings
-/// gathered before it.
+/// Adds history postings for a record that was rejected or changed no account.
+///
+/// `before` is the number of postings collected before the record was executed.
 #[inline]
 pub fn note(state: &mut State, input: &Input<'_>, outcome: Outcome, before: usize) {
     if outcome.is_err() {
@@ -40,9 +39,10 @@ pub fn note(state: &mut State, input: &Input<'_>, outcome: Outcome, before: usiz
     }
 }
 
-/// An executed record that changed no account: a replayed capture or voucher, the release of
-/// nothing, a later expiry, a payer's close, a dispute or its rejection, a mandate and its end, a
-/// waived claim.
+/// Adds postings for the accounts that a successful record refers to but did not change.
+///
+/// Examples: a replayed capture or voucher, a postponed expiry, a payer's channel close, a dispute,
+/// a mandate or a waived claim.
 fn unchanging(state: &mut State, record: RecordView<'_>) {
     if !state.gather.is_on() {
         return;
@@ -72,7 +72,7 @@ fn refused(
     }
 }
 
-/// Notes the records of an envelope none of which was executed.
+/// Adds postings for every record of a rejected envelope, unless it is a duplicate.
 #[cold]
 pub fn refused_all(
     state: &mut State,
@@ -89,8 +89,9 @@ pub fn refused_all(
     }
 }
 
-/// The accounts of the hold, channel, claim, grant, dispute or mandate that a record names, where
-/// it exists; twice the same one where there is no other.
+/// Returns the accounts of the hold, channel or other object that a record acts on.
+///
+/// If the object has only one account, it is returned twice.
 fn pinned(state: &State, record: RecordView<'_>) -> Option<[Slot; 2]> {
     let id = || record.subject();
     let pin: Option<Pin> = match record.kind() {
@@ -110,8 +111,8 @@ fn pinned(state: &State, record: RecordView<'_>) -> Option<[Slot; 2]> {
             let dispute = state.disputes.get(&record.cited())?;
             return Some([dispute.cited.payer, dispute.cited.payee]);
         }
-        // The unit's own account stands for a window in which nobody owes; the payer's for a
-        // mandate.
+        // A window without debts uses the unit's issuance account, and a mandate the payer's
+        // account.
         kind::WINDOW_CLOSE | kind::SETTLE | kind::MANDATE => {
             let account = state.accounts.find(id())?;
             return Some([account, account]);
@@ -125,7 +126,7 @@ fn pinned(state: &State, record: RecordView<'_>) -> Option<[Slot; 2]> {
     pin.map(|pin| [pin.payer, pin.payee])
 }
 
-/// The accounts that a record names, directly or by what it is about, where they exist.
+/// Returns the accounts that a record refers to, directly or indirectly.
 fn named(state: &State, citations: &Citations, record: RecordView<'_>) -> [Option<Slot>; 2] {
     match record.kind() {
         kind::REFUND | kind::DISPUTE | kind::REPRICE => match citations.peek(record.cited()) {

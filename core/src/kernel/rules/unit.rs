@@ -1,4 +1,4 @@
-//! Group 2: UNIT, ISSUE, BURN and CREDIT_LIMIT.
+//! Rules for units: UNIT, ISSUE, BURN and CREDIT_LIMIT.
 
 use super::input::{
     check_credit_room, check_funds, check_open_account, check_ordinary, check_room, require, Input,
@@ -12,7 +12,7 @@ use crate::kernel::state::State;
 const GROUP: Group = Group::Unit;
 const MAX_EXPONENT: u8 = 18;
 
-/// Registers a unit of an issuer, with its issuance account.
+/// Executes UNIT, which registers a unit and creates its issuance account.
 pub fn unit(state: &mut State, input: &Input<'_>) -> Outcome {
     let records::Unit {
         exponent,
@@ -61,7 +61,7 @@ pub fn unit(state: &mut State, input: &Input<'_>) -> Outcome {
     Ok(())
 }
 
-/// 1 to 16 bytes of `A-Z 0-9 . - _`, zero-padded.
+/// Returns whether the field is 1 to 16 characters of `A-Z 0-9 . - _`, zero-padded.
 fn is_symbol(field: &[u8; 16]) -> bool {
     let length = field.iter().position(|&byte| byte == 0).unwrap_or(16);
     let (text, padding) = field.split_at(length);
@@ -72,7 +72,7 @@ fn is_symbol(field: &[u8; 16]) -> bool {
             .all(|byte| matches!(byte, b'A'..=b'Z' | b'0'..=b'9' | b'.' | b'-' | b'_'))
 }
 
-/// Brings an amount of the signer's own unit into the world.
+/// Executes ISSUE, which creates money and credits it to an account.
 pub fn issue(state: &mut State, input: &Input<'_>) -> Outcome {
     let Issue {
         unit: unit_id,
@@ -105,7 +105,7 @@ pub fn issue(state: &mut State, input: &Input<'_>) -> Outcome {
     Ok(())
 }
 
-/// Takes an amount of the signer's own unit, from an account of its own, out of the world.
+/// Executes BURN, which destroys money in one of the issuer's accounts.
 pub fn burn(state: &mut State, input: &Input<'_>) -> Outcome {
     let Burn {
         unit: unit_id,
@@ -142,8 +142,9 @@ pub fn burn(state: &mut State, input: &Input<'_>) -> Outcome {
     Ok(())
 }
 
-/// Says how far an account of the signer's own unit may go below zero; in a deferred unit how far
-/// JOIN may let it.
+/// Executes CREDIT_LIMIT, in which the issuer sets an account's credit limit.
+///
+/// In a deferred unit, it instead caps the maximum debit that JOIN may set.
 pub fn credit_limit(state: &mut State, input: &Input<'_>) -> Outcome {
     let CreditLimit {
         unit: unit_id,
@@ -174,7 +175,9 @@ pub fn credit_limit(state: &mut State, input: &Input<'_>) -> Outcome {
     Ok(())
 }
 
-/// Writes how much an account may owe at most; a member that may owe more now may owe less.
+/// Sets the highest maximum debit that an account of a deferred unit may join with.
+///
+/// An existing member's maximum is lowered to match.
 fn admit(state: &mut State, unit: Slot, slot: Slot, highest: u128) {
     let id = state.accounts.get(slot).id;
     state.put_admission(id, highest);
@@ -191,12 +194,11 @@ fn admit(state: &mut State, unit: Slot, slot: Slot, highest: u128) {
     account.credit_limit = highest.max(account.use_of_credit());
 }
 
-/// Stage state: the unit is not one of obligations, which nobody makes or lends.
 fn check_not_deferred(state: &State, unit: Slot) -> Outcome {
     require(!state.netting.contains_key(&unit), Code::UnitDeferred)
 }
 
-/// A unit that exists and is issued by the signer's principal.
+/// Looks up a unit that the signer's principal issues.
 pub fn own_unit(state: &State, input: &Input<'_>, id: Id16) -> Result<Slot, Code> {
     match state.units.find(id) {
         Some(slot) if state.units.get(slot).issuer == input.principal => Ok(slot),

@@ -1,10 +1,9 @@
-//! The vouchers of a block, verified together before they are needed.
+//! Batch verification of a block's voucher signatures before the block is applied.
 //!
-//! A voucher names its channel, and the channel names the key: it takes state to verify one. The
-//! VOUCHER records of a block whose channel is there when the block comes are collected from the
-//! state, verified in one batch (which needs no state), and their answers looked up by the rule.
-//! Whoever is not found there is verified alone. An answer is kept with its key and is a fact
-//! about the record's bytes, so it does not matter what the block did to the state meanwhile.
+//! Verifying a voucher needs state, because its channel determines the key. Vouchers whose channel
+//! exists at the start of the block are collected, then verified in one stateless batch. The
+//! VOUCHER rule looks up the result, and verifies any other voucher individually. Each result is
+//! stored with its key, so it stays valid whatever the block changes.
 
 use hashbrown::HashMap;
 
@@ -14,18 +13,18 @@ use crate::kernel::rows::{Channel, Slot};
 use crate::kernel::state::State;
 use crate::verify::{verify_voucher, verify_vouchers, KeyedVoucher};
 
-/// Vouchers of a block, with their keys.
+/// The vouchers of one block whose signatures are to be verified together.
 pub struct VoucherBatch<'a> {
     ledger_id: Hash32,
-    /// Sequence numbers of their records.
+    /// The sequence number of each voucher's record.
     sequences: Vec<u64>,
     vouchers: Vec<KeyedVoucher<'a>>,
 }
 
-/// Which vouchers of a block hold, as far as they were verified.
+/// The results of verifying a [`VoucherBatch`].
 #[derive(Default)]
 pub struct CheckedVouchers {
-    /// By sequence number: the key, and whether it signed.
+    /// The key used and the verification result, by sequence number.
     answers: HashMap<u64, (Key32, bool)>,
 }
 
@@ -38,7 +37,7 @@ impl VoucherBatch<'_> {
         self.vouchers.is_empty()
     }
 
-    /// Verifies all of them on up to `threads` threads.
+    /// Verifies all signatures on up to `threads` threads.
     pub fn verify(&self, threads: usize) -> CheckedVouchers {
         if self.is_empty() {
             return CheckedVouchers::default();
@@ -53,7 +52,7 @@ impl VoucherBatch<'_> {
 }
 
 impl CheckedVouchers {
-    /// Whether the key signed the voucher of record number `sequence`.
+    /// Returns whether a voucher's signature is valid, verifying it now if not cached.
     pub fn holds(&self, sequence: u64, keyed: &KeyedVoucher<'_>, ledger_id: &Hash32) -> bool {
         match self.answers.get(&sequence) {
             Some((key, answer)) if *key == keyed.key => *answer,
@@ -63,8 +62,9 @@ impl CheckedVouchers {
 }
 
 impl Kernel {
-    /// The vouchers of a block that the state knows how to verify. Of any bytes, also of a block
-    /// that does not fit.
+    /// Collects the vouchers of a block whose signatures are likely to be needed.
+    ///
+    /// Accepts any bytes, including an invalid block.
     pub fn collect_vouchers<'a>(&self, block: &'a [u8]) -> VoucherBatch<'a> {
         let mut batch = VoucherBatch {
             ledger_id: self.genesis.ledger_id,
@@ -81,7 +81,7 @@ impl Kernel {
             let Some(key) = self.state.keys.find_row(*envelope.view.header().signer()) else {
                 continue;
             };
-            // `BlockView` has refused a block whose sequence numbers leave 64 bits.
+            // Cannot overflow: `BlockView` has validated the sequence numbers.
             let first = view.header().first_sequence() + u64::from(envelope.first_record);
             for (index, record, _) in Heads::new(envelope.view) {
                 if let Some(keyed) = due(&self.state, key.principal, record) {
@@ -94,8 +94,9 @@ impl Kernel {
     }
 }
 
-/// The voucher of a record whose rule will ask for its signature, as far as the state can tell:
-/// nobody makes the ledger verify vouchers of channels that are not his.
+/// Returns a record's voucher and channel key if execution would check its signature.
+///
+/// Only a channel's payee can make the ledger verify its vouchers.
 fn due<'a>(state: &State, principal: Slot, record: RecordView<'a>) -> Option<KeyedVoucher<'a>> {
     let voucher = Voucher::of(record)?;
     let channel: &Channel = state.channels.find_row(voucher.channel())?;

@@ -1,4 +1,4 @@
-//! Adds principals, keys, names, units and accounts, and what is remembered of their records.
+//! State mutations for principals, keys, names, units and accounts.
 
 use super::journal::Undo;
 use super::tables::State;
@@ -8,7 +8,7 @@ use crate::kernel::rows::{
 };
 
 impl State {
-    /// The state before the first block: operators, nodes and their keys.
+    /// Returns the initial state, with the genesis operators and nodes.
     pub fn from_genesis(genesis: &Genesis) -> Self {
         let mut state = Self {
             next_sequence: 1,
@@ -62,7 +62,9 @@ impl State {
         self.journal.note(|| Undo::KeyInserted(slot));
     }
 
-    /// The key at `slot`, to change anything but its bytes and its principal.
+    /// Returns a key for modification, saving its old value in the undo journal.
+    ///
+    /// The caller must not change the key bytes or the principal.
     pub fn key_mut(&mut self, slot: Slot) -> &mut Key {
         let key = self.keys.get_mut(slot);
         self.journal.note(|| Undo::KeyChanged(slot, *key));
@@ -77,9 +79,9 @@ impl State {
         self.journal.note(|| Undo::NameInserted(slot));
     }
 
-    /// Adds a unit together with its issuance account.
+    /// Inserts a unit and its issuance account.
     pub fn insert_unit(&mut self, id: Id16, issuer: Slot, symbol: [u8; 16], exponent: u8) -> Slot {
-        // The unit's slot is known before the row stands in it: no row leaves this table.
+        // The unit's slot is not known yet, so 0 is a placeholder that is corrected below.
         let account = self.insert_account(id, issuer, 0, account_flag::ISSUANCE);
         let slot = self.units.insert(Unit {
             id,
@@ -117,7 +119,7 @@ impl State {
         slot
     }
 
-    /// The account at `slot`, to change its flags and columns.
+    /// Returns an account for modification, adding an undo entry and a history posting.
     #[inline]
     pub fn account_mut(&mut self, slot: Slot) -> &mut Account {
         self.gather.touch(slot);
@@ -126,14 +128,14 @@ impl State {
         account
     }
 
-    /// Remembers a UNIQUE reference.
+    /// Stores an idempotency key.
     pub fn insert_reference(&mut self, reference: Reference) {
         self.references.push(reference);
         self.principals.get_mut(reference.principal).reference_count += 1;
         self.journal.note(|| Undo::ReferenceInserted);
     }
 
-    /// Consumes an envelope id. Not journalled: it stays consumed.
+    /// Stores a used envelope ID. Not journaled: the ID stays used after a rollback.
     pub fn insert_live_id(&mut self, live: LiveId) {
         self.live_ids.push(live);
         self.principals.get_mut(live.principal).live_id_count += 1;

@@ -1,14 +1,14 @@
-//! Amounts that move: what a hold or a channel pins is set aside, paid, freed; the rest is posted.
+//! State mutations that reserve, release and post amounts.
 //!
-//! What is pinned stands in debits_pending of the payer's account and in credits_pending of the
-//! payee's. The rules have checked before that every sum fits.
+//! A reserved amount is counted in the payer's `debits_pending` and the payee's `credits_pending`.
+//! The rules have already checked for overflow.
 
 use super::tables::State;
 use crate::format::account_flag;
 use crate::kernel::rows::{difference, sum, Pin, Slot};
 
 impl State {
-    /// Adds `amount` to both pending columns.
+    /// Reserves `amount` by adding it to both accounts' pending totals.
     pub fn add_pending(&mut self, pin: Pin, amount: u128) {
         let payer = self.account_mut(pin.payer);
         payer.debits_pending = sum(payer.debits_pending, amount, "debits_pending leaves u128");
@@ -16,7 +16,7 @@ impl State {
         payee.credits_pending = sum(payee.credits_pending, amount, "credits_pending leaves u128");
     }
 
-    /// Takes `amount` out of both pending columns.
+    /// Releases a reserved amount.
     pub fn free_pending(&mut self, pin: Pin, amount: u128) {
         let payer = self.account_mut(pin.payer);
         payer.debits_pending = difference(
@@ -32,14 +32,13 @@ impl State {
         );
     }
 
-    /// Moves `amount` from the pending to the posted columns.
+    /// Converts a reserved amount into a posted payment.
     pub fn post_pending(&mut self, pin: Pin, amount: u128) {
         self.free_pending(pin, amount);
         self.post(pin.payer, pin.payee, amount);
     }
 
-    /// Moves `amount` between the posted columns of two accounts; in a deferred unit the first now
-    /// owes it to the second.
+    /// Posts a payment. In a deferred unit, also records it as a debt for netting.
     #[inline]
     pub fn post(&mut self, debit: Slot, credit: Slot, amount: u128) {
         let payer = self.account_mut(debit);

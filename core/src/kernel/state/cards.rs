@@ -1,4 +1,4 @@
-//! Changes cards, price lines and terms of holds.
+//! State mutations and invariants for rate cards and price lines.
 
 use super::journal::Undo;
 use super::tables::State;
@@ -14,21 +14,21 @@ impl State {
         slot
     }
 
-    /// Publishes or supersedes a card.
+    /// Updates a card's lifecycle fields, with an undo entry.
     pub fn change_card(&mut self, slot: Slot, life: CardLife) {
         let before = self.cards.get(slot).life;
         self.journal.note(|| Undo::CardChanged(slot, before));
         self.rewrite_card(slot, life);
     }
 
-    /// As `change_card`, in any direction and without a note.
+    /// Updates a card's lifecycle fields and pruning schedule, without an undo entry.
     pub fn rewrite_card(&mut self, slot: Slot, life: CardLife) {
         self.unschedule_card(slot);
         self.cards.get_mut(slot).life = life;
         self.schedule_card(slot);
     }
 
-    /// Adds a line at the end of its card.
+    /// Appends a price line to its card.
     pub fn insert_price_line(&mut self, line: PriceLine) {
         let slot = self.price_lines.insert(line);
         let card = self.cards.get_mut(line.card);
@@ -41,7 +41,7 @@ impl State {
         self.journal.note(|| Undo::PriceLineInserted(slot));
     }
 
-    /// Takes the line that was inserted last out again.
+    /// Undoes the insertion of a card's last price line.
     pub fn take_back_price_line(&mut self, slot: Slot) {
         let line = *self.price_lines.get(slot);
         let card = self.cards.get_mut(line.card);
@@ -66,7 +66,7 @@ impl State {
         self.price_lines.remove(slot);
     }
 
-    /// Takes a card that was drafted last out again; its lines are gone.
+    /// Undoes the insertion of a card whose lines have already been removed.
     pub fn take_back_card(&mut self, slot: Slot) {
         self.unschedule_card(slot);
         let owner = self.cards.get(slot).owner;
@@ -92,7 +92,7 @@ impl State {
         }
     }
 
-    /// What is wrong with cards, lines and terms beside their rows.
+    /// Appends any violated invariants of cards, price lines and terms to `problems`.
     pub fn verify_prices(&self, problems: &mut Vec<String>) {
         let mut lines = 0;
         for slot in self.cards.slots() {

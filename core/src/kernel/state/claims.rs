@@ -1,4 +1,4 @@
-//! Changes claims.
+//! State mutations and invariants for claims.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use crate::format::{table, ClaimStatus, Id16};
 use crate::kernel::rows::{Claim, Slot};
 
 impl State {
-    /// Writes the row of a claim.
+    /// Inserts or replaces a claim, with an undo entry.
     pub fn put_claim(&mut self, row: Claim) {
         let old = self.remove_claim(row.id);
         self.enter_claim(row);
@@ -16,7 +16,7 @@ impl State {
             .note(|| Undo::Claim(ClaimUndo::Put(row.id, old)));
     }
 
-    /// Adds a claim that is not there, with what is derived from it.
+    /// Inserts a claim and updates its indexes, without an undo entry.
     pub fn enter_claim(&mut self, row: Claim) {
         self.payer_principal(row.payer).claim_count += 1;
         self.enter_parties(table::CLAIM, row.id, self.claim_parties_of(&row));
@@ -30,7 +30,7 @@ impl State {
         self.claims.insert(row.id, row);
     }
 
-    /// Takes back what `enter_claim` did, if there is such a row.
+    /// Removes a claim and updates its indexes, without an undo entry.
     pub fn remove_claim(&mut self, id: Id16) -> Option<Claim> {
         let row = self.claims.remove(&id)?;
         self.payer_principal(row.payer).claim_count -= 1;
@@ -49,12 +49,12 @@ impl State {
         Some(row)
     }
 
-    /// Who owes it, and who is owed.
+    /// Returns the principals that own a claim's payer and payee accounts.
     pub fn claim_parties_of(&self, row: &Claim) -> [Slot; 2] {
         [row.payer, row.payee].map(|account| self.accounts.get(account).owner)
     }
 
-    /// Sets what a hold has charged beyond what it held, by the slot of its terms.
+    /// Sets the amount charged beyond what a hold covered, with an undo entry.
     pub fn set_beyond(&mut self, terms: Slot, beyond: u128) {
         let row = self.terms.get_mut(terms);
         let old = row.beyond;
@@ -63,19 +63,19 @@ impl State {
             .note(|| Undo::Claim(ClaimUndo::BeyondSet(terms, old)));
     }
 
-    /// Whether the payee has an open claim against the payer's account.
+    /// Returns whether the payee's account has an open claim against the payer's.
     #[inline]
     pub fn owes(&self, payer: Slot, payee: Slot) -> bool {
         !self.open_claims.is_empty() && self.open_claims.contains_key(&(payer, payee, true))
     }
 
-    /// Whether an open claim is of or against an account.
+    /// Returns whether an account is the payer or payee of an open claim.
     pub fn has_open_claim(&self, account: Slot) -> bool {
         let of_account = (account, 0, false)..=(account, Slot::MAX, true);
         self.open_claims.range(of_account).next().is_some()
     }
 
-    /// What is wrong with claims, and with what holds have charged beyond what they held.
+    /// Appends any violated invariants of claims to `problems`.
     pub fn verify_claims(&self, problems: &mut Vec<String>) {
         let mut problem = |holds: bool, what: &str| {
             if !holds {

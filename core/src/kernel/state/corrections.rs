@@ -1,11 +1,11 @@
-//! Changes corrections and disputes.
+//! State mutations for corrections and disputes.
 
 use super::journal::Undo;
 use super::tables::State;
 use crate::kernel::rows::{Correction, Dispute, Netting, Slot};
 
 impl State {
-    /// Writes the row of a corrected record.
+    /// Inserts or replaces a correction row, with an undo entry.
     pub fn put_correction(&mut self, row: Correction) {
         let sequence = row.cited.sequence;
         let old = self.remove_correction(sequence);
@@ -13,20 +13,20 @@ impl State {
         self.journal.note(|| Undo::CorrectionPut(sequence, old));
     }
 
-    /// Adds the row of a record that has none, with what is derived from it.
+    /// Inserts a correction row without an undo entry.
     pub fn enter_correction(&mut self, row: Correction) {
         self.payer_principal(row.cited.payee).correction_count += 1;
         self.corrections.insert(row.cited.sequence, row);
     }
 
-    /// Takes back what `enter_correction` did, if there is such a row.
+    /// Removes a correction row without an undo entry.
     pub fn remove_correction(&mut self, sequence: u64) -> Option<Correction> {
         let row = self.corrections.remove(&sequence)?;
         self.payer_principal(row.cited.payee).correction_count -= 1;
         Some(row)
     }
 
-    /// Writes the row of a disputed record.
+    /// Inserts or replaces a dispute, with an undo entry.
     pub fn put_dispute(&mut self, row: Dispute) {
         let sequence = row.cited.sequence;
         let old = self.remove_dispute(sequence);
@@ -34,15 +34,15 @@ impl State {
         self.journal.note(|| Undo::DisputePut(sequence, old));
     }
 
-    /// Adds the row of a record that has none, with what is derived from it. `since`: the window in
-    /// which netting began to wait for a dispute about the record; 0 if it did not.
+    /// Inserts a dispute without an undo entry. `since` is its netting window, or 0.
     pub fn enter_dispute(&mut self, row: Dispute, since: u64) {
         let sequence = row.cited.sequence;
         self.payer_principal(row.cited.payer).dispute_count += 1;
         for party in self.parties(&row) {
             self.dispute_parties.insert((party, sequence));
         }
-        // While a checkpoint is read, units follow later: `finish_netting` makes up for it.
+        // When a snapshot is loaded, deferred units come later, and `finish_netting` does this
+        // step.
         if let Some(netting) = self.netting_for(&row) {
             if let Some(wait) = netting.wait(&row, since) {
                 netting.waiting.enter(&row, wait);
@@ -51,7 +51,7 @@ impl State {
         self.disputes.insert(sequence, row);
     }
 
-    /// Takes back what `enter_dispute` did, if there is such a row.
+    /// Removes a dispute and returns it with the window it has waited since, or 0.
     pub fn remove_dispute(&mut self, sequence: u64) -> Option<(Dispute, u64)> {
         let row = self.disputes.remove(&sequence)?;
         self.payer_principal(row.cited.payer).dispute_count -= 1;
@@ -66,13 +66,13 @@ impl State {
         Some((row, since.unwrap_or(0)))
     }
 
-    /// Of the unit of a dispute, if that is deferred.
+    /// Returns the netting state of the dispute's unit, if that unit is deferred.
     pub fn netting_for(&mut self, row: &Dispute) -> Option<&mut Netting> {
         let unit = self.deferred_unit_of(row)?;
         self.netting.get_mut(&unit)
     }
 
-    /// Whether the last cut-off of netting rolled a dispute over into the open window.
+    /// Returns whether a cut-off has rolled the dispute over into a later window.
     pub fn is_rolled(&self, row: &Dispute) -> bool {
         let unit = self.deferred_unit_of(row);
         let netting = unit.and_then(|unit| self.netting.get(&unit));
@@ -82,7 +82,7 @@ impl State {
         })
     }
 
-    /// The principals of both sides of a dispute.
+    /// Returns the principals that own a dispute's payer and payee accounts.
     pub fn parties(&self, row: &Dispute) -> [Slot; 2] {
         [row.cited.payer, row.cited.payee].map(|account| self.accounts.get(account).owner)
     }

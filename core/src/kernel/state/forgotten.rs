@@ -1,4 +1,4 @@
-//! Revokes keys, and forgets those that ended long ago.
+//! State mutations for revoking keys and pruning ended ones.
 
 use super::journal::Undo;
 use super::tables::State;
@@ -8,7 +8,7 @@ use crate::kernel::rows::{broken, Key, LimitKey, Slot};
 
 const WINDOWS: [LimitWindow; 3] = [LimitWindow::Day, LimitWindow::Month, LimitWindow::Total];
 
-/// What is left of a key.
+/// Returns the last 16 bytes of a key, which are kept after the key is pruned.
 pub fn half_of(key: &Key32) -> Id16 {
     id16_at(key, 16)
 }
@@ -21,7 +21,7 @@ fn sorted(slots: impl Iterator<Item = Slot>) -> Vec<Slot> {
 }
 
 impl State {
-    /// Revokes a key. Since version 3 its row says when, so that it can be forgotten.
+    /// Revokes a key. From rules version 3, also stores the time, for later pruning.
     pub fn revoke_key(&mut self, slot: Slot, sequence: u64, t: u64) {
         let says_when = self.rules.keys_are_forgotten;
         let key = self.key_mut(slot);
@@ -32,12 +32,11 @@ impl State {
         }
     }
 
-    /// The keys of a principal that have ended and take no room, ascending, and the first of them
-    /// to be forgotten.
+    /// Returns a principal's prunable keys, and the one to prune first.
     ///
-    /// Those of a line take none as soon as neither it nor a line under it has a key that can sign:
-    /// a REVOKE would find nothing there. While it has, its first key stays, and the others for a
-    /// week.
+    /// A rotation chain's keys are prunable once neither it nor any chain delegated from it has an
+    /// active key. Until then, its first key is kept, and the others are kept for a week after they
+    /// end.
     pub fn spare_keys(&self, principal: Slot, t: u64) -> (Vec<Slot>, Option<Slot>) {
         let keys = &self.principals.get(principal).keys;
         let can_sign = |slot: &Slot| self.keys.get(*slot).is_active(t);
@@ -66,7 +65,9 @@ impl State {
         (spare, first)
     }
 
-    /// When a key has ended; version 2 did not say when a key was revoked.
+    /// Returns when a revoked or expired key stopped being valid.
+    ///
+    /// Rules version 2 did not record revocation times, so the time of the upgrade is used.
     fn ended_ns(&self, slot: Slot) -> u64 {
         let key = self.keys.get(slot);
         match &self.third_version {
@@ -75,7 +76,7 @@ impl State {
         }
     }
 
-    /// Forgets a key that nothing needs, with its limits; it is never registered again.
+    /// Prunes a key and its limits, keeping a fingerprint so that it cannot be reused.
     pub fn forget_key(&mut self, slot: Slot) {
         let key = *self.keys.get(slot);
         for limit in self.limits_of_key(&key) {

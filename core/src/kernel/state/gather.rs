@@ -1,40 +1,40 @@
-//! Gathering of postings for the history index while blocks are applied (`crate::history`).
+//! Collects history postings while blocks are applied.
 //!
-//! Every change of an account goes through `State::account_mut` or `State::insert_account`, and
-//! these note the account's slot: a rule for a new kind of record has nothing to do for it.
-//! `rules/touched.rs` adds what changes no account. Switched off, all of it is one branch.
+//! Every account change goes through `State::account_mut` or `State::insert_account`, which add the
+//! posting, so new rules need no extra code. `rules/touched.rs` covers records that change no
+//! account. When collection is off, it costs one branch. See `crate::history`.
 
 use crate::history::{posting, search_postings, tag, Chunk, Search, MAX_CHUNK_RECORDS};
 use crate::kernel::rows::Slot;
 
-/// Postings gathered so far, and how far a chunk goes.
+/// Collects a posting for each account that a record affects.
 #[derive(Default)]
 pub struct Gather {
-    /// Whether the block under way is gathered.
+    /// Whether postings are collected for the current block.
     is_on: bool,
     plan: Option<Plan>,
-    /// First sequence number of what is in memory: place 0.
+    /// The sequence number that posting offsets are relative to.
     first_sequence: u64,
-    /// Place of the first record of the envelope under way.
+    /// Offset of the current envelope's first record.
     envelope_place: u32,
-    /// Place and tag of what happens now.
+    /// Offset of the current record.
     place: u32,
     tag: u8,
     postings: Vec<u64>,
 }
 
-/// Where chunks begin and end.
+/// Where collection starts and how postings are divided into chunks.
 struct Plan {
-    /// Blocks before this sequence number were gathered before.
+    /// The first sequence number to collect postings for.
     since: u64,
-    /// First sequence number of the chunk under way, a part of which may have been taken.
+    /// First sequence number of the current chunk.
     chunk_first: u64,
-    /// A chunk ends with the first block that takes it to so many records.
+    /// Number of records after which a chunk is complete.
     chunk_records: u64,
 }
 
 impl Gather {
-    /// Gathers the blocks from sequence number `since` on.
+    /// Starts collecting at sequence number `since`, discarding any earlier postings.
     pub fn start(&mut self, chunk_first: u64, since: u64, chunk_records: u64) {
         self.plan = Some(Plan {
             since,
@@ -45,19 +45,19 @@ impl Gather {
         self.postings = Vec::new();
     }
 
-    /// First sequence number that is still in memory; None if nothing is gathered.
+    /// Returns the first sequence number covered, or `None` if collection is off.
     pub fn first_sequence(&self) -> Option<u64> {
         self.plan.as_ref().map(|_| self.first_sequence)
     }
 
-    /// Whether a chunk ends before `next_sequence`.
+    /// Returns whether the current chunk is complete.
     pub fn is_full(&self, next_sequence: u64) -> bool {
         self.plan.as_ref().is_some_and(|plan| {
             next_sequence.saturating_sub(plan.chunk_first) >= plan.chunk_records
         })
     }
 
-    /// Hands out what was gathered before `next_sequence`; None if that is nothing.
+    /// Removes and returns the postings before `next_sequence`, if any records are covered.
     pub fn take(&mut self, next_sequence: u64) -> Option<Chunk> {
         let is_complete = self.is_full(next_sequence);
         let plan = self.plan.as_mut()?;
@@ -77,7 +77,7 @@ impl Gather {
         Some(chunk)
     }
 
-    /// Adds what a search wants of the gathered postings to what it has found.
+    /// Adds the matching postings of the account in `slot` to `search`.
     pub fn search(&self, slot: Slot, search: &mut Search) {
         search_postings(&self.postings, self.first_sequence, slot, search);
     }
@@ -92,29 +92,29 @@ impl Gather {
     #[inline]
     pub fn begin_envelope(&mut self, first_sequence: u64) {
         if self.is_on {
-            // A chunk ends in time for its places to fit 24 bits.
+            // The cast is safe: chunks are small enough for offsets to fit in 24 bits.
             self.envelope_place = (first_sequence - self.first_sequence) as u32;
         }
     }
 
-    /// What is touched from now on is touched by record `index` of the envelope under way.
+    /// Attributes the following postings to record `index` of the envelope, with `tag`.
     #[inline]
     pub fn at(&mut self, index: u32, tag: u8) {
         self.place = self.envelope_place.wrapping_add(index);
         self.tag = tag;
     }
 
-    /// As `at`, for the holds that are swept before that record.
+    /// Attributes the following postings to the expiry sweep before record `index`.
     pub fn at_sweep(&mut self, index: u32) {
         self.at(index, tag::SWEPT);
     }
 
-    /// The account in this slot is touched.
+    /// Adds a posting that links the account in `slot` to the current record.
     #[inline]
     pub fn touch(&mut self, slot: Slot) {
         if self.is_on {
             let posting = posting(slot, self.place, self.tag);
-            // A capture changes the same two accounts in several steps.
+            // Skip repeats: a capture changes the same two accounts several times.
             let is_known = self
                 .postings
                 .iter()
@@ -135,7 +135,7 @@ impl Gather {
         self.postings.len()
     }
 
-    /// Forgets all postings but the first `len`.
+    /// Keeps only the first `len` postings, for rollback.
     pub fn truncate(&mut self, len: usize) {
         self.postings.truncate(len);
     }

@@ -1,4 +1,4 @@
-//! Changes grants, shares, lists and relations.
+//! State mutations and invariants for grants, lists, shares and relations.
 
 use super::journal::{GrantUndo, Undo};
 use super::tables::State;
@@ -25,7 +25,9 @@ impl State {
         self.lists.remove(slot);
     }
 
-    /// Adds a grant whose account is there; the columns are the caller's.
+    /// Inserts a grant whose account already exists, with an undo entry.
+    ///
+    /// The caller updates the balances.
     pub fn insert_grant(&mut self, grant: Grant) {
         let slot = self.grants.insert(grant);
         self.accounts.get_mut(grant.pool).pool_count += 1;
@@ -34,7 +36,7 @@ impl State {
         self.journal.note(|| Undo::Grant(GrantUndo::Inserted(slot)));
     }
 
-    /// Ends or settles a grant.
+    /// Updates a grant's lifecycle fields, with an undo entry.
     pub fn change_grant(&mut self, slot: Slot, life: GrantLife) {
         let before = self.grants.get(slot).life;
         self.journal
@@ -42,14 +44,14 @@ impl State {
         self.rewrite_grant(slot, life);
     }
 
-    /// As `change_grant`, in any direction and without a note.
+    /// Updates a grant's lifecycle fields and indexes, without an undo entry.
     pub fn rewrite_grant(&mut self, slot: Slot, life: GrantLife) {
         self.leave_grant(slot);
         self.grants.get_mut(slot).life = life;
         self.enter_grant(slot);
     }
 
-    /// Takes a grant out of its table, and out of all that is derived from it.
+    /// Removes a grant but not its account, without an undo entry.
     pub fn remove_grant(&mut self, slot: Slot) {
         self.leave_grant(slot);
         let grant = *self.grants.get(slot);
@@ -58,12 +60,12 @@ impl State {
         self.grants.remove(slot);
     }
 
-    /// Sponsor and grantee.
+    /// Returns a grant's sponsor and grantee.
     pub fn grant_parties_of(&self, grant: &Grant) -> [Slot; 2] {
         [self.accounts.get(grant.pool).owner, grant.grantee]
     }
 
-    /// Enters a grant into the orders that its status asks for.
+    /// Adds a grant to the indexes for its current status.
     fn enter_grant(&mut self, slot: Slot) {
         let grant = *self.grants.get(slot);
         if grant.is_open() {
@@ -82,7 +84,7 @@ impl State {
         }
     }
 
-    /// Takes back what `enter_grant` did.
+    /// Removes a grant from the indexes for its current status.
     fn leave_grant(&mut self, slot: Slot) {
         let grant = *self.grants.get(slot);
         if grant.is_open() {
@@ -97,7 +99,7 @@ impl State {
         }
     }
 
-    /// Writes down what the shares of a hold have paid; the columns are the caller's.
+    /// Replaces a hold's shares, with an undo entry. The caller updates the balances.
     pub fn change_shares(&mut self, slot: Slot, shares: Shares) {
         let row = self.shares.get_mut(slot);
         self.journal
@@ -129,7 +131,7 @@ impl State {
             .unwrap_or_else(|| broken("a relation that is not there ends"))
     }
 
-    /// What is wrong with grants, shares, lists and relations beside their rows.
+    /// Appends any violated invariants of grants and shares to `problems`.
     pub fn verify_grants(&self, problems: &mut Vec<String>) {
         let mut problem = |holds: bool, what: &str| {
             if !holds {
@@ -190,7 +192,9 @@ impl State {
             && grant.earmarks.lists().iter().all(has_list)
     }
 
-    /// Of an open hold. Relations are not asked: they count when a hold is made.
+    /// Returns whether every grant that still funds the hold is allowed to.
+    ///
+    /// Relations are ignored, because they apply only when a hold is placed.
     fn pays_within_earmarks(&self, hold: &Hold, shares: &Shares) -> bool {
         let terms = (hold.terms != Slot::MAX).then(|| self.terms.get(hold.terms));
         let agreed = terms.map(Terms::agreed);
@@ -211,7 +215,7 @@ impl State {
     }
 }
 
-/// Whether each share has paid its part of what was captured.
+/// Returns whether each share has paid exactly its pro-rata part of the captured amount.
 fn are_in_proportion(hold: &Hold, shares: &Shares) -> bool {
     let maxima = || shares.parts().iter().map(|share| share.maximum);
     let total = maxima().try_fold(0_u128, u128::checked_add);
@@ -223,7 +227,7 @@ fn are_in_proportion(hold: &Hold, shares: &Shares) -> bool {
     paid.eq(due.into_iter().take(shares.count))
 }
 
-/// Whether a grant may pay this provider for this.
+/// Returns whether a grant's restrictions allow this provider, model and regions.
 pub fn is_earmarked(
     state: &State,
     grant: &Grant,

@@ -1,4 +1,4 @@
-//! Changes holds and channels, and the orders in which they end.
+//! State mutations for holds and channels.
 
 use super::journal::Undo;
 use super::tables::State;
@@ -6,7 +6,7 @@ use crate::format::{ChannelStatus, HoldStatus};
 use crate::kernel::rows::{broken, Channel, Hold, Slot};
 
 impl State {
-    /// Adds an open hold; the pending columns are the caller's.
+    /// Inserts an open hold. The caller updates the balances.
     pub fn insert_hold(&mut self, hold: Hold) {
         let slot = self.holds.insert(hold);
         self.expiries.insert(hold.expires_at_ns, hold.id, slot);
@@ -14,8 +14,7 @@ impl State {
         self.journal.note(|| Undo::HoldInserted(slot));
     }
 
-    /// Takes a hold out of its table, and its terms, shares and destination out of theirs; the
-    /// orders are the caller's.
+    /// Removes a hold and its terms, shares and destination, but not its schedule entries.
     pub fn remove_hold(&mut self, slot: Slot) {
         let Hold {
             terms,
@@ -35,13 +34,13 @@ impl State {
         self.holds.remove(slot);
     }
 
-    /// Notes which record of the other ledger has paid a destination; that happens once.
+    /// Stores which record on the other ledger paid a destination. Called only once.
     pub fn set_delivered(&mut self, destination: Slot, delivered: u64) {
         self.destinations.get_mut(destination).delivered = delivered;
         self.journal.note(|| Undo::Delivered(destination));
     }
 
-    /// Raises the maximum of an open hold and sets when it expires; the columns are the caller's.
+    /// Sets an open hold's maximum and expiry. The caller updates the balances.
     pub fn extend_hold(&mut self, slot: Slot, maximum: u128, expires_at_ns: u64) {
         let hold = self.holds.get_mut(slot);
         self.journal.note(|| Undo::HoldChanged(slot, *hold));
@@ -52,7 +51,7 @@ impl State {
         self.expiries.insert(expires_at_ns, before.id, slot);
     }
 
-    /// Sets what an open hold has paid so far; the columns are the caller's.
+    /// Sets a hold's captured total. The caller updates the balances.
     pub fn set_captured(&mut self, slot: Slot, captured: u128) {
         let hold = self.holds.get_mut(slot);
         self.journal.note(|| Undo::HoldChanged(slot, *hold));
@@ -61,7 +60,7 @@ impl State {
         self.no_longer_held(hold.id, hold.payer, hold.rest());
     }
 
-    /// Ends an open hold; the columns are the caller's.
+    /// Ends an open hold. The caller updates the balances.
     pub fn end_hold(&mut self, slot: Slot, status: HoldStatus, t: u64) {
         let hold = self.holds.get_mut(slot);
         if hold.status != HoldStatus::Open {
@@ -83,7 +82,7 @@ impl State {
         }
     }
 
-    /// What has expired is held no longer, but limits go on counting it while it may be captured.
+    /// Starts an expired hold's grace period, in which it still counts against limits.
     pub fn begin_grace(&mut self, slot: Slot) {
         let hold = *self.holds.get(slot);
         self.no_longer_held(hold.id, hold.payer, 0);
@@ -92,14 +91,14 @@ impl State {
         }
     }
 
-    /// Gives back to limits what was promised and will not be charged any more.
+    /// Releases the limit usage of the part of an ended hold that was never charged.
     pub fn give_back_rest(&mut self, slot: Slot) {
         let hold = *self.holds.get(slot);
         if self.is_marked(&hold) {
             let (debt_limit, beyond) = self
                 .terms_of(&hold)
                 .map_or((0, 0), |terms| (terms.debt_limit, terms.beyond));
-            // More than a u128 is more than any limit has counted.
+            // Saturating is safe: no limit has counted more than u128::MAX.
             let promised = hold.rest().saturating_add(debt_limit);
             self.give_back(hold.id, hold.payer, promised.saturating_sub(beyond));
         }
@@ -112,15 +111,16 @@ impl State {
         self.principals.get(owner).mark_count > 0 && self.marks_of(hold.id).next().is_some()
     }
 
-    /// Adds a channel; the pending columns are the caller's.
+    /// Inserts a channel. The caller updates the balances.
     pub fn insert_channel(&mut self, channel: Channel) {
         let slot = self.channels.insert(channel);
         self.enter_channel(slot);
         self.journal.note(|| Undo::ChannelInserted(slot));
     }
 
-    /// Writes the row of a channel anew; its id and its accounts stay. The columns are the
-    /// caller's.
+    /// Updates a channel that is not closed, with an undo entry.
+    ///
+    /// Its ID and accounts must not change. The caller updates the balances.
     pub fn change_channel(&mut self, slot: Slot, channel: Channel) {
         let before = *self.channels.get(slot);
         if before.status == ChannelStatus::Closed {
@@ -130,14 +130,14 @@ impl State {
         self.rewrite_channel(slot, channel);
     }
 
-    /// As `change_channel`, in any direction and without a note.
+    /// Updates a channel and its indexes, without an undo entry.
     pub fn rewrite_channel(&mut self, slot: Slot, channel: Channel) {
         self.leave_channel(slot);
         *self.channels.get_mut(slot) = channel;
         self.enter_channel(slot);
     }
 
-    /// Enters a channel into the order and the count that its status asks for.
+    /// Adds a channel to the schedule and counter for its current status.
     pub fn enter_channel(&mut self, slot: Slot) {
         let channel = *self.channels.get(slot);
         match channel.status {
@@ -152,7 +152,7 @@ impl State {
         }
     }
 
-    /// Takes back what `enter_channel` did.
+    /// Removes a channel from the schedule and counter for its current status.
     pub fn leave_channel(&mut self, slot: Slot) {
         let channel = *self.channels.get(slot);
         match channel.status {
@@ -165,7 +165,7 @@ impl State {
         }
     }
 
-    /// Closes a channel, gives its rest back to the payer and says how much that is.
+    /// Closes a channel, releases the unpaid deposit and returns that amount.
     pub fn close_channel(&mut self, slot: Slot, t: u64) -> u128 {
         let channel = *self.channels.get(slot);
         let rest = channel.rest();

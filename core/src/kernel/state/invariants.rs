@@ -1,5 +1,6 @@
-//! What must hold after every record (semantics.md section 4), over the whole state; and that what
-//! is derived is what the rows say. For tests, auditors and restored checkpoints: it reads all.
+//! Checks the state's invariants (semantics.md section 4) and derived indexes.
+//!
+//! This scans the entire state, and is meant for tests, auditors and restored snapshots.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +8,7 @@ use super::tables::State;
 use crate::format::{account_flag, ChannelStatus, DisputeStatus, HoldStatus};
 use crate::kernel::rows::{Account, Citation, Hold, Principal, Row, Slot, Table, NEVER};
 
-/// An exact sum of amounts: columns may add up to more than 128 bits.
+/// A sum of `u128` amounts that cannot overflow.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Total {
     carries: u64,
@@ -22,14 +23,14 @@ impl Total {
     }
 }
 
-/// One entry for each slot that a table ever used.
+/// Returns a vector of default values, indexed by the table's slots.
 fn by_slot<R: Row, T: Clone + Default>(table: &Table<R>) -> Vec<T> {
     let slots = table.slots().max().map_or(0, |slot| slot as usize + 1);
     vec![T::default(); slots]
 }
 
 impl State {
-    /// All that is wrong with the state, in words; nothing when it is right.
+    /// Checks all invariants and returns a message for each violation.
     pub fn verify_invariants(&self) -> Vec<String> {
         let mut problems = Vec::new();
         self.verify_units(&mut problems);
@@ -131,7 +132,7 @@ impl State {
         }
     }
 
-    /// Adds what an open hold pins: of its payer, of the grants that pay shares, for its payee.
+    /// Adds an open hold's reservations to the expected pending totals.
     fn add_pinned(&self, hold: &Hold, pending: &mut [[Total; 2]]) {
         pending[hold.payee as usize][1].add(hold.rest());
         let mut own = hold.rest();
@@ -360,8 +361,7 @@ impl State {
         problems.extend(broken.map(|(_, problem)| (*problem).to_owned()));
     }
 
-    /// Whether these sequence numbers ascend, their timestamps do not fall, and both stay below
-    /// those of the next record.
+    /// Returns whether (sequence number, timestamp) pairs ascend and are all in the past.
     fn are_in_log_order(&self, rows: impl Iterator<Item = (u64, u64)>) -> bool {
         let (mut last_sequence, mut last_timestamp) = (0, 0);
         for (sequence, timestamp) in rows {

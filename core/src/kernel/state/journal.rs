@@ -1,7 +1,8 @@
-//! What an ATOMIC envelope must be able to take back.
+//! The undo journal that allows an atomic envelope to be rolled back.
 //!
-//! While the journal is on, each change of the state notes how to undo it, and `rollback.rs` does
-//! so. Consumed ids and sweeps are not journalled: they happen before the journal is switched on.
+//! While the journal is on, every state change records how to undo it, and `rollback.rs` applies
+//! those entries. Envelope IDs and expiry sweeps are not journaled, because they are handled before
+//! the journal is switched on.
 
 use crate::format::rows::{NodeRow, QuorumRow, ReferenceWindowRow};
 use crate::format::{Hash32, Id16, Key32};
@@ -11,12 +12,12 @@ use crate::kernel::rows::{
     RelationKey, SettledWindow, Shares, Slot, Zone,
 };
 
-/// One change, with what is needed to take it back.
+/// One state change, with the old value needed to undo it.
 pub enum Undo {
     PrincipalInserted(Slot),
     KeyInserted(Slot),
     KeyChanged(Slot, Key),
-    /// Its place among the keys of its principal, and its row.
+    /// The key's index in its principal's key list, and the key.
     KeyForgotten(usize, Key),
     NameInserted(Slot),
     UnitInserted(Slot),
@@ -31,25 +32,25 @@ pub enum Undo {
     CardChanged(Slot, CardLife),
     PriceLineInserted(Slot),
     ReferenceInserted,
-    /// None if there was no row.
+    /// The previous reference window settings.
     ReferenceWindowPut(Option<ReferenceWindowRow>),
     MandateInserted(Slot),
     MandateChanged(Slot, Mandate),
     QuoteInserted(Slot),
-    /// What was agreed before, and the key that was known.
+    /// The quote's slot, previous used amount and previous key.
     QuoteAgreed(Slot, u128, Key32),
     ExchangeInserted(Slot),
-    /// What was given before.
+    /// The exchange quote's slot and previous used amount.
     ExchangeGiven(Slot, u128),
-    /// By the sequence number of the cited record; None if there was no row.
+    /// The cited sequence number and the previous row.
     CorrectionPut(u64, Option<Correction>),
-    /// Also since which window netting had waited for it.
+    /// The cited sequence number, and the previous row with its netting window.
     DisputePut(u64, Option<(Dispute, u64)>),
     LimitPut(LimitKey, Option<Limit>),
-    /// Of a principal; by hold or channel, and limit.
+    /// The payer's principal, the mark's key and its previous value.
     MarkPut(Slot, (Id16, LimitKey), Option<Mark>),
     ZonePut(Id16, Option<Box<Zone>>),
-    /// Of a principal.
+    /// The principal and its previous pending recovery.
     RecoveryPut(Slot, Option<Recovery>),
     OrderPut(u64, Option<Order>),
     Nodes(NodesUndo),
@@ -58,49 +59,49 @@ pub enum Undo {
     Grant(GrantUndo),
 }
 
-/// A change of who runs the ledger; None if there was no row.
+/// Undo entries for nodes, the operator quorum and TLS authorities.
 pub enum NodesUndo {
-    /// By its Raft id.
+    /// The Raft ID and the previous row.
     Node(u64, Option<Box<NodeRow>>),
     Quorum(Option<QuorumRow>),
     Authority(Hash32, Option<u64>),
 }
 
-/// A change of what a deferred unit nets.
+/// Undo entries for netting. A leading `Slot` is the deferred unit.
 pub enum NettingUndo {
-    /// Of a unit's open window; 0 if there was no row.
+    /// The unit, the (debtor, creditor) indexes and the previous debt.
     PairSet(Slot, (Place, Place), u128),
     MemberPut(Slot, Slot, Option<Member>),
     AdmissionPut(Id16, Option<u128>),
     WindowClosed(Slot, Box<OpenWindow>),
-    /// The pairs of the open and of the closed window.
+    /// The unit, and the previous debts of the open and the closed window.
     RolledOver(Slot, Box<[Pairs; 2]>),
     PositionsSet(Slot, Vec<Position>),
-    /// The window, and the settled one that was forgotten for it.
+    /// The unit, the closed window, and the old settled window that was evicted.
     WindowSettled(Slot, Box<ClosedWindow>, Option<SettledWindow>),
 }
 
-/// A change of what holds left owing.
+/// Undo entries for claims.
 pub enum ClaimUndo {
-    /// By its id; None if there was no row.
+    /// The claim's ID and previous row.
     Put(Id16, Option<Claim>),
-    /// What a hold had charged beyond, by the slot of its terms.
+    /// The slot of a hold's terms and their previous `beyond` amount.
     BeyondSet(Slot, u128),
 }
 
-/// A change of grants, of the shares that they pay, and of what binds them.
+/// Undo entries for lists, grants, shares and relations.
 pub enum GrantUndo {
     ListInserted(Slot),
     Inserted(Slot),
     Changed(Slot, GrantLife),
     SharesChanged(Slot, Shares),
-    /// With the registrar.
+    /// The relation's key and its registrar.
     RelationInserted(RelationKey, Slot),
-    /// With the registrar and when it was stated.
+    /// The relation's key, its registrar and the time at which it was declared.
     RelationRemoved(RelationKey, Slot, u64),
 }
 
-/// The changes since `begin`, oldest first; nothing is noted while it is off.
+/// The undo entries since `begin`, oldest first. Nothing is recorded while it is off.
 #[derive(Default)]
 pub struct Journal {
     pub(super) is_on: bool,
@@ -119,7 +120,7 @@ impl Journal {
         self.is_on = true;
     }
 
-    /// Keeps the changes.
+    /// Keeps the changes and stops journaling.
     pub fn commit(&mut self) {
         self.is_on = false;
         self.changes.clear();

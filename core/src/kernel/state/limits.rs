@@ -1,4 +1,4 @@
-//! Changes limits, zones, and the marks of what counts against limits.
+//! State mutations and invariants for spending limits, marks and time zones.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,19 +8,19 @@ use crate::format::{ChannelStatus, HoldStatus, Id16, LimitTarget, LimitWindow, Z
 use crate::kernel::rows::{difference, Limit, LimitKey, Mark, Slot, Zone};
 
 impl State {
-    /// Writes the row of a limit, or takes it away.
+    /// Inserts, replaces or removes a limit, with an undo entry.
     pub fn put_limit(&mut self, key: LimitKey, row: Option<Limit>) {
         let old = self.set_limit(key, row);
         self.journal.note(|| Undo::LimitPut(key, old));
     }
 
-    /// As `put_limit`, without a note; returns what was there.
+    /// Inserts, replaces or removes a limit without an undo entry. Returns the old row.
     pub fn set_limit(&mut self, key: LimitKey, row: Option<Limit>) -> Option<Limit> {
         let old = match row {
             Some(row) => self.limits.insert(key, row),
             None => self.limits.remove(&key),
         };
-        // A limit's subject has one owner for ever, so a changed row keeps its own.
+        // A limit's owner never changes, so replacing a row needs no index update.
         match (old, row) {
             (None, Some(row)) => {
                 self.principals.get_mut(row.owner).limit_count += 1;
@@ -35,13 +35,13 @@ impl State {
         old
     }
 
-    /// Writes what a hold or channel of a principal counts, or takes it away.
+    /// Inserts, replaces or removes a mark, with an undo entry.
     pub fn put_mark(&mut self, principal: Slot, key: (Id16, LimitKey), row: Option<Mark>) {
         let old = self.set_mark(principal, key, row);
         self.journal.note(|| Undo::MarkPut(principal, key, old));
     }
 
-    /// As `put_mark`, without a note; returns what was there.
+    /// Inserts, replaces or removes a mark without an undo entry. Returns the old row.
     pub fn set_mark(
         &mut self,
         principal: Slot,
@@ -60,20 +60,20 @@ impl State {
                 Some(mark) if mark.since_ns == limit.since_ns => mark.amount,
                 _ => 0,
             };
-            // All marks are parts of what the limit counts, so this never saturates.
+            // Never saturates, because marks are part of the limit's usage.
             let others = limit.marked.saturating_sub(counted(old));
             limit.marked = others.saturating_add(counted(row));
         }
         old
     }
 
-    /// Writes the table of a zone.
+    /// Inserts or replaces a time zone, with an undo entry.
     pub fn put_zone(&mut self, id: Id16, zone: Zone) {
         let old = self.set_zone(id, Some(zone)).map(Box::new);
         self.journal.note(|| Undo::ZonePut(id, old));
     }
 
-    /// As `put_zone`, without a note, in any direction; returns what was there.
+    /// Inserts, replaces or removes a zone without an undo entry. Returns the old row.
     pub fn set_zone(&mut self, id: Id16, zone: Option<Zone>) -> Option<Zone> {
         match zone {
             Some(zone) => self.zones.insert(id, zone),
@@ -81,14 +81,14 @@ impl State {
         }
     }
 
-    /// The marks of a hold or channel.
+    /// Returns the amounts that a hold or channel counts against each limit.
     pub fn marks_of(&self, pin: Id16) -> impl Iterator<Item = (LimitKey, Mark)> + '_ {
         let from = self.marks.range((pin, LimitKey::LEAST)..);
         from.take_while(move |((id, _), _)| *id == pin)
             .map(|((_, key), mark)| (*key, *mark))
     }
 
-    /// Gives back what a hold or channel will not charge any more, and forgets its marks.
+    /// Removes a hold's or channel's marks and returns up to `rest` to each limit.
     #[inline]
     pub fn give_back(&mut self, pin: Id16, payer: Slot, rest: u128) {
         let principal = self.accounts.get(payer).owner;
@@ -101,7 +101,7 @@ impl State {
         }
     }
 
-    /// Gives back to limits of what is on hold what an open hold or channel has paid.
+    /// Lowers a hold's or channel's usage of `Held` limits to the `rest` still reserved.
     #[inline]
     pub fn no_longer_held(&mut self, pin: Id16, payer: Slot, rest: u128) {
         let principal = self.accounts.get(payer).owner;
@@ -121,7 +121,7 @@ impl State {
         }
     }
 
-    /// Lowers the count of a limit, unless its window is another one by now.
+    /// Subtracts `amount` from a limit's usage, unless its window has since been reset.
     fn uncount(&mut self, key: &LimitKey, since_ns: u64, amount: u128) {
         let Some(&limit) = self.limits.get(key) else {
             return;
@@ -193,7 +193,7 @@ impl State {
         );
     }
 
-    /// What a hold or channel that may be marked still holds.
+    /// Returns the amount that a hold or channel reserves, or `None` if it may not have marks.
     fn marked_rest(&self, pin: Id16) -> Option<u128> {
         if let Some(hold) = self.holds.find_row(pin) {
             return match hold.status {

@@ -1,5 +1,7 @@
-//! Lines of keys: a key with those that replaced it by rotation, and the lines above it
-//! (semantics.md, "Lines of keys"). A line goes by the slot of its first key.
+//! Key lineage: rotation chains and the delegation tree between them.
+//!
+//! A *line* is a key together with the keys that replaced it by rotation, and is identified by the
+//! slot of its first key. See "Lines of keys" in semantics.md.
 
 use super::tables::State;
 use crate::format::limits::MAX_ANCESTORS;
@@ -7,7 +9,7 @@ use crate::format::{Code, Scope};
 use crate::kernel::rows::Slot;
 
 impl State {
-    /// The first key of a key's line.
+    /// Returns the first key in a key's rotation chain, which identifies the chain.
     #[inline]
     pub fn line_of(&self, key: Slot) -> Slot {
         match self.keys.get(key).line {
@@ -16,7 +18,7 @@ impl State {
         }
     }
 
-    /// A key's line and the lines above it, nearest first.
+    /// Iterates over a key's rotation chain and then each chain that delegated to it.
     pub fn chain_of(&self, key: Slot) -> impl Iterator<Item = Slot> + '_ {
         std::iter::successors(Some(self.line_of(key)), |&line| {
             let above = self.keys.get(line).parent;
@@ -24,9 +26,9 @@ impl State {
         })
     }
 
-    /// Whether a key is of this line or of one under it.
+    /// Returns whether a key is in rotation chain `line` or is delegated from it.
     pub fn is_within(&self, key: Slot, line: Slot) -> bool {
-        // A plain loop: a KILL asks for each key of a principal.
+        // A plain loop for speed: KILL calls this for every key of a principal.
         let mut own = self.line_of(key);
         while own != line && own != Slot::MAX {
             own = self.keys.get(own).parent;
@@ -34,7 +36,7 @@ impl State {
         own == line
     }
 
-    /// The keys of a key's line that were registered after it.
+    /// Returns the keys that succeeded `key` by rotation.
     pub fn newer_keys(&self, key: Slot) -> impl Iterator<Item = Slot> + '_ {
         let (line, row) = (self.line_of(key), self.keys.get(key));
         let keys = self.principals.get(row.principal).keys.iter().copied();
@@ -44,13 +46,13 @@ impl State {
         })
     }
 
-    /// The SPEND keys of a principal, whatever their status.
+    /// Returns a principal's SPEND keys, whether active or not.
     pub fn spend_keys(&self, principal: Slot) -> impl Iterator<Item = Slot> + '_ {
         let keys = self.principals.get(principal).keys.iter().copied();
         keys.filter(|&slot| self.keys.get(slot).scope == Scope::Spend)
     }
 
-    /// Each line above a key still has a key that may sign.
+    /// Checks that every chain that `key` is delegated from has an active key at time `t`.
     #[cold]
     pub fn check_above(&self, key: Slot, t: u64) -> Result<(), Code> {
         let principal = self.keys.get(key).principal;
@@ -60,7 +62,7 @@ impl State {
                 let own = keys.filter(|&slot| self.line_of(slot) == line);
                 own.map(|slot| self.keys.get(slot))
             };
-            // The line's first key, mostly its only one, is found without a search.
+            // Fast path: the first key is usually the only one, and needs no search.
             if self.keys.get(line).is_active(t) || of_line().any(|row| row.is_active(t)) {
                 continue;
             }
@@ -75,8 +77,10 @@ impl State {
         Ok(())
     }
 
-    /// Lines are keys of one principal and scope, go by their first, and have not too many above
-    /// them, of scope SPEND.
+    /// Returns whether all keys' rotation and delegation links are consistent.
+    ///
+    /// Linked keys must share a principal and scope, and links must point to a chain's first key.
+    /// Only SPEND keys may be delegated, at most `MAX_ANCESTORS` deep.
     pub fn are_lines_right(&self) -> bool {
         self.keys.rows().all(|key| {
             let mut above = [key.line, key.parent].into_iter();

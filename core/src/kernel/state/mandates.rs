@@ -1,4 +1,4 @@
-//! Changes mandates.
+//! State mutations and invariants for mandates.
 
 use std::collections::BTreeMap;
 
@@ -14,32 +14,32 @@ impl State {
         self.journal.note(|| Undo::MandateInserted(slot));
     }
 
-    /// Writes the row of a mandate anew; its id and its parties stay.
+    /// Updates a mandate, with an undo entry. Its ID and parties must not change.
     pub fn change_mandate(&mut self, slot: Slot, mandate: Mandate) {
         let before = *self.mandates.get(slot);
         self.journal.note(|| Undo::MandateChanged(slot, before));
         self.rewrite_mandate(slot, mandate);
     }
 
-    /// Notes a charge under a mandate, which covers it.
+    /// Adds `amount` to a mandate's usage.
     pub fn use_mandate(&mut self, slot: Slot, amount: u128) {
         let mandate = self.mandates.get_mut(slot);
         self.journal.note(|| Undo::MandateChanged(slot, *mandate));
         mandate.used = sum(mandate.used, amount, "a mandate's use leaves u128");
     }
 
-    /// The mandate under which its payee made a hold; zero if the payer did.
+    /// Returns the ID of the mandate that a hold was placed under, or the zero ID.
     #[inline]
     pub fn mandate_of(&self, hold: &Hold) -> Id16 {
         self.terms_of(hold).map_or(ZERO_ID, |terms| terms.mandate)
     }
 
-    /// Whether a last CAPTURE may still come of a hold that has expired.
+    /// Returns whether an expired hold allows a late capture under the rules at its expiry.
     pub fn may_come_late(&self, hold: &Hold) -> bool {
         hold.may_come_late(self.terms_of(hold), &self.rules_at(hold.expires_at_ns))
     }
 
-    /// Takes out of a mandate's use what a hold under it will not charge any more.
+    /// Subtracts a hold's uncharged remainder from its mandate's usage.
     pub fn give_back_to_mandate(&mut self, hold: Slot) {
         let hold = *self.holds.get(hold);
         let mandate = self.mandate_of(&hold);
@@ -54,13 +54,13 @@ impl State {
         }
     }
 
-    /// What a hold without a debt limit may still charge, or could have charged.
+    /// Returns the part of a hold's maximum that has not been charged.
     fn uncharged(&self, hold: &Hold) -> u128 {
         let beyond = self.terms_of(hold).map_or(0, |terms| terms.beyond);
         difference(hold.rest(), beyond, "a hold charged more than it may")
     }
 
-    /// As `change_mandate`, in any direction and without a note.
+    /// Updates a mandate and its indexes, without an undo entry.
     pub fn rewrite_mandate(&mut self, slot: Slot, mandate: Mandate) {
         self.leave_mandate(slot);
         *self.mandates.get_mut(slot) = mandate;
@@ -79,12 +79,12 @@ impl State {
         );
     }
 
-    /// Who pays, and who may meter.
+    /// Returns a mandate's payer and payee principals.
     pub fn mandate_parties_of(&self, mandate: &Mandate) -> [Slot; 2] {
         [self.accounts.get(mandate.payer).owner, mandate.payee]
     }
 
-    /// Takes back what `enter_mandate` did.
+    /// Removes a mandate from its indexes and counter.
     fn leave_mandate(&mut self, slot: Slot) {
         let mandate = *self.mandates.get(slot);
         self.mandate_ends.remove(mandate.over_at_ns(), mandate.id);
@@ -101,7 +101,7 @@ impl State {
         self.mandates.remove(slot);
     }
 
-    /// What each mandate counts of holds that may still charge.
+    /// Returns, by mandate, the uncharged total of the holds that can still be captured.
     fn held_by_mandates(&self) -> BTreeMap<Id16, u128> {
         let mut held = BTreeMap::new();
         for hold in self.holds.rows() {
@@ -115,7 +115,7 @@ impl State {
         held
     }
 
-    /// What is wrong with mandates beside their counts.
+    /// Appends any violated invariants of mandates to `problems`.
     pub fn verify_mandates(&self, problems: &mut Vec<String>) {
         let held = self.held_by_mandates();
         for row in self.mandates.rows() {

@@ -1,8 +1,8 @@
-//! The state and the only ways to change it.
+//! The ledger's in-memory state, its mutations and its invariants.
 //!
-//! A rule first checks everything, through shared references, and then calls the changing methods
-//! here, which cannot fail. Each of them keeps what is derived (counters, orders, indexes) in step
-//! with the rows, and while an ATOMIC envelope is executed writes down how to take the change back.
+//! A rule first runs all its checks through shared references, then calls the mutating methods
+//! here, which cannot fail. Each method keeps counters, schedules and indexes in sync with the rows
+//! and, within an ATOMIC envelope, journals how to undo its change.
 
 pub mod accounts;
 pub mod amounts;

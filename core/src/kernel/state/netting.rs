@@ -1,4 +1,4 @@
-//! Changes what a deferred unit nets.
+//! State mutations and invariants for netting.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
@@ -15,7 +15,7 @@ use crate::kernel::rows::{
 };
 
 impl State {
-    /// The netting of a unit that is known to be deferred.
+    /// Returns a unit's netting state. Panics if the unit is not deferred.
     pub fn netting_of(&self, unit: Slot) -> &Netting {
         self.netting
             .get(&unit)
@@ -34,7 +34,7 @@ impl State {
         netting.is_some_and(|netting| netting.members.contains_key(&account))
     }
 
-    /// The open window keeps that one account paid another.
+    /// Adds a debt between two members to the open window.
     #[inline(never)]
     pub fn owe(&mut self, debtor: Slot, creditor: Slot, amount: u128) {
         let unit = self.accounts.get(debtor).unit;
@@ -47,12 +47,12 @@ impl State {
             .note(|| Undo::Netting(NettingUndo::PairSet(unit, pair, before)));
     }
 
-    /// Takes back what `owe` did.
+    /// Undoes [`Self::owe`].
     pub fn take_back_pair(&mut self, unit: Slot, (debtor, creditor): (Place, Place), before: u128) {
         self.netting_mut(unit).open.set(debtor, creditor, before);
     }
 
-    /// Writes or removes the row of a member.
+    /// Inserts, replaces or removes a netting member, with an undo entry.
     pub fn put_member(&mut self, unit: Slot, account: Slot, member: Option<Member>) {
         let before = self.rewrite_member(unit, account, member);
         self.journal
@@ -68,7 +68,7 @@ impl State {
         self.netting_mut(unit).set_member(account, member)
     }
 
-    /// Writes how much an account may owe at most by the word of its unit's issuer.
+    /// Sets the highest maximum debit that the issuer allows for an account.
     pub fn put_admission(&mut self, account: Id16, highest: u128) {
         let before = self.admissions.insert(account, highest);
         self.journal
@@ -82,8 +82,9 @@ impl State {
         };
     }
 
-    /// Net positions of a window, ascending by the id of the account. `sides`: all that the member
-    /// at a place owes in it, and all that is due to it.
+    /// Returns the nonzero net positions, sorted by account ID, from each member's totals.
+    ///
+    /// `sides` returns (total owed, total due) for a debt matrix index.
     pub fn positions_in(
         &self,
         netting: &Netting,
@@ -105,7 +106,7 @@ impl State {
         positions
     }
 
-    /// What a cut-off at this time would close, and what disputes would hold back of the window.
+    /// Computes how a cut-off at time `t` splits the open window's debts.
     pub fn cut(&mut self, unit: Slot, t: u64) -> Cut {
         let may_return = self.journal.is_on;
         let netting = self.netting_mut(unit);
@@ -113,7 +114,7 @@ impl State {
         netting.waiting.cut(&netting.open, may_return)
     }
 
-    /// Hands the pairs of the open window over to the closed one, but for what disputes hold back.
+    /// Closes the open window and opens the next one with the held-back debts.
     pub fn cut_off(&mut self, unit: Slot, (sequence, t): (u64, u64), cut: Cut) {
         let netting = self.netting_mut(unit);
         let short = cut.short.iter().map(|&(debtor, creditor, left)| {
@@ -137,7 +138,7 @@ impl State {
             .note(|| Undo::Netting(NettingUndo::WindowClosed(unit, Box::new(before))));
     }
 
-    /// Takes back what `cut_off` did.
+    /// Undoes [`Self::cut_off`].
     pub fn take_back_cut_off(&mut self, unit: Slot, before: OpenWindow) {
         let netting = self.netting_mut(unit);
         netting.closed = None;
@@ -147,7 +148,7 @@ impl State {
         netting.waiting.remember(before.forgotten);
     }
 
-    /// Moves all pairs of some members from the closed window to the open one.
+    /// Moves all debts of the members in `gone` from the closed window to the open one.
     pub fn roll_over(&mut self, unit: Slot, gone: &Places) {
         let netting = self.netting_mut(unit);
         let open = netting.open.clone();
@@ -159,14 +160,14 @@ impl State {
             .note(|| Undo::Netting(NettingUndo::RolledOver(unit, Box::new(before))));
     }
 
-    /// Takes back what `roll_over` did.
+    /// Undoes [`Self::roll_over`].
     pub fn take_back_roll(&mut self, unit: Slot, [open, closed]: [Pairs; 2]) {
         let netting = self.netting_mut(unit);
         netting.open = open;
         *netting.pairs_mut(Side::Closed) = closed;
     }
 
-    /// Keeps the net positions of the closed window, which its pairs have become.
+    /// Replaces the closed window's net positions, with an undo entry.
     pub fn set_positions(&mut self, unit: Slot, positions: Vec<Position>) {
         let before = self.rewrite_positions(unit, positions);
         self.journal
@@ -183,7 +184,7 @@ impl State {
         }
     }
 
-    /// The closed window is paid: its pairs are gone, its figures stay for a while.
+    /// Replaces the closed window with its settlement summary.
     pub fn end_window(&mut self, unit: Slot, settled: SettledWindow) {
         let netting = self.netting_mut(unit);
         let Some(closed) = netting.closed.take() else {
@@ -205,7 +206,7 @@ impl State {
         });
     }
 
-    /// Takes back what `end_window` did.
+    /// Undoes [`Self::end_window`].
     pub fn take_back_window(
         &mut self,
         unit: Slot,
@@ -220,13 +221,13 @@ impl State {
         }
     }
 
-    /// The unit of a dispute, if it is a deferred one.
+    /// Returns the unit of a disputed payment if that unit is deferred.
     pub fn deferred_unit_of(&self, row: &Dispute) -> Option<Slot> {
         let payer = self.accounts.get(row.cited.payer);
         payer.is(account_flag::DEFERRED).then_some(payer.unit)
     }
 
-    /// What is wrong with deferred units: positions, members and windows against the accounts.
+    /// Appends any violated invariants of netting to `problems`.
     pub fn verify_netting(&self, problems: &mut Vec<String>) {
         let mut problem = |holds: bool, what: &str| {
             if !holds {
@@ -258,7 +259,7 @@ impl State {
         }
     }
 
-    /// Whether each deferred unit waits for its disputes, and for no others.
+    /// Returns whether each unit's dispute index matches one rebuilt from the disputes.
     fn are_waiting(&self) -> bool {
         let units = self.netting.keys();
         let mut waiting: BTreeMap<Slot, Waiting> =
@@ -279,7 +280,9 @@ impl State {
             .all(|(unit, netting)| netting.waiting.equals(&waiting[unit], now))
     }
 
-    /// `accounts`: all that hold the unit.
+    /// Returns the first violated netting invariant of a unit, if any.
+    ///
+    /// `accounts` lists all accounts in the unit.
     fn wrong_netting(
         &self,
         unit: Slot,

@@ -1,4 +1,4 @@
-//! Who runs the ledger: its nodes, the operators' quorum, and the TLS authorities.
+//! State mutations and invariants for nodes, the operator quorum and TLS authorities.
 
 use super::journal::{NodesUndo, Undo};
 use super::tables::State;
@@ -6,15 +6,15 @@ use crate::format::rows::{NodeRow, QuorumRow};
 use crate::format::{array_at, Genesis, Hash32, Key32, NodeRole, Scope};
 
 impl NodeRow {
-    /// Whether one of its keys, or of the next ones, is among these three.
+    /// Returns whether any of `keys` is among the node's current or next keys.
     pub fn has_any_of(&self, keys: &[u8; 96]) -> bool {
-        // As arrays: slices take seven times as long.
+        // Compare arrays: comparing slices is seven times slower.
         let keys = keys_of(keys);
         let own = [keys_of(&self.keys), keys_of(&self.next_keys)];
         own.as_flattened().iter().any(|own| keys.contains(own))
     }
 
-    /// The keys by which it signs records: the old one until it has the next.
+    /// Returns the node's current and next ledger keys, or none if it has been removed.
     pub fn ledger_keys(&self) -> impl Iterator<Item = Key32> {
         let keys = [keys_of(&self.keys)[1], keys_of(&self.next_keys)[1]];
         let has_gone = self.role == NodeRole::Gone;
@@ -22,13 +22,15 @@ impl NodeRow {
     }
 }
 
-/// Transport identity, ledger key and cosigner key.
+/// Splits a node's keys into transport identity, ledger key and cosigner key.
 pub fn keys_of(keys: &[u8; 96]) -> [Key32; 3] {
     std::array::from_fn(|part| array_at(keys, 32 * part))
 }
 
 impl State {
-    /// Enters the nodes of the genesis, before the first block of rules that let nodes change.
+    /// Fills the node table with the genesis nodes as voters.
+    ///
+    /// Called before the first block whose rules allow membership changes.
     pub fn found_nodes(&mut self, genesis: &Genesis) {
         for node in &genesis.nodes {
             let parts = [node.transport_identity, node.ledger_key, node.cosigner_key];
@@ -66,7 +68,7 @@ impl State {
         }
     }
 
-    /// How many operators decide: by an order, or else by the genesis.
+    /// Returns the number of operator approvals that a proposal needs.
     pub fn quorum_of(&self, genesis: &Genesis) -> usize {
         let quorum = self.quorum.as_ref().map(|row| row.quorum);
         quorum.unwrap_or(genesis.operator_quorum) as usize
@@ -77,7 +79,9 @@ impl State {
         self.journal.note(|| Undo::Nodes(NodesUndo::Quorum(old)));
     }
 
-    /// Adds a TLS authority, or takes it away: `since` is the sequence number of its order.
+    /// Adds or removes (`None`) a TLS certificate authority, with an undo entry.
+    ///
+    /// `since` is the sequence number of the approved proposal.
     pub fn put_authority(&mut self, certificate_hash: Hash32, since: Option<u64>) {
         let old = self.set_authority(certificate_hash, since);
         self.has_new_nodes = true;
@@ -85,7 +89,7 @@ impl State {
             .note(|| Undo::Nodes(NodesUndo::Authority(certificate_hash, old)));
     }
 
-    /// As `put_authority`, without a note; answers with what was there.
+    /// Adds or removes a TLS authority without an undo entry. Returns the old value.
     pub fn set_authority(&mut self, certificate_hash: Hash32, since: Option<u64>) -> Option<u64> {
         match since {
             Some(since) => self.authorities.insert(certificate_hash, since),
@@ -93,7 +97,7 @@ impl State {
         }
     }
 
-    /// Whether nodes can sign by the keys of their rows until they have gone, and somebody votes.
+    /// Appends any violated invariants of nodes to `problems`.
     pub fn verify_nodes(&self, problems: &mut Vec<String>) {
         let can_sign = |key| {
             let found = self.keys.find_row(key);

@@ -1,4 +1,4 @@
-//! What operators decide together: orders that wait, and the rules in force.
+//! State for operators, their pending proposals and the settings that they control.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use crate::kernel::rows::{Order, Slot};
 use crate::verify::{verify_strict, Item};
 
 impl ReferenceWindowRow {
-    /// How long references are remembered at a moment.
+    /// Returns the retention period for idempotency keys that applies at `now_ns`.
     #[inline]
     pub fn at(&self, now_ns: u64) -> u64 {
         if now_ns <= self.former_until_ns {
@@ -23,7 +23,7 @@ impl ReferenceWindowRow {
 }
 
 impl State {
-    /// How many operators in office are among those who have approved a version of the rules.
+    /// Returns the number of current operators with a valid approval of `message`.
     pub fn agreeing(&self, approvals: &[Approval<'_>], message: &[u8]) -> usize {
         let operator_of = |approval: &Approval<'_>| {
             let key = self.keys.find_row(*approval.key)?;
@@ -40,7 +40,7 @@ impl State {
         found.len()
     }
 
-    /// The rules by which that goes on which ended at a moment.
+    /// Returns the rules for something that ended at `ns`: version 2 if before the upgrade.
     pub fn rules_at(&self, ns: u64) -> Rules {
         match &self.third_version {
             Some(third) if ns < third.since_ns => Rules::SECOND,
@@ -48,7 +48,9 @@ impl State {
         }
     }
 
-    /// Who could sign orders, also without one of the keys. Operators' keys have no end.
+    /// Returns the operators that have an unrevoked OPERATE key other than `revoked`.
+    ///
+    /// OPERATE keys never expire.
     pub fn operators_without(&self, revoked: Slot) -> Vec<Slot> {
         let can_sign = |slot: &Slot| {
             let key = self.keys.get(*slot);
@@ -60,12 +62,11 @@ impl State {
             .collect()
     }
 
-    /// Whether a principal is an operator.
     pub fn is_operator(&self, principal: Slot) -> bool {
         self.principals.get(principal).kind == PrincipalType::Operator
     }
 
-    /// The order that waits for signatures of this record, and its key.
+    /// Returns the pending proposal for a record digest, with its key.
     pub fn order_of(&self, digest: &Hash32) -> Option<(u64, &Order)> {
         let mut waiting = self.awaited.iter();
         waiting
@@ -73,13 +74,13 @@ impl State {
             .map(|(&key, order)| (key, order))
     }
 
-    /// Writes the row of an order, or takes it away.
+    /// Inserts, replaces or removes a proposal, with an undo entry.
     pub fn put_order(&mut self, key: u64, row: Option<Order>) {
         let old = self.set_order(key, row);
         self.journal.note(|| Undo::OrderPut(key, old));
     }
 
-    /// As `put_order`, without a note; answers with the row that was there.
+    /// Inserts, replaces or removes a proposal without an undo entry. Returns the old row.
     pub fn set_order(&mut self, key: u64, row: Option<Order>) -> Option<Order> {
         match row {
             Some(row) => self.awaited.insert(key, row),
@@ -87,7 +88,7 @@ impl State {
         }
     }
 
-    /// How long references are remembered: by an order, or else by the genesis.
+    /// Returns the current retention settings for idempotency keys.
     #[inline]
     pub fn remembering(&self, genesis: &Genesis) -> ReferenceWindowRow {
         self.reference_window.clone().unwrap_or(ReferenceWindowRow {
@@ -109,7 +110,7 @@ impl State {
         });
     }
 
-    /// Whether operators have signed each, none of them twice.
+    /// Appends any violated invariants of pending proposals to `problems`.
     pub fn verify_awaited(&self, problems: &mut Vec<String>) {
         let is_right = |order: &Order| {
             let signers = &order.signers;

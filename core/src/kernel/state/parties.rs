@@ -1,24 +1,24 @@
-//! Keeps the lists that only reads ask for: what concerns a principal, and the accounts of a unit.
+//! Query-only indexes: rows by principal, and accounts by owner and unit.
 
 use super::tables::State;
 use crate::format::{table, Id16};
 use crate::kernel::rows::Slot;
 
 impl State {
-    /// Enters a row into the lists of the principals that it concerns.
+    /// Indexes row `id` of `table` under each of its parties.
     pub fn enter_parties<const N: usize>(&mut self, table: u16, id: Id16, parties: [Slot; N]) {
         let entries = parties.map(|party| ((table, party), id));
         self.parties.extend(entries);
     }
 
-    /// Takes back what `enter_parties` did.
+    /// Removes row `id` of `table` from each party's index.
     pub fn leave_parties<const N: usize>(&mut self, table: u16, id: Id16, parties: [Slot; N]) {
         for party in parties {
             self.parties.remove(&((table, party), id));
         }
     }
 
-    /// Whether the lists are those that follow from the rows.
+    /// Checks the party and account indexes by rebuilding them.
     pub fn verify_lists(&self, problems: &mut Vec<String>) {
         let mut twin = Self::default();
         for row in self.mandates.rows() {

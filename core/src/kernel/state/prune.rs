@@ -1,4 +1,6 @@
-//! Forgets what is past its window (semantics.md section 1), by log time alone.
+//! Prunes rows whose retention period has passed.
+//!
+//! Pruning depends only on log time (semantics.md section 1).
 
 use super::tables::State;
 use crate::format::limits::{CORRECTION_WINDOW_NS, ID_FUTURE_TOLERANCE_NS, MAX_PRUNED_ROWS};
@@ -7,7 +9,7 @@ use crate::kernel::rows::grace_ns;
 use crate::tree::LeafStack;
 
 impl State {
-    /// Step 1 of a block with timestamp `t0`.
+    /// Prunes old rows, as the first step of the block with timestamp `t0`.
     pub fn prune(&mut self, genesis: &Genesis, t0: u64) {
         self.prune_live_ids(genesis.max_lifetime_ns, t0);
         self.prune_references(self.remembering(genesis).at(t0), t0);
@@ -54,7 +56,7 @@ impl State {
         }
     }
 
-    /// What expired on debt cannot be captured any more: limits get back what it did not charge.
+    /// Releases the limit usage of expired holds whose grace period has ended.
     fn give_back_after_grace(&mut self, genesis: &Genesis, t0: u64) {
         for _ in 0..MAX_PRUNED_ROWS {
             let expired_ns = self.in_grace.next_ns();
@@ -96,7 +98,7 @@ impl State {
         }
     }
 
-    /// Drafts that were not published in time, and superseded cards that no hold can need.
+    /// Prunes stale drafts and long-superseded cards, each with all of its lines.
     fn prune_cards(&mut self, t0: u64) {
         let mut removed = 0;
         while removed < MAX_PRUNED_ROWS && self.forgettable.next_ns() < t0 {
@@ -106,7 +108,7 @@ impl State {
             self.unschedule_card(slot);
             let card = self.cards.get_mut(slot);
             let lines = std::mem::take(&mut card.lines);
-            // What a freed slot keeps is little.
+            // Free the heap data, which the unused slot would otherwise keep.
             card.tree = LeafStack::default();
             card.places = hashbrown::HashMap::new();
             card.models = hashbrown::HashMap::new();
@@ -123,7 +125,7 @@ impl State {
         }
     }
 
-    /// Both tables by the time of the records that they are about.
+    /// Prunes corrections and disputes of payments that can no longer be corrected.
     fn prune_corrections(&mut self, t0: u64) {
         let is_due = |timestamp_ns| is_past(timestamp_ns, CORRECTION_WINDOW_NS, 0, t0);
         for _ in 0..MAX_PRUNED_ROWS {
@@ -144,7 +146,7 @@ impl State {
         }
     }
 
-    /// Those that were over before the retention.
+    /// Prunes mandates that ended more than `retention_ns` ago.
     fn prune_mandates(&mut self, retention_ns: u64, t0: u64) {
         for _ in 0..MAX_PRUNED_ROWS {
             match self.mandate_ends.first() {
@@ -156,7 +158,7 @@ impl State {
         }
     }
 
-    /// Those that no hold can need any more.
+    /// Prunes expired quotes that no hold can still need.
     fn prune_quotes(&mut self, genesis: &Genesis, t0: u64) {
         let (lifetime_ns, retention_ns) = (genesis.hold_max_lifetime_ns, genesis.hold_retention_ns);
         for _ in 0..MAX_PRUNED_ROWS {
@@ -169,7 +171,7 @@ impl State {
         }
     }
 
-    /// Claims that were paid or waived; an open one is never forgotten.
+    /// Prunes claims paid or waived more than `retention_ns` ago. Open ones are kept.
     fn prune_claims(&mut self, retention_ns: u64, t0: u64) {
         for _ in 0..MAX_PRUNED_ROWS {
             match self.ended_claims.first() {
@@ -181,7 +183,7 @@ impl State {
         }
     }
 
-    /// Grants that no correction can give anything back to any more; their accounts stay.
+    /// Prunes settled grants that can no longer receive refunds. Their accounts remain.
     fn prune_grants(&mut self, t0: u64) {
         for _ in 0..MAX_PRUNED_ROWS {
             let settled = u128::from(self.settled.next_ns());
@@ -194,7 +196,7 @@ impl State {
         }
     }
 
-    /// Those whose time is over: nobody can take them again.
+    /// Prunes expired exchange quotes.
     fn prune_exchanges(&mut self, t0: u64) {
         for _ in 0..MAX_PRUNED_ROWS {
             match self.exchange_ends.first() {
@@ -207,7 +209,7 @@ impl State {
     }
 }
 
-/// Whether `moment + window < now`, in exact arithmetic.
+/// Returns whether `moment + window + tolerance < now`, without overflow.
 fn is_past(moment: u64, window: u64, tolerance: u64, now: u64) -> bool {
     u128::from(moment) + u128::from(window) + u128::from(tolerance) < u128::from(now)
 }

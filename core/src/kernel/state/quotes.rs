@@ -1,4 +1,4 @@
-//! Changes quotes and exchange quotes.
+//! State mutations and invariants for price quotes and exchange quotes.
 
 use super::journal::Undo;
 use super::tables::State;
@@ -6,7 +6,7 @@ use crate::format::{table, Key32};
 use crate::kernel::rows::{sum, Exchange, Quote, Slot};
 
 impl State {
-    /// Agrees to so much more under a quote, which covers it.
+    /// Adds `amount` to a quote's usage, inserting the quote on first use.
     pub fn redeem(&mut self, quote: &Quote, amount: u128) {
         match self.quotes.find(quote.id) {
             Some(slot) => self.redeem_again(slot, amount, quote.key),
@@ -20,7 +20,7 @@ impl State {
         }
     }
 
-    /// As `redeem`, of a quote that has a row; its key may not have been known.
+    /// Adds `amount` to a stored quote's usage and records its signing key.
     pub fn redeem_again(&mut self, slot: Slot, amount: u128, key: Key32) {
         let quote = self.quotes.get_mut(slot);
         let before = (quote.agreed, quote.key);
@@ -30,7 +30,7 @@ impl State {
         quote.agreed = sum(quote.agreed, amount, "what a quote agrees leaves u128");
     }
 
-    /// Adds a row, with what is derived from it.
+    /// Inserts a quote and updates its indexes, without an undo entry.
     pub fn enter_quote(&mut self, quote: Quote) -> Slot {
         let (id, not_after_ns, beneficiary) = (quote.id, quote.not_after_ns, quote.beneficiary);
         self.enter_parties(table::QUOTE, id, [quote.provider, beneficiary]);
@@ -42,7 +42,7 @@ impl State {
 
     pub fn remove_quote(&mut self, slot: Slot) {
         let quote = self.quotes.get_mut(slot);
-        quote.lines = Vec::new(); // what a freed slot keeps is little
+        quote.lines = Vec::new(); // Free the heap data, which the slot would keep.
         let (id, not_after_ns, beneficiary) = (quote.id, quote.not_after_ns, quote.beneficiary);
         let provider = quote.provider;
         self.leave_parties(table::QUOTE, id, [provider, beneficiary]);
@@ -51,7 +51,7 @@ impl State {
         self.quotes.remove(slot);
     }
 
-    /// What is wrong with quotes beside their counts.
+    /// Appends any violated invariants of price quotes to `problems`.
     pub fn verify_quotes(&self, problems: &mut Vec<String>) {
         let is_within = |row: &Quote| row.agreed > 0 && row.agreed <= row.cap;
         if !self.quotes.rows().all(is_within) {
@@ -63,7 +63,7 @@ impl State {
         }
     }
 
-    /// Writes the row of an exchange quote; of one that is there, only what was given changes.
+    /// Inserts an exchange quote or updates its used amount, with an undo entry.
     pub fn put_exchange(&mut self, row: Exchange) {
         match self.exchanges.find(row.id) {
             Some(slot) => {
@@ -78,7 +78,7 @@ impl State {
         }
     }
 
-    /// Adds a row, with what is derived from it.
+    /// Inserts an exchange quote and updates its indexes, without an undo entry.
     pub fn enter_exchange(&mut self, row: Exchange) -> Slot {
         let slot = self.exchanges.insert(row);
         self.exchange_ends.insert(row.not_after_ns, row.id, slot);
@@ -95,7 +95,7 @@ impl State {
         self.exchanges.remove(slot);
     }
 
-    /// What is wrong with exchange quotes beside their counts.
+    /// Appends any violated invariants of exchange quotes to `problems`.
     pub fn verify_exchanges(&self, problems: &mut Vec<String>) {
         let is_within = |row: &Exchange| row.given > 0 && row.given <= row.cap;
         if !self.exchanges.rows().all(is_within) {

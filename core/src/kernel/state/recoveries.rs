@@ -1,4 +1,4 @@
-//! Changes recoveries, and lets them take effect.
+//! State mutations and invariants for key recoveries.
 
 use super::forgotten::half_of;
 use super::journal::Undo;
@@ -7,37 +7,37 @@ use crate::format::{Key32, Scope};
 use crate::kernel::rows::{broken, Key, Recovery, Slot};
 
 impl State {
-    /// Whether a key is or was registered, or is to be by a recovery that is pending.
+    /// Returns whether a key is registered, awaiting recovery, or has been pruned.
     pub fn knows_key(&self, key: Key32) -> bool {
         self.keys.find(key).is_some()
             || self.recoveries.by_key.contains_key(&key)
             || self.forgotten_keys.contains(&half_of(&key))
     }
 
-    /// What counts for the cap on keys: those there are, and one to come.
+    /// Returns a principal's number of keys, including one from a pending recovery.
     pub fn key_count(&self, principal: Slot) -> usize {
         let coming = usize::from(self.recovery_of(principal).is_some());
         self.principals.get(principal).keys.len() + coming
     }
 
-    /// What is pending for a principal.
+    /// Returns a principal's pending key recovery, if any.
     pub fn recovery_of(&self, principal: Slot) -> Option<&Recovery> {
         self.recoveries.rows.get(&self.principals.get(principal).id)
     }
 
-    /// Whether a recovery is pending that this key began.
+    /// Returns whether this key started a recovery that is still pending.
     pub fn is_recovering_by(&self, key: Slot) -> bool {
         self.recovery_of(self.keys.get(key).principal)
             .is_some_and(|row| row.recovery_key == key)
     }
 
-    /// Writes the row of a principal, or takes it away.
+    /// Sets or clears a principal's pending recovery, with an undo entry.
     pub fn put_recovery(&mut self, principal: Slot, row: Option<Recovery>) {
         let old = self.set_recovery(principal, row);
         self.journal.note(|| Undo::RecoveryPut(principal, old));
     }
 
-    /// As `put_recovery`, without a note; answers with the row that was there.
+    /// Sets or clears a pending recovery without an undo entry. Returns the old row.
     pub fn set_recovery(&mut self, principal: Slot, row: Option<Recovery>) -> Option<Recovery> {
         let id = self.principals.get(principal).id;
         let all = &mut self.recoveries;
@@ -54,7 +54,9 @@ impl State {
         old
     }
 
-    /// Lets the recoveries that are due at `t` take effect, at most `budget`, which it lowers.
+    /// Completes due recoveries by revoking all OWNER keys and adding the new one.
+    ///
+    /// Processes at most `budget` of them, decrementing it for each.
     #[cold]
     pub fn sweep_recoveries(&mut self, t: u64, sequence: u64, budget: &mut u32) {
         while *budget > 0 && self.recoveries.next_ns() <= t {
@@ -85,7 +87,7 @@ impl State {
         }
     }
 
-    /// Whether each is begun by an active RECOVERY key of its principal, and is still to come.
+    /// Appends any violated invariants of key recoveries to `problems`.
     pub fn verify_recoveries(&self, problems: &mut Vec<String>) {
         let all = &self.recoveries;
         let are_right = all.rows.values().all(|row| {

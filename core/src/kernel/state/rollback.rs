@@ -1,7 +1,7 @@
-//! Takes back what the journal has noted, newest first.
+//! Rolls back a failed atomic envelope from the undo journal.
 //!
-//! That leaves every table, counter and order as it was: rows are taken out again before the rows
-//! they refer to, and what was appended last leaves first.
+//! Undoing changes newest first restores every table, counter and index exactly: rows are removed
+//! before the rows that they refer to.
 
 use super::journal::{ClaimUndo, GrantUndo, NettingUndo, Undo};
 use super::tables::State;
@@ -9,7 +9,7 @@ use crate::format::HoldStatus;
 use crate::kernel::rows::{broken, Hold, Slot};
 
 impl State {
-    /// Takes back all changes since the journal was switched on, and switches it off.
+    /// Undoes all journaled changes in reverse order and stops journaling.
     pub fn roll_back(&mut self) {
         self.journal.is_on = false;
         while let Some(undo) = self.journal.changes.pop() {

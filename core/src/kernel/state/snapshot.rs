@@ -1,10 +1,9 @@
-//! The state as it is between two blocks, for what takes long: checkpoints and digests.
+//! Copies the state for hashing or serializing in the background.
 
 use super::tables::State;
 
 impl State {
-    /// A copy that can be written as bytes while this state goes on, and nothing else: it shares
-    /// the rows and lacks what follows from them.
+    /// Returns a copy that shares the rows but lacks indexes. It can only be serialized.
     pub fn snapshot(&self) -> Self {
         Self {
             next_sequence: self.next_sequence,

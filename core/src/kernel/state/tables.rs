@@ -1,4 +1,4 @@
-//! All tables of the state, as data. The files beside this one change them.
+//! The `State` type: all tables and their derived indexes.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -16,18 +16,20 @@ use crate::kernel::rows::{
     Zone,
 };
 
-/// All tables of format.md section 10, with what is derived from them.
+/// The ledger's state: the tables of format.md section 10 and their derived indexes.
 #[derive(Default)]
 pub struct State {
     pub next_sequence: u64,
     pub min_next_timestamp_ns: u64,
-    /// Those in force.
+    /// The rules currently in force.
     pub rules: Rules,
-    /// The version that blocks name; newer than that in force until the operators in office agree.
+    /// Rules version in the last block's header.
+    ///
+    /// It is newer than `rules` until the current operators approve the upgrade.
     pub log_version: u16,
-    /// First sequence number of the first block that named it; 0 for that of the genesis.
+    /// First sequence number under `log_version`, or 0 if it is still the genesis version.
     pub changed_over_at: u64,
-    /// When version 3 came into force, if the ledger began with an older one.
+    /// When rules version 3 took effect, if the ledger was upgraded to it.
     pub third_version: Option<ChangeOverRow>,
     pub principals: Table<Principal>,
     pub keys: Table<Key>,
@@ -42,100 +44,97 @@ pub struct State {
     pub destinations: Table<DestinationRow>,
     pub live_ids: Window<LiveId>,
     pub references: Window<Reference>,
-    /// How long these are remembered, where an order has changed that.
+    /// Retention settings for idempotency keys, if operators have changed them.
     pub reference_window: Option<ReferenceWindowRow>,
-    /// By the sequence number of the cited record, which is also the order of its time.
+    /// Corrections by cited sequence number, and therefore in time order.
     pub corrections: BTreeMap<u64, Correction>,
     pub disputes: BTreeMap<u64, Dispute>,
     pub limits: BTreeMap<LimitKey, Limit>,
-    /// (principal, limit) of every limit.
+    /// Index of limits by principal.
     pub limit_owners: BTreeSet<(Slot, LimitKey)>,
-    /// By hold or channel, and limit.
+    /// Limit usage by hold or channel ID and limit.
     pub marks: BTreeMap<(Id16, LimitKey), Mark>,
     pub zones: BTreeMap<Id16, Zone>,
-    /// (principal, cited record) of both sides of every dispute.
+    /// Index of disputes: (principal, cited sequence number) for both parties.
     pub dispute_parties: BTreeSet<(Slot, u64)>,
     pub mandates: Table<Mandate>,
     pub quotes: Table<Quote>,
-    /// Quotes in the order of (moment after which they are expired, id).
+    /// Price quotes by expiry.
     pub quote_ends: Schedule,
     pub exchanges: Table<Exchange>,
-    /// Exchange quotes in the order of (moment after which they are over, id).
+    /// Exchange quotes by expiry.
     pub exchange_ends: Schedule,
-    /// Mandates in the order of (moment from which they are over, id).
+    /// Mandates by end time.
     pub mandate_ends: Schedule,
-    /// Deferred units with their members, windows and pairs.
+    /// Netting state by the slot of the deferred unit.
     pub netting: BTreeMap<Slot, Netting>,
     pub claims: BTreeMap<Id16, Claim>,
-    /// How many claims are open between two accounts: (payer, payee), and (payee, payer).
+    /// Number of open claims by (account, counterparty, whether the account is the payer).
     pub open_claims: BTreeMap<(Slot, Slot, bool), u32>,
-    /// Paid and waived claims by (moment, id).
+    /// Ended claims by (end time, ID).
     pub ended_claims: BTreeSet<(u64, Id16)>,
     pub recoveries: Recoveries,
-    /// Table 35: the highest maximum debit, by the account of a deferred unit.
+    /// The highest maximum debit that the issuer allows, by account ID.
     pub admissions: BTreeMap<Id16, u128>,
-    /// Table 37: the second halves of keys that made room for others.
+    /// The last 16 bytes of each pruned key, which prevent its reuse (table 37).
     pub forgotten_keys: BTreeSet<Id16>,
-    /// Orders that wait for signatures, by the sequence number of the first.
+    /// Pending operator proposals, by the sequence number of their first signature.
     pub awaited: BTreeMap<u64, Order>,
-    /// By Raft id.
+    /// Nodes by Raft ID. Empty before rules version 3.
     pub nodes: BTreeMap<u64, NodeRow>,
-    /// How many operators decide, where an order has changed that.
+    /// The operator quorum, if it has been changed since genesis.
     pub quorum: Option<QuorumRow>,
-    /// TLS authorities by the hash of their certificates, with the sequence numbers of the orders.
+    /// TLS authorities: certificate hash to the sequence number that added it.
     pub authorities: BTreeMap<Hash32, u64>,
-    /// Principals of operators, whether they have a key or not.
+    /// Slots of all operator principals.
     pub operators: Vec<Slot>,
-    /// (owner, name kind, hash of the text) of every name.
+    /// (owner, kind, text hash) of each name, to reject duplicates.
     pub name_texts: HashSet<(Slot, NameKind, Hash32)>,
     /// Units by symbol.
     pub symbols: HashMap<[u8; 16], Slot>,
-    /// Open holds in the order in which they expire.
+    /// Open holds by expiry.
     pub expiries: Schedule,
-    /// Ended holds in the order in which they ended, which is that of
-    /// (ended_at_ns, expires_at_ns, id).
+    /// Ended holds, sorted by (`ended_at_ns`, `expires_at_ns`, ID).
     pub ended: VecDeque<Slot>,
-    /// Expired holds that limits still count, in the order of their expiry.
+    /// Expired holds that still count against limits because they allow a late capture.
     pub in_grace: Schedule,
-    /// Closing channels in the order in which they close.
+    /// Closing channels by the end of their challenge period.
     pub closings: Schedule,
-    /// Closed channels in the order of (ended_at_ns, id).
+    /// Closed channels by closing time.
     pub closed: Schedule,
-    /// Drafts and superseded cards in the order of (moment after which they are forgotten, id).
+    /// Draft and superseded cards by the time after which they are pruned.
     pub forgettable: Schedule,
     pub card_memory: CardMemory,
     pub lists: Table<List>,
     pub grants: Table<Grant>,
     pub shares: Table<Shares>,
-    /// When each relation was stated.
+    /// The time at which each relation was declared.
     pub relations: BTreeMap<RelationKey, u64>,
-    /// Open grants in the order in which they expire.
+    /// Open grants by expiry.
     pub grant_expiries: Schedule,
-    /// Settled grants in the order of (settled_at_ns, id).
+    /// Settled grants by settlement time.
     pub settled: Schedule,
-    /// ((number of the table, principal), id) of all whom a mandate, claim, grant, list or quote
-    /// concerns. This and the next two are for reads alone.
+    /// Query-only index of mandate, claim, grant, list and quote IDs by (table, principal).
     pub parties: BTreeSet<((u16, Slot), Id16)>,
-    /// All accounts by their principals.
+    /// Query-only index of account IDs by owner.
     pub accounts_of_owners: Roll,
-    /// All accounts by their units.
+    /// Query-only index of account IDs by unit.
     pub accounts_of_units: Roll,
-    /// Members and disputes that this block's netting has looked at, by the issuers of their units;
-    /// no part of the state.
+    /// Members and disputes that netting has visited in this block, by issuer. Transient.
     pub netted: HashMap<Slot, usize>,
-    /// How often keys were looked for that make room for others, in this block, too.
+    /// Searches for a prunable key in this block, by principal. Transient.
     pub key_searches: HashMap<Slot, usize>,
-    /// Records of this block; no part of the state.
+    /// Number of records in the current block. Transient.
     pub block_record_count: u32,
-    /// Whether this block has changed a node or a TLS authority; no part of the state.
+    /// Whether the current block has changed a node or TLS authority. Transient.
     pub has_new_nodes: bool,
     pub journal: Journal,
-    /// What the history index gets to know; no part of the state.
+    /// Collects history postings. Not part of the replicated state.
     pub gather: Gather,
 }
 
 impl State {
-    /// When the next hold or grant expires, channel closes or recovery takes effect.
+    /// Returns the earliest deadline of any hold, channel, grant or key recovery.
     #[inline]
     pub fn next_due_ns(&self) -> u64 {
         let pinned = self.expiries.next_ns().min(self.closings.next_ns());
@@ -143,23 +142,23 @@ impl State {
         granted.min(self.recoveries.next_ns())
     }
 
-    /// Whether log time has passed this moment: the next record cannot have it.
+    /// Returns whether a time is before the next block's earliest timestamp.
     pub fn is_past(&self, moment_ns: u64) -> bool {
         moment_ns < self.min_next_timestamp_ns
     }
 
-    /// What a priced hold was agreed on.
+    /// Returns a hold's pricing terms, or `None` for a flat hold.
     pub fn terms_of(&self, hold: &Hold) -> Option<&Terms> {
         (hold.terms != Slot::MAX).then(|| self.terms.get(hold.terms))
     }
 
-    /// Whom the payee of a hold is to pay on another ledger.
+    /// Returns a hold's cross-ledger destination, if it has one.
     #[inline]
     pub fn destination_of(&self, hold: &Hold) -> Option<&DestinationRow> {
         (hold.destination != Slot::MAX).then(|| self.destinations.get(hold.destination))
     }
 
-    /// The principal of a payer's account.
+    /// Returns the principal that owns an account, to update its counters.
     pub fn payer_principal(&mut self, payer: Slot) -> &mut Principal {
         let owner = self.accounts.get(payer).owner;
         self.principals.get_mut(owner)

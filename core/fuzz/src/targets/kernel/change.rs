@@ -1,4 +1,4 @@
-//! Changing one field of an envelope that is to be sent.
+//! Mutates one field of a pending envelope.
 
 use tallystick_core::format::{u64_at, Id16};
 
@@ -7,13 +7,13 @@ use crate::item::{Item, Record};
 use crate::source::Source;
 use crate::support::public_key;
 
-/// Words of a head behind its kind, flags and counts.
+/// Number of 8-byte words in a head after its kind, flags and counts.
 const HEAD_WORDS: usize = 14;
-/// Flags, and what stands between the count of CONTs and the fields.
+/// Offsets of the flags, and of the bytes between the CONT count and the fields.
 const SMALL_FIELDS: [usize; 4] = [2, 3, 6, 7];
 
 impl Machine {
-    /// Steps of `[op, item, word, how, what, which, _, _]`, on the envelope that was told last.
+    /// Applies a step `[op, item, word, how, what, which, _, _]` to the latest envelope.
     pub(super) fn change(&mut self, step: [u8; 8]) {
         let [_, which, word, how, ..] = step;
         let Some(mut draft) = self.drafts.pop() else {
@@ -33,7 +33,7 @@ impl Machine {
         self.drafts.push(draft);
     }
 
-    /// What a field is to hold.
+    /// Chooses a new value for a field.
     fn value(&self, item: &Item, word: usize, how: u8, mut choice: Source<'_>) -> Vec<u8> {
         let before = read(item, word);
         match how % 10 {
@@ -64,7 +64,7 @@ impl Machine {
         }
     }
 
-    /// Another one of what is called by `id`; of anything if nothing is.
+    /// Returns another id of the same kind as `id`, or of any kind if `id` is unknown.
     fn other_id(&self, id: &Id16, low: u8, high: u8) -> Id16 {
         let before = self.renamed.iter().find(|(_, now)| *now == id);
         let kind = self.story.kind_of(before.map_or(id, |(before, _)| before));
@@ -85,7 +85,7 @@ impl Machine {
     }
 }
 
-/// Small, around what is there, and at the ends of 64 and 128 bits.
+/// Picks an amount: small, near typical balances, or at the 64-bit and 128-bit limits.
 fn amount(choice: u8) -> u128 {
     match choice {
         0..=127 => u128::from(choice),
@@ -97,7 +97,7 @@ fn amount(choice: u8) -> u128 {
     }
 }
 
-/// The 16 bytes from a word on.
+/// Reads 16 bytes starting at a word.
 fn read(item: &Item, word: usize) -> Id16 {
     let (bytes, at) = match word.checked_sub(1 + HEAD_WORDS) {
         None => (&item.head[..], 8 * word),
@@ -118,5 +118,5 @@ fn write(item: &mut Item, word: usize, value: &[u8]) {
     bytes[at..end].copy_from_slice(&value[..end - at]);
 }
 
-/// A record's size, as the words of a head are counted.
+/// Checks `HEAD_WORDS` against the record size.
 const _: () = assert!(8 * (1 + HEAD_WORDS) == std::mem::size_of::<Record>() - 8);

@@ -1,8 +1,8 @@
-//! Telling envelopes of the story again, elsewhere.
+//! Replays envelopes of the story at other positions.
 //!
-//! An envelope that the story has still to come to keeps its id, so that zeros tell the story as it
-//! was. Any other one gets a new id: what it makes has another id then, and what comes after it and
-//! means the old one means the new one. Times in it move with the clock.
+//! An envelope that the story has not reached yet keeps its id, so zeros replay the story
+//! unchanged. Any other envelope gets a new id. The objects that it creates then get new ids too,
+//! and later references to them are rewritten. Timestamps shift with the clock.
 
 use std::collections::BTreeMap;
 
@@ -18,27 +18,28 @@ use crate::item::{Item, Record};
 use crate::story::Told;
 use crate::support::{public_key, SECOND_NS};
 
-/// Moments within this of an envelope's are taken for times, and move with it.
+/// Values this close to an envelope's timestamp are treated as times, and shift with it.
 const TIMES_NS: u64 = 500 * 86_400 * SECOND_NS;
-/// A line of a card, as its root covers it.
+/// Size of a card line, as hashed into the card's root.
 const LINE_BYTES: usize = 184;
 
-// What a step of this kind may do beside telling an envelope.
+// Option flags of a replay step.
 const IN_THE_SAME_BLOCK: u8 = 1;
 const OTHERWISE_ATOMIC: u8 = 2;
 const BY_ITS_OLD_ID: u8 = 4;
 const OF_THE_OLD_OBJECTS: u8 = 8;
 const BY_ANOTHER_SIGNER: u8 = 16;
 const JOINED: u8 = 32;
-/// What failed in the story is left out: it would end an ATOMIC envelope at its first records.
+/// Omits records that failed in the story, which would abort an ATOMIC envelope early.
 const ONLY_WHAT_WAS_DONE: u8 = 64;
-/// So that an ATOMIC one takes back all that it did.
+/// Appends a failing record, so that an ATOMIC envelope rolls everything back.
 const FAILING_AT_ITS_END: u8 = 128;
-/// Heads of an envelope that others join.
+/// An envelope with this many heads accepts no more merged records.
 const MAX_JOINED: usize = 40;
 
 impl Machine {
-    /// Steps of `[op, jump, index, index, how, signer, _, _]`: the next envelope, with a jump any.
+    /// Runs a step `[op, jump, index, index, how, signer, _, _]`: the next envelope, or any on a
+    /// jump.
     pub(super) fn retell(&mut self, step: [u8; 8]) {
         let [_, jump, low, high, how, who, _, _] = step;
         let count = self.story.told.len();
@@ -83,7 +84,7 @@ impl Machine {
         }
     }
 
-    /// Ends the block in hand and waits as long as the story does, when it is told on.
+    /// Ends the current block. When replaying in order, advances time as the story does.
     fn begin_block(&mut self, index: usize, is_told_on: bool) {
         let began_ns = self.now_ns;
         let is_first = self.drafts.is_empty() && self.blocks.is_empty();
@@ -105,13 +106,13 @@ impl Machine {
         (key, row.map_or(ZERO_ID, |row| id16_at(&row, 32)))
     }
 
-    /// An id made now.
+    /// Returns a new id with the current time.
     pub(super) fn fresh_id(&self, number: u64) -> Id16 {
         let milliseconds = u128::from(self.now_ns / 1_000_000);
         ((milliseconds << 80) | u128::from(number)).to_le_bytes()
     }
 
-    /// The envelope, as if it were sent now.
+    /// Returns a story envelope as if it were sent now.
     pub(super) fn draft_of(&self, told: &Told, signer: Key32, principal: Id16, id: Id16) -> Draft {
         Draft {
             signer,
@@ -123,7 +124,7 @@ impl Machine {
         }
     }
 
-    /// Lets its records mean the objects and the times that there are now.
+    /// Rewrites the records to refer to the current objects and times.
     fn translate(&mut self, told: &Told, draft: &mut Draft) {
         let mut names = self.renamed.clone();
         for (item, id) in told.items.iter().zip(self.derived(draft)) {
@@ -151,7 +152,7 @@ impl Machine {
         }
     }
 
-    /// The root over the lines that the story has for a card, by other names.
+    /// Returns the Merkle root of a card's lines in the story, with ids mapped by `names`.
     fn lines_root(&self, card: &Item, names: Option<&BTreeMap<Id16, Id16>>) -> Hash32 {
         let items = self.story.told.iter().flat_map(|told| &told.items);
         let is_line = |item: &&Item| item.kind() == kind::PRICE && item.head[8..24] == card.id;
@@ -167,7 +168,7 @@ impl Machine {
         tree::root(&leaves, LINE_BYTES)
     }
 
-    /// What each record of an envelope derives.
+    /// Returns the derived id of each record in an envelope.
     fn derived<'a>(&'a self, draft: &'a Draft) -> impl Iterator<Item = Id16> + 'a {
         let ledger_id = &self.story.genesis.ledger_id;
         draft.items.iter().scan(0, move |index, item| {
@@ -177,7 +178,7 @@ impl Machine {
         })
     }
 
-    /// Notes what was made, under which name, and where.
+    /// Records the new id and sequence number of each successful record.
     pub(super) fn remember(&mut self, drafts: &[Draft], applied: &Applied) {
         let mut sequence = applied.first_sequence;
         for draft in drafts {
@@ -193,7 +194,7 @@ impl Machine {
         }
     }
 
-    /// Puts right what follows from the rest of an item.
+    /// Recomputes an item's signatures and hashes after a mutation.
     pub(super) fn seal(&self, item: &mut Item) {
         match item.kind() {
             kind::VOUCHER => {
@@ -210,7 +211,7 @@ impl Machine {
         }
     }
 
-    /// What a SETTLE says of the window that is closed.
+    /// Returns the hash of the closed window's positions that a SETTLE must contain.
     fn positions_hash(&self, head: &Record) -> Hash32 {
         let view = self.kernel.netting_view(id16_at(head, 8), None, None);
         let closed = view.map_or(Vec::new(), |view| view.closed);
@@ -219,7 +220,7 @@ impl Machine {
     }
 }
 
-/// Replaces names, and moves times from the first moment to the second.
+/// Replaces ids, and shifts timestamps from `then_ns` to `now_ns`.
 fn translate_item(item: &mut Item, names: &BTreeMap<Id16, Id16>, (then_ns, now_ns): (u64, u64)) {
     let content = item.content.len();
     for (bytes, end) in [(&mut item.head[8..], 112), (&mut item.content[..], content)] {
@@ -235,7 +236,7 @@ fn translate_item(item: &mut Item, names: &BTreeMap<Id16, Id16>, (then_ns, now_n
     }
 }
 
-/// A moment that was so far from `then` is as far from `now`; other numbers are no moments.
+/// Shifts a timestamp near `then_ns` by `now_ns - then_ns`. Other values are unchanged.
 fn moved(moment_ns: u64, then_ns: u64, now_ns: u64) -> u64 {
     if then_ns == now_ns || moment_ns.abs_diff(then_ns) > TIMES_NS {
         return moment_ns;

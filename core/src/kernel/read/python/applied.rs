@@ -1,10 +1,10 @@
-//! Python face of an applied block; documented in `_kernel.pyi`.
+//! The Python class `Applied`.
 
 use pyo3::prelude::*;
 
 use crate::kernel::rules::apply::Applied;
 
-/// An applied block with its packed layouts, made once and without the GIL.
+/// The results of applying one block, as packed byte arrays.
 #[pyclass(name = "Applied", module = "tallystick_core", frozen, get_all)]
 pub struct PyApplied {
     first_sequence: u64,

@@ -1,4 +1,4 @@
-//! Python face of what a checkpoint says of itself; documented in `_kernel.pyi`.
+//! The Python binding of `checkpoint_info`.
 
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;

@@ -1,4 +1,4 @@
-//! Python face of the kernel's part of the history index; documented in `_history.pyi`.
+//! The Python class `KernelHistory`.
 
 use pyo3::create_exception;
 use pyo3::exceptions::PyValueError;
@@ -14,7 +14,7 @@ use crate::kernel::rules::kernel::Kernel;
 
 create_exception!(tallystick_core, HistoryGapError, PyValueError);
 
-/// A kernel that gathers postings, seen from the index. Nothing here holds the GIL for long.
+/// Collects account history postings as a kernel applies blocks.
 #[pyclass(name = "KernelHistory", module = "tallystick_core", frozen)]
 pub struct PyKernelHistory {
     kernel: Py<PyKernel>,
@@ -60,7 +60,7 @@ impl PyKernelHistory {
         Ok(chunk.map(|inner| PyChunk { inner }))
     }
 
-    /// Sorts and packs without the kernel; only the ids are its.
+    /// Encodes a chunk as pages, locking the kernel only to look up account IDs.
     fn pack<'py>(&self, py: Python<'py>, chunk: &PyChunk) -> PyResult<KeyedPages<'py>> {
         let pages = py.detach(|| {
             let groups = chunk.inner.groups();
@@ -108,7 +108,6 @@ impl PyKernelHistory {
     }
 }
 
-/// Adds this file's class and exception to the extension module.
 pub fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
     m.add("HistoryGapError", m.py().get_type::<HistoryGapError>())?;
     m.add_class::<PyKernelHistory>()

@@ -1,4 +1,4 @@
-//! Python face of the kernel; documented in `_kernel.pyi`.
+//! The Python class `Kernel` and its exceptions.
 
 use pyo3::create_exception;
 use pyo3::exceptions::{PyRuntimeError, PyValueError};
@@ -43,10 +43,10 @@ fn optional_id(bytes: Option<&[u8]>) -> PyResult<Option<Id16>> {
     bytes.map(|id| array(id, "an id")).transpose()
 }
 
-/// Rows that are read under one lock: less than a millisecond.
+/// Maximum rows read per lock acquisition, which takes under a millisecond.
 const ROWS_AT_A_TIME: usize = 1024;
 
-/// Returns how long a key of the table is.
+/// Checks that `keys` is a whole number of the table's keys. Returns the key size.
 fn check_keys(table: u16, keys: &[u8]) -> PyResult<usize> {
     let size = KEY_BYTES.get(usize::from(table)).copied().unwrap_or(0);
     if size == 0 {
@@ -64,7 +64,7 @@ fn sight(reader: Option<PyBackedBytes>, in_part: bool) -> PyResult<Sight> {
     Ok(Sight { principal, in_part })
 }
 
-/// The kernel as Python sees it. Everything that may take long runs without the GIL.
+/// The ledger's deterministic state machine.
 #[pyclass(name = "Kernel", module = "tallystick_core", frozen)]
 pub struct PyKernel {
     cell: Cell,
@@ -83,7 +83,7 @@ impl PyKernel {
         &self.cell
     }
 
-    /// Reads without the GIL, and gives the bytes to Python.
+    /// Runs a query with the GIL released and returns its result as `bytes`.
     fn bytes_of<'py, T: AsRef<[u8]> + Send>(
         &self,
         py: Python<'py>,
@@ -93,7 +93,7 @@ impl PyKernel {
         Ok(PyBytes::new(py, bytes.as_ref()))
     }
 
-    /// As `bytes_of`, for a row that may not be there.
+    /// Runs a row lookup with the GIL released and returns `bytes` or `None`.
     fn row_of<'py>(
         &self,
         py: Python<'py>,
@@ -139,7 +139,7 @@ impl PyKernel {
         Ok(PySnapshot::of(kernel, status))
     }
 
-    /// The vouchers are verified without a lock: others may read and admit meanwhile.
+    /// Batch-verifies the block's vouchers without the lock, then applies the block.
     #[pyo3(signature = (block, threads = 1, citations = None))]
     fn apply(
         &self,
@@ -215,7 +215,7 @@ impl PyKernel {
         let sight = sight(reader, in_part)?;
         let rows = py.detach(|| {
             let mut rows = Vec::new();
-            // Whoever applies a block waits for a part at most.
+            // Release the lock between batches, so that the writer waits for at most one.
             for part in keys.chunks(ROWS_AT_A_TIME * key_bytes) {
                 let read = |kernel: &Kernel| kernel.rows(table, part, sight);
                 rows.extend(self.cell.read(read)?);
@@ -357,7 +357,6 @@ fn py_is_light(block: PyBackedBytes) -> bool {
     is_light(&block)
 }
 
-/// Adds this file's classes and exceptions to the extension module.
 pub fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
     let py = m.py();
     m.add("GenesisError", py.get_type::<GenesisError>())?;

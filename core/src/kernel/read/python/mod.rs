@@ -1,4 +1,4 @@
-//! The kernel's Python faces.
+//! Python bindings for the kernel, documented in `_kernel.pyi`.
 
 mod applied;
 mod checkpoint;
@@ -8,7 +8,7 @@ mod snapshot;
 
 use pyo3::prelude::*;
 
-/// Adds the kernel's classes and exceptions to the extension module.
+/// Adds the kernel bindings to the Python module.
 pub fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
     kernel::register(m)?;
     checkpoint::register(m)?;

@@ -1,4 +1,4 @@
-//! Python face of a kernel that stands still, and of its checkpoint; documented in `_kernel.pyi`.
+//! The Python classes `Snapshot` and `Checkpoint`.
 
 use std::collections::VecDeque;
 
@@ -10,10 +10,12 @@ use pyo3::types::PyBytes;
 use crate::kernel::read::query::KernelStatus;
 use crate::kernel::rules::kernel::Kernel;
 
-/// Python copies a piece while it holds the GIL: some hundred microseconds.
+/// Chunk size of a serialized snapshot. Copying one holds the GIL for under 1 ms.
 const PIECE_BYTES: usize = 1 << 20;
 
-/// It shares its rows with the kernel, so it goes as soon as it was used, and without the GIL.
+/// A frozen copy of the kernel's state. It can be hashed or serialized only once.
+///
+/// It shares rows with the kernel, so it is dropped right after use, with the GIL released.
 #[pyclass(name = "Snapshot", module = "tallystick_core", frozen)]
 pub struct PySnapshot {
     kernel: Mutex<Option<Kernel>>,
@@ -67,7 +69,7 @@ impl PySnapshot {
     }
 }
 
-/// Bytes in the order in which they came, in pieces that can go one by one.
+/// A byte buffer stored as a queue of chunks.
 #[derive(Default)]
 struct Pieces {
     pieces: VecDeque<Vec<u8>>,
